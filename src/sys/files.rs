@@ -10,9 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::fs::{FsWord, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::time::monotonic;
+
+/// What offset, length and address of a direct write are multiples of. Less would do on most disks, which then read the rest
+/// of their physical sector first.
+pub const DIRECT_ALIGN: usize = 4096;
 
 /// A directory tree that can lose what was not synced.
 pub trait Disk: Send + Sync + std::fmt::Debug {
@@ -20,6 +25,12 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+    /// Opens an existing file for writes past the page cache (`O_DIRECT`, see [`DIRECT_ALIGN`]), which need a sync like
+    /// others. `None` where that cannot be had.
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn File>> {
+        let _ = path;
+        None
+    }
     /// Renames over whatever stands at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
@@ -74,6 +85,10 @@ fn open_existing(path: &Path) -> io::Result<std::fs::File> {
     }
 }
 
+/// ext4 and XFS (statfs(2)), which take out of the page cache what a reader brought there during a direct write. Others may go
+/// on showing what stood there before.
+const COHERENT: [FsWord; 2] = [0xef53, 0x5846_5342];
+
 /// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -87,6 +102,12 @@ impl Disk for RealDisk {
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         Ok(Arc::new(RealFile(patiently(|| open_existing(path))?)))
+    }
+
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn File>> {
+        let file = rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
+        let is_coherent = COHERENT.contains(&rustix::fs::fstatfs(&file).ok()?.f_type);
+        is_coherent.then(|| Arc::new(RealFile(file.into())) as Arc<dyn File>)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -4,6 +4,9 @@
 //! blocks that exist, and its sync has no file system journal to wait for. A full disk shows here, one segment early: to
 //! make one ahead is tried once and may fail; when it is needed, the reserve is there, and then a wait for space.
 //!
+//! The zeros are as many bytes as the log itself, and its syncs wait behind them. So they are written a little at a time, and
+//! faster only as far as that is needed to be done before the log is.
+//!
 //! A file named [`SPARE`] is complete; one that is being made has another name. So a start takes over the spare of the
 //! run before, after a look at whether it still is all zeros, and need not wait for a new one to be filled.
 
@@ -13,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::append::Appender;
 use super::error::{Doing, WalError};
 use super::format::SECTOR_BYTES;
 use super::{reserve, segment};
@@ -28,6 +32,10 @@ pub(super) const UNFINISHED: &str = "spare.part";
 
 /// Zeros that are written between two syncs.
 const SYNC_BYTES: u64 = 1 << 20;
+/// Zeros that are written at once.
+const PIECE_BYTES: u64 = 128 << 10;
+/// Before a piece that is not due yet.
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// Where the next segment comes from.
 #[derive(Debug)]
@@ -70,6 +78,8 @@ struct Maker {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: u64,
+    /// Bytes of the next segment that should be there by now.
+    due: Arc<AtomicU64>,
     /// Nobody waits for the segment that is being made any more.
     stop: Arc<AtomicBool>,
     /// Segments before this one are to be removed; zero for none.
@@ -85,6 +95,7 @@ impl Ahead {
             disk,
             dir: dir.to_owned(),
             bytes,
+            due: Arc::default(),
             stop: Arc::default(),
             old: Arc::default(),
             stuck: Arc::default(),
@@ -102,13 +113,20 @@ impl Ahead {
     /// Orders the next segment. The spare one must have been taken and renamed.
     pub(super) fn order(&mut self) {
         if let Some(worker) = &mut self.worker {
+            self.maker.due.store(0, Relaxed);
             worker.ordered = worker.send(Job::Make).is_ok();
         }
+    }
+
+    /// So many bytes of the present segment are used. The next one is due when four fifths are.
+    pub(super) fn used(&self, bytes: u64) {
+        self.maker.due.store(bytes + bytes / 4, Relaxed);
     }
 
     /// A file of the right length, all zeros and synced, under the name [`SPARE`]. Waits until it is made. On a full disk
     /// the reserve is given up for it: what has to go into the log goes into the log.
     pub(super) fn take(&mut self) -> Result<Arc<dyn File>, WalError> {
+        self.used(self.maker.bytes);
         if let Some(file) = self.left.take() {
             return Ok(file);
         }
@@ -248,7 +266,7 @@ impl Maker {
         let unfinished = self.unfinished();
         self.remove_if_there(&unfinished)?;
         let file = self.disk.create(&unfinished)?;
-        match self.fill(file.as_ref()).and_then(|()| self.disk.rename(&unfinished, &self.spare())) {
+        match self.fill(&file).and_then(|()| self.disk.rename(&unfinished, &self.spare())) {
             Ok(()) => Ok(file),
             Err(error) => {
                 let _ = self.disk.remove(&unfinished);
@@ -257,19 +275,21 @@ impl Maker {
         }
     }
 
-    fn fill(&self, file: &dyn File) -> io::Result<()> {
+    fn fill(&self, file: &Arc<dyn File>) -> io::Result<()> {
         file.allocate(self.bytes)?;
-        let zeros = vec![0; self.bytes.min(256 << 10) as usize];
-        let mut offset = 0;
-        while offset < self.bytes {
+        let zeros = vec![0; self.bytes.min(PIECE_BYTES) as usize];
+        let mut appender = Appender::new(self.disk.as_ref(), &self.unfinished(), file.clone(), self.bytes);
+        while appender.end() < self.bytes {
+            if appender.end() > self.due.load(Relaxed) {
+                std::thread::sleep(PAUSE);
+            }
             if self.stop.load(Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            let len = (self.bytes - offset).min(zeros.len() as u64);
-            file.write_at(offset, &zeros[..len as usize])?;
-            offset += len;
+            let len = (self.bytes - appender.end()).min(zeros.len() as u64);
+            appender.append(&zeros[..len as usize])?;
             // Often, so that a sync of the log, which goes on meanwhile, waits behind a little of this and not behind all.
-            if offset.is_multiple_of(SYNC_BYTES) || offset == self.bytes {
+            if appender.end().is_multiple_of(SYNC_BYTES) || appender.end() == self.bytes {
                 file.sync_data()?;
                 // Nor do the old ones wait until this one is made: a process that is killed soon, again and again, would
                 // leave one more each time.

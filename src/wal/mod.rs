@@ -31,9 +31,11 @@
 //! `wal-<sequence>` are segments: allocated, filled with zeros and synced before use by a helper thread (see `ahead`), then
 //! renamed in with a header that repeats all that a reader needs when older segments are gone. A write is one
 //! positioned write and one `fdatasync`; a store through a writable map and `msync` was measured at twice the time, and at
-//! 1 MiB on the device for a record of 256 bytes (`tests/bench/disk.rs` measures the other variants). Writes past the page
-//! cache (O_DIRECT) take half the processor time of a sync by itself, and gave a swarm nothing that could be told from
-//! noise: 42.2 and 39.8 µs of processor a write, 491 and 498 µs for a lone one. They would leave the next start a cold log.
+//! 1 MiB on the device for a record of 256 bytes (`tests/bench/disk.rs` measures the other variants). On ext4 and XFS writes go
+//! past the page cache (`append`): with 128 clients the log threads of three managers take 6.3 µs of processor for a change
+//! instead of 9.5. The price is that every start reads the log from the disk, as one after a power cut does anyway. Zeros
+//! that were written in one go halved the rate of three managers on one disk for 150 ms in every segment; written little by
+//! little they leave the mean rate as it is, and the 99th percentile at 8.0 ms instead of 9.7.
 //! A start reads the log through read-only maps. A manager that runs reads its files, and so do [`inspect`], [`look`] and
 //! [`repair`]: under a map, what the disk cannot deliver ends the process, and they are for that day.
 //! `spare` is the next segment, `newest` names the last one that was begun, `snap-<index>` are snapshots,
@@ -55,6 +57,7 @@
 //!   anything leaves one more, which counts whole for the next snapshot, so that restarts alone bound their number.
 
 mod ahead;
+mod append;
 mod catalog;
 mod error;
 mod format;
@@ -80,6 +83,7 @@ use std::sync::Arc;
 use ::raft::eraftpb::Entry;
 
 use self::ahead::{Ahead, SPARE};
+use self::append::Appender;
 use self::catalog::Effect;
 pub use self::catalog::LogReader;
 use self::error::Doing;
@@ -199,7 +203,7 @@ pub struct Wal {
     reader: LogReader,
     /// The segment that is written, and where its last batch ends.
     segment: Arc<Segment>,
-    offset: u64,
+    appender: Appender,
     next_number: u64,
     /// Checksum of the last batch.
     previous: u32,
@@ -268,7 +272,7 @@ impl Wal {
         let begin = Begin { sequence, first_number: found.next_number, previous: found.previous, state };
         let mut entropy = Source(entropy);
         let key = keys.newest();
-        let segment = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut ahead)?;
+        let (segment, appender) = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut ahead)?;
         let newest = Newest::create(disk.as_ref(), dir, sequence)?;
         found.catalog.push(segment.clone());
         // With those that are not the newest any more.
@@ -285,7 +289,7 @@ impl Wal {
             newest,
             reader: LogReader::new(found.catalog),
             segment,
-            offset: SECTOR,
+            appender,
             next_number: found.next_number,
             previous: found.previous,
             durable: state,
@@ -441,7 +445,7 @@ impl Wal {
         assert_eq!(entry.index, self.state.last.index.0 + 1, "entries are contiguous");
         let records = self.buffer.len() - BATCH_HEADER + OTHER_RECORDS;
         let longer = records + format::entry_bytes(entry);
-        let rest = self.segment.header.bytes - self.offset;
+        let rest = self.segment.header.bytes - self.appender.end();
         // A batch that goes to the next segment has all of that.
         let room = if format::batch_bytes(records) > rest { self.options.segment_bytes - SECTOR } else { rest };
         if self.entries > 0 && (longer > BATCH_BYTES || format::batch_bytes(longer) > room) {
@@ -473,7 +477,7 @@ impl Wal {
         }
         format::put_record(&mut self.buffer, &Record::HardState(now.hard_state));
         let bytes = format::batch_bytes(self.buffer.len() - BATCH_HEADER);
-        if bytes > self.segment.header.bytes - self.offset || self.key_is_old() {
+        if bytes > self.segment.header.bytes - self.appender.end() || self.key_is_old() {
             self.roll(bytes)?;
         }
         let records = self.buffer.len() - BATCH_HEADER + crate::pki::seal::TAG_BYTES;
@@ -488,15 +492,16 @@ impl Wal {
         };
         self.previous = self.segment.seal(&mut header, &mut self.buffer);
         // The place is there already, but on a file system that copies what is written over.
-        let Self { ahead, segment, offset, buffer, .. } = self;
-        ahead.with_room(|| segment.file.write_at(*offset, buffer)).doing("write", &segment.path)?;
+        let Self { ahead, segment, appender, buffer, .. } = self;
+        let offset = appender.end();
+        ahead.with_room(|| appender.append(buffer)).doing("write", &segment.path)?;
         if !planted(Fault::WriteNotSynced) {
             self.segment.file.sync_data().doing("sync", &self.segment.path)?;
         }
-        self.reader.lock().append(self.offset, bytes, self.effect);
+        self.reader.lock().append(offset, bytes, self.effect);
+        self.ahead.used(self.appender.end());
         self.durable = now;
         self.next_number += 1;
-        self.offset += bytes;
         written.bytes += bytes;
         written.batches += 1;
         self.effect = Effect::default();
@@ -525,12 +530,12 @@ impl Wal {
             state: self.durable,
         };
         let (disk, dir, key) = (self.disk.as_ref(), self.dir.as_path(), self.keys.newest());
-        self.segment = begin.segment(disk, dir, &key, &self.options, &mut self.entropy, &mut self.ahead)?;
+        (self.segment, self.appender) =
+            begin.segment(disk, dir, &key, &self.options, &mut self.entropy, &mut self.ahead)?;
         self.key = key;
         let (newest, sequence) = (&self.newest, self.segment.header.sequence);
         self.ahead.with_room(|| newest.write(sequence)).doing("write", &dir.join(NEWEST))?;
         newest.sync(dir)?;
-        self.offset = SECTOR;
         self.reader.lock().push(self.segment.clone());
         self.ahead.order();
         Ok(())
@@ -555,7 +560,7 @@ impl Begin {
         options: &Options,
         entropy: &mut Source,
         ahead: &mut Ahead,
-    ) -> Result<Arc<Segment>, WalError> {
+    ) -> Result<(Arc<Segment>, Appender), WalError> {
         let mut salt = [0; crate::pki::seal::SALT_BYTES];
         entropy.0.fill(&mut salt);
         let header = SegmentHeader {
@@ -573,13 +578,14 @@ impl Begin {
         };
         let file = ahead.take()?;
         let (spare, path) = (dir.join(SPARE), dir.join(segment::name(self.sequence)));
-        ahead.with_room(|| file.write_at(0, &header.encode())).doing("write", &spare)?;
+        let mut appender = Appender::new(disk, &spare, file.clone(), header.bytes);
+        ahead.with_room(|| appender.append(&header.encode())).doing("write", &spare)?;
         file.sync_data().doing("sync", &spare)?;
         disk.rename(&spare, &path).doing("rename a file to", &path)?;
         if !planted(Fault::SegmentNameNotSynced) {
             disk.sync_dir(dir).doing("sync", dir)?;
         }
-        Ok(Arc::new(Segment::new(dir, header, file, key)))
+        Ok((Arc::new(Segment::new(dir, header, file, key)), appender))
     }
 }
 

@@ -23,8 +23,9 @@ fn check(before: u64, sectors: usize, mask: usize) {
     let segment = pair.segments().pop().unwrap();
     let written = pair.disk.bytes(&segment);
     pair.disk = pair.disk.crash(usize::MAX, |path, sector| {
-        assert!(*path == *segment && (first..first + sectors).contains(&sector));
-        mask & 1 << (sector - first) != 0
+        assert!(*path == *segment && (first / 8 * 8..(first + sectors).next_multiple_of(8)).contains(&sector));
+        // The rest of its pages is written too, and must be what it was.
+        !(first..first + sectors).contains(&sector) || mask & 1 << (sector - first) != 0
     });
     if mask == all {
         pair.model.apply(&group[0]);

@@ -239,6 +239,10 @@ impl Disk for TestDisk {
         Ok(Arc::new(TestFile { disk: self.clone(), contents: self.find(path)? }))
     }
 
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn File>> {
+        self.open(path).ok()
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.find(from)?;
         self.rename_all(Rename::Move(from.to_owned(), to.to_owned()))

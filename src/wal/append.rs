@@ -1,0 +1,203 @@
+//! Writes a segment from its beginning on, past the page cache on file systems that are known to allow it.
+//!
+//! The log is written once and hardly ever read. In the page cache it would push out what others need, and to put it there and
+//! find it again for the sync is a third of the processor time of a write. The disk sees the same either way: whole pages, the
+//! first with what the write before left in it, the last filled up with the zeros that stand there.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::sys::files::{DIRECT_ALIGN, Disk, File};
+
+/// The most bytes of one direct write, and so of the memory that they are copied to: a full batch, wherever it begins.
+const PIECE: usize = super::BATCH_BYTES + 2 * DIRECT_ALIGN;
+
+/// The writing end of a file whose rest is to be zeros. What it writes is durable once the file is synced.
+pub(super) struct Appender {
+    file: Arc<dyn File>,
+    direct: Option<Direct>,
+    end: u64,
+}
+
+impl Appender {
+    /// For `file`, which is at `path` and `len` bytes long.
+    pub(super) fn new(disk: &dyn Disk, path: &Path, file: Arc<dyn File>, len: u64) -> Self {
+        // Else its last page would make the file longer.
+        let direct = disk.open_direct(path).filter(|_| len.is_multiple_of(DIRECT_ALIGN as u64));
+        Self { file, direct: direct.map(|file| Direct { file, begun: Vec::new(), memory: Vec::new() }), end: 0 }
+    }
+
+    /// Bytes appended so far.
+    pub(super) const fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// After an error the end is where it was, and the same bytes may be appended again.
+    pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self.direct.as_mut().map(|direct| direct.write_at(self.end, bytes)) {
+            // Some file systems say only now that they cannot, or that they need larger blocks.
+            Some(Err(error)) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
+                log::debug!("the log is written through the page cache: {error}");
+                self.direct = None;
+                self.file.write_at(self.end, bytes)?;
+            }
+            Some(written) => written?,
+            None => self.file.write_at(self.end, bytes)?,
+        }
+        self.end += bytes.len() as u64;
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for Appender {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Appender").field("end", &self.end).field("direct", &self.direct.is_some()).finish()
+    }
+}
+
+struct Direct {
+    file: Arc<dyn File>,
+    /// What stands before the end in the page that the end is in.
+    begun: Vec<u8>,
+    /// Has an aligned part as long as the longest piece so far.
+    memory: Vec<u8>,
+}
+
+impl Direct {
+    fn write_at(&mut self, end: u64, mut bytes: &[u8]) -> io::Result<()> {
+        let longest = (self.begun.len() + bytes.len()).next_multiple_of(DIRECT_ALIGN).min(PIECE);
+        if self.memory.len() < longest + DIRECT_ALIGN {
+            self.memory = vec![0; longest + DIRECT_ALIGN];
+        }
+        let skipped = self.memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN;
+        let piece = &mut self.memory[skipped..skipped + longest];
+        let (mut offset, mut filled) = (end - self.begun.len() as u64, self.begun.len());
+        piece[..filled].copy_from_slice(&self.begun);
+        while let Some((part, rest)) = bytes.split_at_checked(longest - filled).filter(|(_, rest)| !rest.is_empty()) {
+            piece[filled..].copy_from_slice(part);
+            self.file.write_at(offset, piece)?;
+            (offset, filled, bytes) = (offset + longest as u64, 0, rest);
+        }
+        let used = filled + bytes.len();
+        let pages = &mut piece[..used.next_multiple_of(DIRECT_ALIGN)];
+        pages[filled..used].copy_from_slice(bytes);
+        pages[used..].fill(0);
+        self.file.write_at(offset, pages)?;
+        pages[used - used % DIRECT_ALIGN..used].clone_into(&mut self.begun);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+    use super::*;
+    use crate::sys::entropy::{Entropy as _, SeededEntropy};
+    use crate::sys::files::{self, RealDisk};
+
+    /// Takes what a direct file takes, whatever the file system of the tests, and fails once.
+    #[derive(Debug)]
+    struct Strict {
+        file: Arc<dyn File>,
+        writes_before_error: AtomicUsize,
+        error: io::ErrorKind,
+    }
+
+    impl File for Strict {
+        fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+            assert_eq!([offset as usize, bytes.len(), bytes.as_ptr().addr()].map(|it| it % DIRECT_ALIGN), [0; 3]);
+            match self.writes_before_error.fetch_sub(1, SeqCst) {
+                0 => Err(self.error.into()),
+                _ => self.file.write_at(offset, bytes),
+            }
+        }
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<()> {
+            unreachable!()
+        }
+        fn sync_data(&self) -> io::Result<()> {
+            unreachable!()
+        }
+        fn len(&self) -> io::Result<u64> {
+            unreachable!()
+        }
+        fn allocate(&self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    /// Fills a file of this length, and reads all of it through the page cache after every step. Gives the errors.
+    fn check(len: usize, fault: Option<(usize, io::ErrorKind)>) -> Vec<io::ErrorKind> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let file = RealDisk.create(&path).unwrap();
+        file.allocate(len as u64).unwrap();
+        let mut appender = Appender::new(&RealDisk, &path, file.clone(), len as u64);
+        if let Some((writes, error)) = fault {
+            let file = Arc::new(Strict { file, writes_before_error: writes.into(), error });
+            appender.direct = Some(Direct { file, begun: Vec::new(), memory: Vec::new() });
+        }
+        let (mut expected, mut errors, mut entropy) = (vec![0; len], Vec::new(), SeededEntropy::new(1));
+        for step in [512, 512, 3072, 4096, PIECE, 5120, 2 * PIECE + 512, 512, len] {
+            let end = appender.end() as usize;
+            let bytes = &mut expected[end..len.min(end + step)];
+            entropy.fill(bytes);
+            while let Err(error) = appender.append(bytes) {
+                errors.push(error.kind());
+            }
+            assert!(files::read(&RealDisk, &path).unwrap() == expected, "{step} bytes at {end}, {fault:?}");
+        }
+        errors
+    }
+
+    #[test]
+    fn a_reader_finds_what_was_appended_and_zeros_after_it() {
+        assert_eq!(check(4 * PIECE, None), []);
+        assert_eq!(check(4 * PIECE + 512, None), []);
+    }
+
+    #[test]
+    fn a_reader_that_keeps_reading_the_end_is_never_shown_what_stood_there_before() {
+        const LEN: usize = 1 << 20;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let file = RealDisk.create(&path).unwrap();
+        file.allocate(LEN as u64).unwrap();
+        let (mut appender, end) = (Appender::new(&RealDisk, &path, file.clone(), LEN as u64), AtomicUsize::new(0));
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                for _ in 0..LEN / 1024 {
+                    appender.append(&[7; 1024]).unwrap();
+                    end.store(appender.end() as usize, SeqCst);
+                }
+            });
+            while !writer.is_finished() {
+                let Some(offset) = end.load(SeqCst).checked_sub(1024) else { continue };
+                let mut read = [0; 1024];
+                file.read_at(offset as u64, &mut read).unwrap();
+                assert!(read == [7; 1024], "at {offset}");
+            }
+        });
+        file.sync_data().unwrap();
+        assert!(files::read(&RealDisk, &path).unwrap() == vec![7; LEN]);
+    }
+
+    #[test]
+    fn what_a_full_disk_refused_can_be_appended_again() {
+        for writes in 0..11 {
+            assert_eq!(check(4 * PIECE, Some((writes, io::ErrorKind::StorageFull))), [io::ErrorKind::StorageFull]);
+        }
+    }
+
+    #[test]
+    fn a_file_system_that_refuses_direct_writes_gets_others() {
+        for writes in 0..11 {
+            assert_eq!(check(4 * PIECE, Some((writes, io::ErrorKind::InvalidInput))), []);
+        }
+    }
+}
