@@ -16,6 +16,9 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
 
 use super::{DecodeError, Reader};
 
+/// Bytes of an entry beside its data and context.
+const ENTRY_HEADER: usize = 25;
+
 /// Appends `message` to a frame body.
 pub fn encode_into(message: &Message, out: &mut Vec<u8>) {
     let start = out.len();
@@ -42,6 +45,7 @@ pub fn encode_into(message: &Message, out: &mut Vec<u8>) {
         _ => out.push(0),
     }
     put_length(out, message.entries.len());
+    out.reserve(message.entries.iter().map(|entry| ENTRY_HEADER + entry.data.len() + entry.context.len()).sum());
     for entry in &message.entries {
         out.push(entry.entry_type as u8);
         out.extend_from_slice(&entry.term.to_le_bytes());
@@ -111,8 +115,8 @@ fn decode(body: &Bytes, message: &[u8]) -> Result<Message, DecodeError> {
         _ => return Err(DecodeError::Unknown("raft snapshot flag")),
     }
     let count = reader.u32()?;
-    // The smallest entry is 25 bytes: a count that cannot be is refused before memory is taken for it.
-    if count as usize > reader.0.len() / 25 {
+    // A count that cannot be is refused before memory is taken for it.
+    if count as usize > reader.0.len() / ENTRY_HEADER {
         return Err(DecodeError::Truncated);
     }
     let mut entries = Vec::with_capacity(count as usize);

@@ -264,6 +264,7 @@ impl<'a> Starter<'a> {
                 node_id: self.identity.node_id,
                 lineage,
                 profile: self.file.profile,
+                pace: Default::default(),
                 seed: self.identity.node_id.0 as u64,
                 nonce: self.identity.nonce,
                 log,

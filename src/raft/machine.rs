@@ -12,6 +12,7 @@ mod inbound;
 mod leadership;
 mod links;
 mod membership;
+mod pace;
 mod ready;
 mod requests;
 mod snapshots;
@@ -26,6 +27,8 @@ use raft::{
     Config, GetEntriesContext, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole, Storage as _,
 };
 
+pub use self::pace::Pace;
+use self::pace::Pacing;
 use super::failover::{self, Failover};
 use super::journal::{Cause, Happened};
 use super::orders::{Orders, Proposed, Transfer, Wanted, WantedKind};
@@ -110,6 +113,8 @@ pub struct Options {
     pub lineage: Lineage,
     /// Timing.
     pub profile: Profile,
+    /// When batches are made larger.
+    pub pace: Pace,
     /// Spreads election timeouts.
     pub seed: u64,
     /// Random per process: makes read contexts unique.
@@ -199,6 +204,7 @@ pub struct Machine {
     /// Answers to a campaign that came before the report that the campaign could leave.
     early_votes: Vec<Message>,
 
+    pacing: Pacing,
     proposing: Vec<(Token, Bytes)>,
     pending: VecDeque<(Index, Term, Token)>,
     reads: Reads,
@@ -319,6 +325,7 @@ impl Machine {
             installing: None,
             installed_early: None,
             early_votes: Vec::new(),
+            pacing: Pacing::new(options.pace, config.max_inflight_msgs, now, last.index),
             proposing: Vec::new(),
             pending: VecDeque::new(),
             reads: Reads::new(options.nonce),
@@ -444,24 +451,32 @@ impl Machine {
         self.set_election_timeout();
     }
 
-    /// Ends a batch of events: proposes what was collected, runs raft-rs's ready loop, and gives all effects since the
-    /// last call.
+    /// Ends a batch of events: proposes what was collected unless it waits for more ([`Pace`]), runs raft-rs's ready loop,
+    /// and gives all effects since the last call.
     pub fn finish(&mut self, now: Instant) -> Effects {
         let (seed, id) = (self.seed, self.raft_id.0);
         let jitter = || failover::spread(seed, id, now.as_nanos(), 2);
         if self.failover.due(now, jitter) && self.node.raft.leader_id == 0 {
             self.campaign(self.failover.cause());
         }
-        self.propose_collected();
+        self.pacing.count(now, self.node.raft.raft_log.last_index());
+        let lingers = self.batch_lingers(now);
+        if !lingers {
+            self.propose_collected();
+        }
         self.propose_membership();
-        self.begin_reads(now);
-        self.tell_commit(now);
+        if !lingers {
+            self.begin_reads(now);
+            self.tell_commit(now);
+        }
+        self.end_sparing(now);
         self.run_ready_loop(now);
-        if self.reads.can_begin() && self.can_read() {
+        if !lingers && self.reads.can_begin() && self.can_read() {
             // A round that others waited for has just ended.
             self.begin_reads(now);
             self.run_ready_loop(now);
         }
+        self.begin_sparing(now);
         self.hand_to_apply(now);
         self.note_leadership(now);
         self.note_role();
@@ -484,7 +499,12 @@ impl Machine {
     pub fn deadline(&self) -> Option<Instant> {
         // A retry that is due and cannot be made must not keep the caller spinning.
         let retry = self.reads.next_retry(READ_RETRY).filter(|_| self.can_read());
-        [self.failover.deadline(), retry, self.fence_deadline(), self.commit_due].into_iter().flatten().min()
+        // Both go with a batch that lingers.
+        let [retry, commit] = [retry, self.commit_due].map(|due| due.filter(|_| !self.pacing.has_batch()));
+        [self.failover.deadline(), retry, self.fence_deadline(), commit, self.pacing.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Time from one [`Event::Tick`] to the next. A leader has nothing to do between two heartbeats.
@@ -517,7 +537,9 @@ impl Machine {
     }
 
     fn send(&mut self, message: Message) {
-        if let Some(outgoing) = self.address(message) {
+        if !self.pacing.spares(&message)
+            && let Some(outgoing) = self.address(message)
+        {
             self.effects.messages.push(outgoing);
         }
     }
@@ -718,6 +740,7 @@ mod tests {
             node_id: NodeId(1),
             lineage: Lineage(1),
             profile: Profile::Lan,
+            pace: Pace::default(),
             seed: 1,
             nonce: 1,
             log,

@@ -10,11 +10,13 @@
 //! - A proposal gets exactly one answer: the outcome from apply, or [`Reply::NotLeader`], [`Reply::Overloaded`], [`Reply::Refused`], [`Reply::Lost`] (certainly not
 //!   applied) or [`Reply::Uncertain`] (leadership ended while it was in the log).
 //! - No vote and no acknowledgement leaves before what it rests on is synced: such messages travel with the [`Persist`]
-//!   that they wait for. A leader's appends leave at once when its term is durable, which a sole voter's is not at first.
+//!   that they wait for. A leader's appends wait for no sync once its term is durable, which a sole voter's is not at first.
 //!   Heartbeat and read-index answers leave at once when the term they carry is durable; else a slow disk would silence a
 //!   follower and depose a healthy leader.
 //! - A membership change is handed to apply only after its commit is synced, apply decides it, and raft-rs learns of it
 //!   before anything after it is applied.
+//! - Above 5,000 changes a second a proposal or read may wait 2 ms for company, and a follower that the majority does not need
+//!   is up to 8 ms behind ([`machine::Pace`]).
 //! - Leadership is announced only after the term's own first entry is applied.
 //!
 //! What raft-rs leaves out and is added here: validation of peers' messages (`validate`), rounds that share many reads
@@ -37,7 +39,6 @@
 //! | 128, 64 or 32 sockets in a turn of the socket thread instead of all, so that the other stages begin sooner | 512 clients: both processors are at work in 58 % of the time instead of 44, and the rate is the same, because they are two threads of one core: thrown out. On two separate cores it costs: 59,000/s with all, 52,000 with 64, 45,000 with 8 |
 //! | sockets asked 4 or 30 times, with a yield between, before the socket thread sleeps | two separate cores, 128 clients: 4 nothing beyond noise, 30 a tenth less: thrown out |
 //! | the answer made of what was proposed, not of the request decoded again | kept: a fifth of the socket thread's instructions |
-//! | new proposals held until earlier ones are committed, so that batches grow | nothing at 128 clients, 5 % of processor at 16: thrown out |
 //! | on two separate cores: followers' answers read before clients' requests, and Raft woken between; outcomes handed over in parts of 64 or 24 while the rest is applied | 42,400/s with 128 clients and 54,700 with 512; 41,700 and 51,300 with the first, nothing beyond noise with the second: thrown out |
 //! | what goes to other managers written last in a turn of the socket thread, after the answers to clients, because a manager of the same machine takes the processor from this thread when it wakes | kept: 128 clients 33,900/s before and 35,500 after, means of ten pairs; 16 clients 3 % more in four; first, it gave nothing |
 //! | threads that do not take a processor from another when they wake (`SCHED_BATCH`, by `chrt -b 0`) | 128 clients a tenth more, 16 some percent; but beside two busy processes of others a lone write takes 8 ms where it took 0.6: thrown out |
@@ -47,6 +48,9 @@
 //! | one round of reads under way at a time, where up to four are | half the heartbeats, and with 16, 128 and 512 clients nothing beyond noise: thrown out |
 //! | proposals queued without a box each, their commands encoded many to an allocation, and an update made without a copy of the old payload; with that the two next to last rows of `apply` | kept: 128 clients 82.2 µs of processor an update, on three managers, before and 80.1 after, means of sixteen pairs in turn on two swarms (2.5 % less, good to 1.3) |
 //! | threads tied to cores: the socket threads to one and the others to the other, or each manager to one | nothing beyond noise, by `taskset` in three ways. A fifth of the two cores is idle at 128 and at 512 clients, most of it while a thread that could run waits for the other core: above 70 % of load Linux does not look for an idle core that a woken thread could have |
+//! | a few proposals held until earlier ones are committed, while busy (`pace`) | kept: 128 clients 2 % by itself, 12 % with the log's direct writes (`wal`), in thirty runs in turn |
+//! | followers beyond a majority get their entries every 8 ms, while busy (`pace`) | kept: 16 clients 10,950/s without and 13,470 with it, p99 7.7 and 3.9 ms, in forty runs in turn; 128 clients 0 to 4 % more, and 4 µs less of processor. 4 ms give the same rate there |
+//! | on top of these: followers that apply every 8 ms, or at a lower priority; the log thread at a higher one; `SCHED_BATCH`; threads tied to cores; all turns in place; mimalloc | each within 3 %, in 36 to 70 runs in turn: thrown out |
 //!
 //! Not here: disk (`wal`), sockets (`net`), what an entry means (`apply`).
 

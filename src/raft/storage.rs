@@ -286,7 +286,7 @@ impl LogView {
 fn limit(entries: impl Iterator<Item = Entry>, max_bytes: Option<u64>) -> Vec<Entry> {
     let max_bytes = max_bytes.unwrap_or(u64::MAX);
     let mut bytes = 0;
-    let mut taken = Vec::new();
+    let mut taken = Vec::with_capacity(entries.size_hint().0.min(KEPT_SLOTS));
     for entry in entries {
         bytes += entry_bytes(&entry);
         if bytes > max_bytes && !taken.is_empty() {

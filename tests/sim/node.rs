@@ -9,7 +9,7 @@ use raft::eraftpb::Entry;
 use skep::apply::{Applier, ApplyError, Effect};
 use skep::node::greeting::Greetings;
 use skep::pki::seal::DataKey;
-use skep::raft::machine::{Durable, Machine, Options};
+use skep::raft::machine::{Durable, Machine, Options, Pace};
 use skep::raft::recover::{self, RecoverError, Snapshots};
 use skep::raft::{Applied, Outgoing, Replicated, Stop, Token};
 use skep::store::State;
@@ -190,6 +190,16 @@ pub struct Layout {
     pub ring_bytes: usize,
 }
 
+impl Layout {
+    /// Simulated clients are too few to make a leader busy. Under every third seed a single change does.
+    fn pace(&self) -> Pace {
+        match self.seed % 3 {
+            0 => Pace { busy_entries: 1, window: Duration::from_millis(50), batch: 3, ..Pace::default() },
+            _ => Pace::default(),
+        }
+    }
+}
+
 pub fn data_key() -> DataKey {
     DataKey::generate(&mut SeededEntropy::new(77))
 }
@@ -256,6 +266,7 @@ impl Node {
                 node_id: self.id,
                 lineage,
                 profile: Profile::Lan,
+                pace: layout.pace(),
                 seed: layout.seed,
                 nonce,
                 log: recovery.log,

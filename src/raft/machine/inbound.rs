@@ -80,6 +80,7 @@ impl Machine {
             MessageType::MsgAppend if self.is_over_budget() || self.has_no_room_for(&message) => return,
             // A sole voter needs nobody's leave to lead, and raft-rs panics when it wins with a Ready unsynced.
             MessageType::MsgTimeoutNow if self.is_installing() || self.is_sole_voter() => return,
+            MessageType::MsgReadIndex => self.pacing.follower_reads(now),
             MessageType::MsgSnapshot => return self.on_snapshot_offer(now, from, message),
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse
                 if self.is_candidate()

@@ -32,7 +32,10 @@ impl Machine {
                     self.pending.push_back((Index(first.0 + offset as u64), term, token));
                 }
             }
-            None if self.is_leader() => self.effects.replies.extend(tokens.into_iter().map(Reply::Overloaded)),
+            // A hand-over may have begun since they were collected: then they are for the next leader.
+            None if self.is_leader() && self.node.raft.lead_transferee.is_none() => {
+                self.effects.replies.extend(tokens.into_iter().map(Reply::Overloaded))
+            }
             None => self.effects.replies.extend(tokens.into_iter().map(Reply::NotLeader)),
         }
     }

@@ -239,6 +239,7 @@ impl Harness {
             node_id: node(own),
             lineage: LINEAGE,
             profile: Profile::Lan,
+            pace: Default::default(),
             seed: 5,
             nonce: 6,
             log: LogView::new(base, runs, last, kept.clone(), mark, &configuration, stored),

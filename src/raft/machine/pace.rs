@@ -1,0 +1,313 @@
+//! Fewer and larger batches while the log grows fast.
+//!
+//! A batch costs each manager a message, a sync and several wake-ups, however little is in it. While few changes come, each goes
+//! out at once. While a leader is [busy](Pace::busy_entries):
+//!
+//! - *Group commit.* A few proposals wait until those before them are committed, and rounds of reads leave with them.
+//! - *Thrifty replication* (Moraru et al., "There Is More Consensus in Egalitarian Parliaments", SOSP 2013). The followers that
+//!   answered first, enough for a majority, get every batch. The others are *spared*: they get many as one. Each time all race
+//!   again, so that a follower that stalls holds up commits once, for [`Pace::lag`].
+//!
+//! Messages are delayed or left out, as a network might do it, and each delay has a deadline. What counts as committed, and
+//! which read as confirmed, is raft-rs's decision alone.
+
+use super::*;
+
+/// When batches are made larger, and what that may cost in time.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// A leader is busy for [`Self::window`] after its log has grown by so many entries in no more than that.
+    pub busy_entries: u64,
+    /// See [`Self::busy_entries`].
+    pub window: Duration,
+    /// So many proposals are a batch that waits for nothing.
+    pub batch: usize,
+    /// The longest that fewer wait, and reads.
+    pub linger: Duration,
+    /// The longest that entries wait for a spared follower.
+    pub lag: Duration,
+}
+
+impl Default for Pace {
+    /// Busy from 5,000 changes a second. The simulator, whose clients are slower, has other numbers.
+    fn default() -> Self {
+        let ms = Duration::from_millis;
+        Self { busy_entries: 100, window: ms(20), batch: 32, linger: ms(2), lag: ms(8) }
+    }
+}
+
+/// What waits, and until when.
+#[derive(Debug, Default)]
+pub(super) struct Pacing {
+    pace: Pace,
+    /// How many appends may be on their way to a follower that is not spared.
+    max_inflight: usize,
+    /// When the log ended where: growth is counted from there.
+    counted: (Instant, u64),
+    busy_until: Instant,
+    /// Of the proposals and reads that wait.
+    batch_due: Option<Instant>,
+    /// Of the entries that wait for those in `spared`.
+    spared_due: Option<Instant>,
+    spared: Vec<u64>,
+    /// An entry that was sent to all: those who commit it are the fastest.
+    race: u64,
+    /// Nobody is spared before this, because a follower has readers, who wait for the entries.
+    readers_until: Instant,
+}
+
+impl Pacing {
+    pub(super) fn new(pace: Pace, max_inflight: usize, now: Instant, last: Index) -> Self {
+        Self { pace, max_inflight, counted: (now, last.0), ..Self::default() }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        [self.batch_due, self.spared_due].into_iter().flatten().min()
+    }
+
+    /// Whether proposals or reads wait for more.
+    pub(super) const fn has_batch(&self) -> bool {
+        self.batch_due.is_some()
+    }
+
+    /// The log ends here now.
+    pub(super) fn count(&mut self, now: Instant, last: u64) {
+        let (since, before) = self.counted;
+        if now.since(since) > self.pace.window {
+            self.counted = (now, last);
+        } else if last >= before + self.pace.busy_entries {
+            (self.counted, self.busy_until) = ((now, last), now + self.pace.window);
+        }
+    }
+
+    /// A follower has asked for a round of reads.
+    pub(super) fn follower_reads(&mut self, now: Instant) {
+        self.readers_until = now + self.pace.window;
+    }
+
+    /// Whether a message is left out: a round of reads needs no more than a majority either.
+    pub(super) fn spares(&self, message: &Message) -> bool {
+        message.msg_type == MessageType::MsgHeartbeat
+            && !message.context.is_empty()
+            && self.spared.contains(&message.to)
+    }
+}
+
+impl Machine {
+    /// Whether the proposals and reads that were collected wait for more.
+    pub(super) fn batch_lingers(&mut self, now: Instant) -> bool {
+        let log = &self.node.raft.raft_log;
+        // A sole voter sends nothing, and its log makes one batch of what comes during a sync.
+        let wanted = self.leads_busily(now)
+            && !self.is_sole_voter()
+            && log.committed < log.last_index()
+            && self.proposing.len() < self.pacing.pace.batch
+            && (!self.proposing.is_empty() || self.reads.can_begin());
+        let due = self.pacing.batch_due.unwrap_or(now + self.pacing.pace.linger);
+        self.pacing.batch_due = (wanted && now < due).then_some(due);
+        self.pacing.has_batch()
+    }
+
+    /// Spares the voters that a majority does not need, once the race has shown which.
+    pub(super) fn begin_sparing(&mut self, now: Instant) {
+        let raft = &self.node.raft;
+        if !self.may_spare(now) {
+            self.pacing.race = raft.raft_log.last_index();
+            return;
+        }
+        if self.pacing.spared_due.is_some() || raft.raft_log.committed < self.pacing.race {
+            return;
+        }
+        let others = self.voters().map(|member| member.raft_id.0).filter(|id| *id != self.raft_id.0);
+        let mut others: Vec<_> = others.filter_map(|id| Some((id, raft.prs().get(id)?))).collect();
+        others.sort_by_key(|(_, progress)| std::cmp::Reverse(progress.matched));
+        // One that is catching up needs all that it can get.
+        let spared = others.iter().skip(self.voters().count() / 2).filter(|(_, progress)| {
+            progress.state == ProgressState::Replicate && progress.next_idx > raft.raft_log.last_index()
+        });
+        self.pacing.spared.extend(spared.map(|(id, _)| id));
+        for id in &self.pacing.spared {
+            self.node.raft.adjust_max_inflight_msgs(*id, 0);
+            self.pacing.spared_due = Some(now + self.pacing.pace.lag);
+        }
+    }
+
+    /// Sends the spared followers what they lack, if it is time.
+    pub(super) fn end_sparing(&mut self, now: Instant) {
+        if self.pacing.spared_due.is_none_or(|due| now < due && self.may_spare(now)) {
+            return;
+        }
+        let leads = self.is_leader();
+        let raft = &mut self.node.raft;
+        (self.pacing.spared_due, self.pacing.race) = (None, raft.raft_log.last_index());
+        for id in self.pacing.spared.drain(..) {
+            // Also when leadership is over: raft-rs would keep the limit for the next term.
+            raft.adjust_max_inflight_msgs(id, self.pacing.max_inflight);
+            // One append at least, which tells what is committed; more while they have entries and room on the line.
+            let mut before = None;
+            while let Some(next) = raft.prs().get(id).map(|progress| progress.next_idx)
+                && leads
+                && before.is_none_or(|before| before < next && next <= raft.raft_log.last_index())
+            {
+                raft.send_append(id);
+                before = Some(next);
+            }
+        }
+        if raft.pending_read_count() > 0 {
+            raft.ping();
+        }
+    }
+
+    fn may_spare(&self, now: Instant) -> bool {
+        self.leads_busily(now) && now >= self.pacing.readers_until
+    }
+
+    fn leads_busily(&self, now: Instant) -> bool {
+        now < self.pacing.busy_until && self.is_leader() && self.node.raft.lead_transferee.is_none() && !self.stopping
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use MessageType::*;
+
+    use super::*;
+
+    /// Member 1, whose disk takes no time.
+    struct Leader {
+        machine: Machine,
+        now: Instant,
+        replies: Vec<Reply>,
+    }
+
+    impl Leader {
+        /// Of so many voters, after so many changes that the last ones of them, a majority with it, have answered.
+        fn after(voters: u64, changes: u64) -> Self {
+            let now = Instant::from_nanos(1_000_000_000);
+            let mut leader = Self { machine: super::super::tests::machine(now, voters), now, replies: Vec::new() };
+            leader.win(voters);
+            leader.propose(changes);
+            (voters / 2 + 2..=voters).for_each(|from| drop(leader.hear(from, MsgAppendResponse)));
+            leader
+        }
+
+        fn win(&mut self, voters: u64) {
+            self.machine.node.raft.become_candidate();
+            self.turn([]);
+            for kind in [MsgRequestVoteResponse, MsgAppendResponse] {
+                (2..=voters).for_each(|from| drop(self.hear(from, kind)));
+            }
+        }
+
+        /// What is sent: to whom, and how many entries or a round of reads.
+        fn turn(&mut self, events: impl IntoIterator<Item = Event>) -> String {
+            events.into_iter().for_each(|event| self.machine.step(self.now, event));
+            let effects = self.machine.finish(self.now);
+            assert!(self.machine.deadline().is_none_or(|due| due > self.now), "its thread would spin");
+            self.machine.step(self.now, Event::Persisted { number: self.machine.persist_number });
+            self.replies.extend(effects.replies);
+            let sent = effects.messages.iter().filter_map(|Outgoing { message, .. }| match message.msg_type {
+                MsgAppend if !message.entries.is_empty() => Some(format!("{}:{}", message.to, message.entries.len())),
+                MsgHeartbeat if !message.context.is_empty() => Some(format!("{}:read", message.to)),
+                _ => None,
+            });
+            let mut sent: Vec<_> = sent.collect();
+            sent.sort();
+            sent.join(" ")
+        }
+
+        fn propose(&mut self, count: u64) -> String {
+            self.turn((0..count).map(|token| Event::Propose { token, command: Bytes::from_static(b"x") }))
+        }
+
+        /// From a member that has the whole log.
+        fn hear(&mut self, from: u64, msg_type: MessageType) -> String {
+            let (term, index) = (self.machine.node.raft.term, self.machine.node.raft.raft_log.last_index());
+            let mut message = Message { msg_type, from, to: 1, term, index, ..Message::default() };
+            if msg_type == MsgReadIndex {
+                (message.term, message.index) = (0, 0);
+                message.entries.push(Entry { data: vec![1; 16].into(), ..Entry::default() });
+            }
+            self.turn([Event::Peer { from: NodeId(from.into()), message }])
+        }
+
+        /// Nothing happens but what the machine asks to be woken for.
+        fn wait(&mut self, time: Duration) -> String {
+            let (until, mut sent) = (self.now + time, String::new());
+            while let Some(due) = self.machine.deadline().filter(|due| *due <= until) {
+                self.now = due;
+                sent += &self.turn([]);
+            }
+            self.now = until;
+            sent
+        }
+    }
+
+    #[test]
+    fn a_leader_that_is_not_busy_sends_everything_to_everybody_at_once() {
+        let mut rested = Leader::after(3, 100);
+        rested.wait(Pace::default().window * 2);
+        assert_eq!(rested.machine.deadline(), None);
+        for mut leader in [Leader::after(3, 50), rested] {
+            assert_eq!([leader.propose(1), leader.propose(1)], ["2:1 3:1", "2:1 3:1"]);
+        }
+    }
+
+    #[test]
+    fn a_few_proposals_wait_for_the_commit_before_them_or_for_more_but_not_for_long() {
+        let mut leader = Leader::after(3, 100);
+        assert_eq!([leader.propose(1), leader.propose(1), leader.propose(1)], ["3:1", "", ""]);
+        assert_eq!(leader.hear(3, MsgAppendResponse), "3:2");
+        assert_eq!([leader.propose(31), leader.propose(1), leader.propose(1)], ["", "3:32", ""]);
+        assert_eq!(leader.turn([Event::Read { token: 9 }]), "");
+        assert_eq!(leader.wait(Pace::default().linger), "3:1 3:read");
+    }
+
+    #[test]
+    fn a_majority_gets_every_batch_and_the_others_get_many_as_one() {
+        let mut leader = Leader::after(5, 100);
+        assert_eq!([leader.propose(40), leader.propose(40)], ["4:40 5:40", "4:40 5:40"]);
+        assert_eq!(leader.wait(Pace::default().lag), "2:80 3:80");
+
+        let mut leader = Leader::after(3, 100);
+        leader.propose(20_000);
+        assert_eq!(leader.wait(Pace::default().lag), "2:20000", "more than raft-rs reads for one append");
+    }
+
+    #[test]
+    fn a_follower_that_stalls_holds_up_writes_and_reads_once() {
+        let mut leader = Leader::after(3, 100);
+        assert_eq!([leader.turn([Event::Read { token: 9 }]), leader.propose(40)], ["3:read", "3:40"]);
+        assert_eq!(leader.wait(Pace::default().lag), "2:40 2:read 3:read");
+        assert_eq!(leader.propose(40), "2:40 3:40", "nobody has won the race yet");
+        leader.hear(2, MsgAppendResponse);
+        assert_eq!(leader.propose(40), "2:40");
+    }
+
+    #[test]
+    fn a_follower_with_readers_is_not_spared() {
+        let mut leader = Leader::after(3, 100);
+        leader.propose(40);
+        assert!(leader.hear(2, MsgReadIndex).starts_with("2:40 2:read"));
+        leader.hear(3, MsgAppendResponse);
+        assert_eq!(leader.propose(40), "2:40 3:40");
+    }
+
+    #[test]
+    fn a_hand_over_waits_for_nothing_and_what_lingered_is_for_the_next_leader() {
+        let mut leader = Leader::after(3, 100);
+        assert_eq!([leader.propose(40), leader.propose(1)], ["3:40", ""]);
+        leader.machine.node.transfer_leader(2);
+        assert_eq!(leader.turn([]), "2:40");
+        assert_eq!(leader.replies, [Reply::NotLeader(0)]);
+    }
+
+    #[test]
+    fn who_was_spared_when_a_term_ended_is_served_in_the_next() {
+        let mut leader = Leader::after(3, 100);
+        leader.machine.node.raft.become_follower(5, 0);
+        leader.wait(Duration::from_secs(1));
+        leader.win(3);
+        assert_eq!(leader.propose(1), "2:1 3:1");
+    }
+}
