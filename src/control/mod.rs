@@ -259,6 +259,8 @@ impl Control {
             // That the caller reached this process, and that it is who its certificate says, is all that is asked.
             Call::Health => Step::Answer(encode(&Answer::Done)),
             Call::Snapshot => Step::Elsewhere,
+            // A leader that was deposed and does not know it would have a joiner seal its keys under one that nobody has any more.
+            Call::GetUnlockKey if !confirmed => Step::Barrier,
             Call::GetUnlockKey => match self.store.view(query::unlock_key) {
                 Ok(answer) => Step::Answer(encode(&answer)),
                 Err(status) => Step::Refuse(status),

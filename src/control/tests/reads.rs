@@ -33,6 +33,13 @@ fn a_list_is_filtered_and_in_order_of_id() {
 }
 
 #[test]
+fn a_joiner_is_told_the_unlock_key_only_by_a_leader_that_is_confirmed() {
+    let (swarm, request) = (Swarm::ready(), incoming(Call::GetUnlockKey, envelope::encode(&())));
+    assert!(matches!(swarm.control.decide(&request, 0, false, 0), Step::Barrier));
+    assert!(matches!(swarm.control.decide(&request, 0, true, 0), Step::Answer(_)));
+}
+
+#[test]
 fn a_long_list_comes_in_pages() {
     let mut swarm = Swarm::new();
     let large = |number: u32| {
