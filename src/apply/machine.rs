@@ -11,7 +11,7 @@ use crate::sys::memory;
 use crate::types::api::Action;
 use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::log::{Command, StateHash};
-use crate::types::{Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Role, Term};
+use crate::types::{Change, Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Role, Term};
 
 /// Applies entries to the store. There is one per node: it is the only writer.
 #[derive(Debug)]
@@ -23,9 +23,23 @@ pub struct Applier {
 }
 
 /// The most entries that are read before the first of them is applied.
-const AHEAD: usize = 7;
+const AHEAD: usize = 32;
 /// The most bytes of them, but for the last one's.
 const AHEAD_BYTES: usize = 256 << 10;
+
+/// Entries with their commands, which any thread can read from them.
+#[derive(Debug)]
+pub struct Decoded {
+    entries: Vec<Entry>,
+    commands: Vec<Option<Command>>,
+}
+
+impl Decoded {
+    /// For [`Applier::apply_decoded`].
+    pub fn new(entries: Vec<Entry>) -> Result<Self, ApplyError> {
+        Ok(Self { commands: entries.iter().map(read).collect::<Result<_, _>>()?, entries })
+    }
+}
 
 /// What an entry did.
 #[derive(Clone, Debug, PartialEq)]
@@ -112,19 +126,40 @@ impl Applier {
     pub fn apply_all<'a>(
         &mut self,
         entries: impl IntoIterator<Item = &'a Entry>,
+        each: impl FnMut(&'a Entry, Effect),
+    ) -> Result<(), ApplyError> {
+        self.carry_out_all(entries.into_iter().map(|entry| (entry, read(entry))), each)
+    }
+
+    /// [`Self::apply_all`] for what another thread has decoded. What is left of it is best dropped there.
+    pub fn apply_decoded(&mut self, decoded: &mut Decoded) -> Result<(), ApplyError> {
+        let commands = decoded.commands.iter_mut().map(|command| match command {
+            // Their list stays: to free it here would take the lock of that thread's allocator for every entry.
+            Some(Command::Change(change)) => {
+                let mut operations = Vec::with_capacity(change.operations.len());
+                operations.append(&mut change.operations);
+                Some(Command::Change(Change { operations, ..*change }))
+            }
+            other => other.take(),
+        });
+        self.carry_out_all(decoded.entries.iter().zip(commands.map(Ok)), |_, _| {})
+    }
+
+    fn carry_out_all<'a>(
+        &mut self,
+        mut entries: impl Iterator<Item = (&'a Entry, Result<Option<Command>, ApplyError>)>,
         mut each: impl FnMut(&'a Entry, Effect),
     ) -> Result<(), ApplyError> {
-        let mut entries = entries.into_iter();
         let ahead = if self.store.view(State::is_out_of_cache) { AHEAD } else { 1 };
-        let mut read_ahead = Vec::with_capacity(ahead);
+        let mut read_ahead = Vec::with_capacity(ahead.min(entries.size_hint().0));
         loop {
             let mut bytes = 0;
             while read_ahead.len() < ahead
                 && bytes < AHEAD_BYTES
-                && let Some(entry) = entries.next()
+                && let Some((entry, command)) = entries.next()
             {
                 bytes += entry.data.len();
-                read_ahead.push((entry, read(entry)?));
+                read_ahead.push((entry, command?));
             }
             if read_ahead.is_empty() {
                 return Ok(());

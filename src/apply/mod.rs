@@ -30,7 +30,7 @@
 //! | one malloc arena, larger steps of growth, 256 free pieces of each size kept by each thread instead of 7 | nothing beyond noise |
 //! | ids in time order, so that new objects are neighbours | nothing, and ids that all begin alike |
 //! | applying a request of few entries on the thread that hands it in | kept: with Raft's turns in the same way, see `raft` |
-//! | a map of our own (`store`, radix) where `imbl`'s B-trees held objects by id and by name; and of up to seven entries the ways to what they will touch are gone side by side before the first of them is applied | kept: this thread alone 2.4 to 3.8 µs a create before, 2.4 to 3.0 after, the more the larger the store; three managers and 128 clients 14.3 µs a create on all of them before, 12.8 after, means of four pairs; updates the same. An object is found by id in 52 ns where 122 stood, by name in 105 where 156 did, all are listed in 300 µs where 220 stood (`cargo bench --bench store`, in turn). An earlier one, which also held remembered changes, had given nothing on processors that share a core |
+//! | a map of our own (`store`, radix) where `imbl`'s B-trees held objects by id and by name; and of several entries the ways to what they will touch are gone side by side before the first of them is applied | kept: this thread alone 2.4 to 3.8 µs a create before, 2.4 to 3.0 after, the more the larger the store; three managers and 128 clients 14.3 µs a create on all of them before, 12.8 after, means of four pairs; updates the same. An object is found by id in 52 ns where 122 stood, by name in 105 where 156 did, all are listed in 300 µs where 220 stood (`cargo bench --bench store`, in turn). An earlier one, which also held remembered changes, had given nothing on processors that share a core |
 //! | a resource in one allocation for name, kind and payload; keys of 16 and 12 bytes where names and change ids stood; ids aligned as their halves; the index by kind filled in two rounds | kept: 898 to 636 bytes resident for a resource with 100,000 (303 of them its own) and 5.3 to 4.3 µs for this thread alone, by `cargo bench --bench apply`; three managers 112 to 80 MB together with what `raft` keeps |
 //! | the object itself in the index of names, where its id stood; a resource of 64 bytes instead of 80, whose variant stands where a length needs no bits; remembered changes found by 32 bits of their ids instead of 64; with `raft`'s 256 KiB of entries that everyone has instead of 1 MiB | kept: three managers with 100,000 resources 77.0 to 77.9 MB before, 72.4 to 73.6 after (linked dynamically, as not released). On a slow day an object was found by name in 213 to 359 ns where 475 to 775 stood (`cargo bench --bench store`), and an update, which now goes down that tree too, cost the same within noise |
 //! | a resource's place among those of its kind in 16 bytes instead of 24 (`store`, by age), a remembered event in 80 instead of 112 | kept: three managers with 100,000 resources 69.4 to 70.3 MB before, 68.0 to 69.3 after (linked statically, in turn) |
@@ -51,25 +51,25 @@
 //! | objects fetched ahead in a state of 200 and more instead of 2000, their first line too | kept, with the same |
 //! | remembered changes found by 4096 queues, where a persistent B-tree holds them by bits of their ids | the apply threads of three managers 18.9 µs of processor an update before and 17.9 after, means of fourteen pairs in turn on two swarms; but ids that count up, which clients may choose, all come into one queue, and each change looks through it: thrown out |
 //! | secrets and template engines boxed, so that every object is 80 bytes smaller | kept: 197 to 164 MB resident with 150,000 resources |
+//! | remembered changes found by hash chains and a kind's resources kept in sorted runs, in the place of the B-trees above; 32 entries fetched ahead, each wait in a loop of its own; tree nodes without weak counts | kept: the apply threads of three managers 17.9 µs a create before, 15.0 after, in sixty runs in turn |
+//! | numbered names as neighbours in the index | kept: a start with a million of them 7 % sooner in four pairs, less than they differ; nothing sure in a swarm |
 //!
-//! Starting with a million changes behind the last snapshot, each a new resource of 256 bytes, takes 3.2 to 3.5 s (2.4 s on the
-//! faster machine that the steps before were measured on, where it had taken 3.6 to 3.9). What gave it:
+//! Starting with a million changes behind the last snapshot, each a new resource of 256 bytes, is mostly this work (the README has
+//! the times). What shortens it:
 //!
 //! - No digests of remembered changes that leave again, and no events that the watch ring would have no room for.
 //! - The map for objects and names. Before it, what was created waited in hash maps and went into `imbl`'s trees in order when the
 //!   log had ended; without that, and with the map, a start takes 3.26 s where it took 3.47 (means of three, in turn).
-//!
-//! Tried and thrown out: a thread that reads, opens and decodes ahead. It takes 30 % of the work off this one and gives nothing,
-//! neither on two processors that share their caches nor on two that do not (3.4 s and 3.4; with the map 3.7 and 3.5): what
-//! another thread made is as cold as what lies on the disk. Transparent huge pages gave nothing either.
+//! - A thread that reads, opens and decodes ahead ([`Decoded`]), and frees what it allocated: 2.2 s where 2.9 to 3.2 stand
+//!   without it. An earlier attempt at one had given nothing, and nor do transparent huge pages.
 //!
 //! Not here: whether an entry is committed (`raft`); what a change may do (`store`); recovery, which feeds the same
-//! entries to the same [`Applier`] without a thread.
+//! entries to the same [`Applier`] before its thread runs.
 
 mod machine;
 mod run;
 
-pub use machine::{Applier, ApplyError, Effect};
+pub use machine::{Applier, ApplyError, Decoded, Effect};
 pub use run::{Handle, Progress, Request, Work, spawn};
 
 use crate::codec::{DecodeError, envelope};

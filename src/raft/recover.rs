@@ -16,12 +16,13 @@ use std::sync::Arc;
 use ::raft::eraftpb::HardState;
 
 use super::storage::{LogView, SnapshotMark};
-use crate::apply::{Applier, ApplyError};
+use crate::apply::{Applier, ApplyError, Decoded};
 use crate::pki::Keyring;
 use crate::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
 use crate::sys::entropy::Entropy;
 use crate::sys::faults::{Fault, planted};
 use crate::sys::files::Disk;
+use crate::sys::thread;
 use crate::types::{Index, Lineage, Position, RaftId};
 use crate::wal::{
     self, LogReader, Persist, ReadError, Recovered, SnapshotMeta, SnapshotReader, SnapshotWriter, Wal, WalError,
@@ -29,6 +30,8 @@ use crate::wal::{
 
 /// Bytes of log read at once while it is applied.
 const REPLAY_BYTES: u64 = 1 << 20;
+/// Entries of a log that is worth a second thread.
+const LONG_LOG: u64 = 20_000;
 
 /// Where a manager's snapshots are, and what they are sealed with. Clones may go to other threads; all see a new key.
 #[derive(Clone, Debug)]
@@ -230,12 +233,21 @@ pub fn recover(
 
 /// Applies the entries of the log from `next` to `last`.
 pub fn replay(applier: &mut Applier, reader: &LogReader, mut next: Index, last: Index) -> Result<(), RecoverError> {
+    let is_long = last.0.saturating_sub(next.0) > LONG_LOG;
+    let mut batches = std::iter::from_fn(|| {
+        // Nothing is read after an error.
+        let from = std::mem::replace(&mut next, last.next());
+        (from <= last).then(|| {
+            let entries = reader.read(from, last.next(), REPLAY_BYTES)?;
+            let count = entries.len() as u64;
+            let decoded = Decoded::new(entries)?;
+            next = Index(from.0 + count);
+            Ok(decoded)
+        })
+    });
     applier.replay(last, |applier| {
-        while next <= last {
-            let entries = reader.read(next, last.next(), REPLAY_BYTES)?;
-            applier.apply_all(&entries, |entry, _| next = Index(entry.index).next())?;
-        }
-        Ok(())
+        let mut apply = |batch: &mut Decoded| Ok(applier.apply_decoded(batch)?);
+        if is_long { thread::pipe("replay", batches, apply) } else { batches.try_for_each(|batch| apply(&mut batch?)) }
     })
 }
 

@@ -1,8 +1,9 @@
 //! The resources of a kind, in a set that they enter in order of age.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use imbl::OrdSet;
+use imbl::{OrdMap, OrdSet};
 
 use super::{Objects, Stored};
 use crate::types::{ObjectId, Timestamp};
@@ -11,14 +12,18 @@ use crate::types::{ObjectId, Timestamp};
 /// random ids would each touch another leaf.
 pub(super) type Place = (Timestamp, ObjectId);
 
-/// How many wait for their place: enough to fill some of the tree's leaves, which have sixteen, and few to look through.
+/// How many wait for their place: few to look through.
 const YOUNG: usize = 64;
+/// The most shorts of a run, which every change of it copies.
+const RUN: usize = 64;
 
-/// Places of resources. A tree that is filled at its end splits each leaf that is full and never comes back to its first
-/// half; so new ones wait until there are enough to fill the leaves in two rounds, see [`twice`].
+/// Places of resources. New ones wait until there are enough to be worth a way down the tree.
 #[derive(Clone, Default)]
 pub(super) struct ByAge {
-    settled: OrdSet<Short>,
+    /// In order, in runs that do not overlap, each under its first.
+    settled: OrdMap<Short, Arc<[Short]>>,
+    /// How many shorts that is.
+    shorts: usize,
     /// Those that settled when another one had taken their short: next to none, for ids are random. They stay here when that
     /// one goes, and the short is free for the next.
     doubles: OrdSet<Place>,
@@ -51,19 +56,49 @@ impl ByAge {
         self.young.push(place);
         if self.young.len() == YOUNG {
             let mut young = std::mem::take(&mut self.young);
-            young.sort_unstable();
-            self.settle(&young);
+            self.settle(&mut young);
             young.clear();
             self.young = young;
         }
     }
 
-    /// Takes many at once, in order.
-    pub fn settle(&mut self, places: &[Place]) {
-        for place in twice(places) {
-            if self.settled.insert(Short::of(*place)).is_some() {
-                self.doubles.insert(*place);
+    /// Takes many at once.
+    pub fn settle(&mut self, places: &mut [Place]) {
+        places.sort_unstable_by_key(|place| Short::of(*place));
+        let mut places = &*places;
+        while let Some(last) = places.last() {
+            let run = self.take_run(Short::of(*last));
+            let (earlier, joining) = places.split_at(places.partition_point(|it| Some(&Short::of(*it)) < run.first()));
+            let (mut merged, mut old) = (Vec::with_capacity(run.len() + joining.len()), run.iter().copied().peekable());
+            for place in joining {
+                let short = Short::of(*place);
+                merged.extend(std::iter::from_fn(|| old.next_if(|old| *old <= short)));
+                if merged.last() == Some(&short) {
+                    self.doubles.insert(*place);
+                } else {
+                    merged.push(short);
+                }
             }
+            merged.extend(old);
+            self.put_runs(&merged);
+            places = earlier;
+        }
+    }
+
+    /// Takes out the run that a short belongs in; an empty one for a short before all others.
+    fn take_run(&mut self, short: Short) -> Arc<[Short]> {
+        let first = self.settled.get_prev(&short).map(|(first, _)| *first);
+        let run = first.and_then(|first| self.settled.remove(&first)).unwrap_or_default();
+        self.shorts -= run.len();
+        run
+    }
+
+    /// In runs of equal length: a full one and a rest would leave a run of one for each that joins the full one later.
+    fn put_runs(&mut self, shorts: &[Short]) {
+        if !shorts.is_empty() {
+            let length = shorts.len().div_ceil(shorts.len().div_ceil(RUN));
+            self.settled.extend(shorts.chunks(length).map(|run| (run[0], Arc::<[Short]>::from(run))));
+            self.shorts += shorts.len();
         }
     }
 
@@ -72,7 +107,9 @@ impl ByAge {
         if let Some(position) = self.young.iter().position(|young| *young == place) {
             self.young.swap_remove(position);
         } else if self.doubles.remove(&place).is_none() {
-            self.settled.remove(&Short::of(place));
+            let mut run = self.take_run(Short::of(place)).to_vec();
+            run.retain(|short| *short != Short::of(place));
+            self.put_runs(&run);
         }
     }
 
@@ -81,13 +118,14 @@ impl ByAge {
     }
 
     pub fn len(&self) -> usize {
-        self.young.len() + self.settled.len() + self.doubles.len()
+        self.young.len() + self.shorts + self.doubles.len()
     }
 
     /// The ids, in no order, without most of those before `from`; one may come more than once. `place_of` gives the place of
     /// an object that belongs here: others may have an id that begins in the same way.
     pub fn ids(&self, objects: &Objects, from: ObjectId, place_of: impl Fn(&Stored) -> Option<Place>) -> Vec<ObjectId> {
-        let mut shorts: Vec<_> = self.settled.iter().copied().filter(|short| *short.ids().end() >= from.0).collect();
+        let settled = self.settled.values().flat_map(|run| run.iter().copied());
+        let mut shorts: Vec<_> = settled.filter(|short| *short.ids().end() >= from.0).collect();
         // In the order of the objects, so that each is found near the one before.
         shorts.sort_unstable_by_key(|short| *short.ids().start());
         let mut ids: Vec<_> = self.doubles.iter().chain(&self.young).map(|(_, id)| *id).collect();
@@ -100,12 +138,8 @@ impl ByAge {
     }
 }
 
-/// Every second element, and then the others: the second round fills the halves that the first one left.
-pub(super) fn twice<T>(sorted: &[T]) -> impl Iterator<Item = &T> {
-    sorted.iter().step_by(2).chain(sorted.iter().skip(1).step_by(2))
-}
-
-/// [`twice`] for what has not been taken out yet, which it takes.
+/// Takes every second element that is still there, and then the others: a tree that is filled at its end leaves its leaves half
+/// full, and the second round fills them.
 pub(super) fn take_twice<K: Copy, V>(sorted: &mut [(K, Option<V>)]) -> impl Iterator<Item = (K, V)> {
     let places = (0..sorted.len()).step_by(2).chain((1..sorted.len()).step_by(2));
     places.filter_map(|place| {
@@ -118,7 +152,6 @@ pub(super) fn take_twice<K: Copy, V>(sorted: &mut [(K, Option<V>)]) -> impl Iter
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::collections::BTreeSet;
-    use std::sync::Arc;
 
     use super::*;
     use crate::sys::entropy::{Entropy as _, SeededEntropy};

@@ -26,7 +26,8 @@ pub(super) struct Names {
 ///
 /// The upper 96 bits are the name's first sixteen bytes, six bits for each and none for its case, so that names that begin
 /// alike are neighbours and six bits of a key tell letters apart. The lower 32 are a hash of the whole name in lower case,
-/// odd; zero for a name that is in the bits above as a whole.
+/// odd; zero for a name that is in the bits above as a whole. The last two bytes are added to the hash and not mixed in: names
+/// that are numbered are mostly made in a row, and each finds the leaf of the one before in the processor's cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NameKey(u128);
 
@@ -42,8 +43,10 @@ impl NameKey {
             return Self::of(first, second, 0);
         }
         // Names that collide on purpose share an entry: a comparison for each of them, and a copy of their ids.
-        let hash = name.chunks(8).fold(name.len() as u64, |hash, chunk| mix(hash, word(chunk)));
-        Self::of(first, second, (mix(hash, 0) >> 32) as u32 | 1)
+        let (stem, end) = name.split_at(name.len().saturating_sub(2));
+        let hash = stem.chunks(8).fold(name.len() as u64, |hash, chunk| mix(hash, word(chunk)));
+        let end = (word(end) >> 48) as u32;
+        Self::of(first, second, ((mix(hash, 0) >> 32) as u32).wrapping_add(end << 1) | 1)
     }
 
     /// Whether no other name has this key, but for the case of its letters.
@@ -257,25 +260,15 @@ pub(super) mod tests {
         }
     }
 
-    /// Two names with one key: the second differs in the two words after its first half, so that what the first of them
-    /// changes in the hash the other takes back.
+    /// Two names with one key, which differ from their seventeenth byte on.
     pub fn colliding() -> (String, String) {
-        const NAME: &str = "sixteen-letters-and-sixteen-more";
-        let words = |name: &str| (word(&name.as_bytes()[16..]), word(&name.as_bytes()[24..]));
-        let after = |third: u64| {
-            let (first, second) = (word(NAME.as_bytes()), word(&NAME.as_bytes()[8..]));
-            mix(mix(mix(NAME.len() as u64, first), second), third)
-        };
-        let (third, fourth) = words(NAME);
-        let mut entropy = SeededEntropy::new(1);
+        let name = |first: char, number: u64| format!("sixteen-letters-{first}{number:x}");
+        let (mut entropy, mut seen) = (SeededEntropy::new(1), std::collections::BTreeMap::new());
         loop {
-            let other = entropy.next_u64() & 0x1f1f_1f1f_1f1f_1f1f | 0x2020_2020_2020_2020;
-            let back = fourth ^ after(third) ^ after(other);
-            let bytes = [other.to_be_bytes(), back.to_be_bytes()].concat();
-            if let Ok(text) = String::from_utf8(bytes)
-                && text.bytes().all(|byte| byte.is_ascii_graphic() && !byte.is_ascii_uppercase())
-            {
-                return (NAME.to_owned(), format!("{}{text}", &NAME[..16]));
+            let (one, other) = (name('a', entropy.next_u64()), name('b', entropy.next_u64()));
+            seen.insert(NameKey::new(one.as_bytes()), one);
+            if let Some(one) = seen.remove(&NameKey::new(other.as_bytes())) {
+                return (one, other);
             }
         }
     }

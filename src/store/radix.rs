@@ -8,14 +8,15 @@
 use std::cmp::Reverse;
 use std::hint::black_box;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 /// Entries of a leaf. More make the tree lower, and a write after a clone dearer, which copies the leaf.
 const ROOM: usize = 24;
 /// Entries that two neighbouring leaves may have between them to become one.
 const FEW: usize = ROOM / 2;
 /// Ways that room is kept for when many are gone side by side.
-const WAYS: usize = 16;
+const WAYS: usize = 64;
 /// Bits of a key that a branch looks at.
 const DIGIT_BITS: u32 = 6;
 /// Where the last digit begins. Keys that are the same but for the bits after it always have room in one leaf.
@@ -126,40 +127,42 @@ impl<V: Clone> Radix<V> {
         self.range(0..=u128::MAX)
     }
 
-    /// Calls `each` with what is there of these keys, each in the map beside it. Goes all the ways side by side, so that their
+    /// What is there of these keys, each in the map beside it. Goes all the ways side by side, so that their
     /// waits for memory overlap, and so brings into the processor's cache what a later `get` or `insert` of these keys will
     /// read.
-    pub fn get_all<'a>(ways: impl Iterator<Item = (&'a Self, u128)>, mut each: impl FnMut(&'a V))
+    pub fn get_all<'a>(ways: impl Iterator<Item = (&'a Self, u128)>) -> Vec<&'a V>
     where
         V: 'a,
     {
         let mut nodes = Vec::with_capacity(WAYS);
         nodes.extend(ways.filter_map(|(map, key)| Some((map.root.as_ref()?, key))));
-        let mut in_leaves = 0;
-        while in_leaves < nodes.len() {
-            in_leaves = 0;
-            for (node, key) in &mut nodes {
+        let (mut branches, mut leaves) = (Vec::with_capacity(nodes.len()), Vec::with_capacity(nodes.len()));
+        // Each wait has a short loop of its own, in which nothing is decided by what comes: the processor looks only so far
+        // ahead, and not past a wrong guess.
+        while !nodes.is_empty() {
+            for (node, key) in nodes.drain(..) {
                 match node {
-                    Node::Branch(branch) => *node = &branch.children[branch.child(*key)],
-                    Node::Leaf(_) => in_leaves += 1,
+                    Node::Branch(branch) => branches.push((branch, key)),
+                    Node::Leaf(leaf) => leaves.push((leaf, key)),
                 }
             }
-        }
-        for (node, _) in &nodes {
-            if let Node::Leaf(leaf) = node {
-                black_box(leaf.len);
+            for (branch, _) in &branches {
+                black_box((Arc::strong_count(branch), branch.shift, branch.children.len()));
+            }
+            nodes.extend(branches.drain(..).map(|(branch, key)| (&branch.children[branch.child(key)], key)));
+            for (node, _) in &nodes {
+                black_box(std::mem::discriminant(*node));
             }
         }
-        for (node, key) in nodes {
-            let Node::Leaf(leaf) = node else { continue };
-            if let Some(place) = leaf.find(key) {
-                leaf.values[place].iter().for_each(&mut each);
-            } else {
-                // The place that an insertion will take.
-                let free = leaf.len.min(ROOM - 1);
-                black_box((leaf.keys[free], leaf.values[free].is_some()));
-            }
+        for (leaf, _) in &leaves {
+            black_box((Arc::strong_count(leaf), leaf.tags));
         }
+        for (leaf, _) in &leaves {
+            // The place that an insertion will take.
+            let free = leaf.len.min(ROOM - 1);
+            black_box((leaf.keys[free], leaf.values[free].is_some()));
+        }
+        leaves.iter().filter_map(|(leaf, key)| leaf.values[leaf.find(*key)?].as_ref()).collect()
     }
 
     /// The entries whose keys are in the range, in order.

@@ -2,13 +2,21 @@
 //!
 //! It is replicated state. A record leaves in the order it came, when there are too many or their bytes are over budget,
 //! and leaves a *horizon* behind: the newest revision at which a record was made that is no longer here.
+//!
+//! Records are found by hash chains, as deflate finds strings in its window (RFC 1951, section 4): a table leads to the newest
+//! record of each hash, and each record to the one before it. Nothing is ever taken out of a chain: it ends where it leads to a
+//! record that has left.
 
-use std::sync::Arc;
+use std::hint::black_box;
+use std::sync::{Arc, LazyLock};
 
-use imbl::{OrdMap, Vector};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::hash;
+use super::pages::Pages;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::faults::{Fault, planted};
 use crate::types::limits::{MAX_REMEMBERED_BYTES, MAX_REMEMBERED_CHANGES};
 use crate::types::{ChangeId, Outcome, Refusal, Revision};
@@ -16,11 +24,11 @@ use crate::types::{ChangeId, Outcome, Refusal, Revision};
 /// Remembered changes, oldest first. A clone shares everything until one side writes.
 #[derive(Clone)]
 pub(super) struct Ring {
-    order: Vector<Remembered>,
-    /// The places of the records, by some bits of their ids. Those are nearly always different.
-    places: OrdMap<Bits, Place>,
-    /// The places of the records that came when another one had taken their bits: a handful.
-    more_places: OrdMap<ChangeId, Place>,
+    /// Each in the [`slot`] of its place.
+    records: Pages<Remembered>,
+    len: u64,
+    /// For each [`chain`] the place of its newest record. Of one without records any place: it leads to other ids at most.
+    heads: Pages<Place>,
     /// The refusals among the records, by their places: they are few, and larger than what was committed.
     refused: OrdMap<Place, Arc<(Revision, Outcome)>>,
     /// How many records have left: the number of the oldest one here.
@@ -63,37 +71,45 @@ pub(super) struct Record {
     pub outcome: Outcome,
 }
 
-/// A record in 24 bytes.
-#[derive(Clone, Copy)]
+/// A record in 28 bytes.
+#[derive(Clone, Copy, Default)]
+#[repr(Rust, packed(4))]
 struct Remembered {
     id: [u64; 2],
     /// The revision that it was committed at, so that it was judged against the one before; zero for one that is among
     /// the refused.
-    committed: Revision,
-}
-
-/// Of a change's id that is [ordered](ChangeId::ordered) the last twelve bits of its time, which make four seconds, and the
-/// first twenty random ones: ids that are made within a moment are neighbours, and a full ring has a few that share theirs.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Bits(u32);
-
-impl Bits {
-    const fn of(id: ChangeId) -> Self {
-        Self((id.0 >> 60) as u32)
-    }
+    committed: u64,
+    /// The next in its chain.
+    older: Place,
 }
 
 /// The number of a record, as far as 32 bits hold it: of those that are here at a time no two have the same.
 type Place = u32;
 
+/// Twice as many as records, so that most new ids meet none. A megabyte when all are in use.
+const CHAINS: u64 = 2 * MAX_REMEMBERED_CHANGES as u64;
+
+/// Callers choose ids, and must not be able to put them all into one chain. Chains decide nothing and are never stored, so each
+/// process may have its own.
+fn chain(id: ChangeId) -> usize {
+    static SEED: LazyLock<u64> = LazyLock::new(|| OsEntropy.next_u64());
+    (xxh3_64_with_seed(&id.0.to_le_bytes(), *SEED) % CHAINS) as usize
+}
+
+const fn slot(place: Place) -> usize {
+    const { assert!(MAX_REMEMBERED_CHANGES.is_power_of_two(), "places begin again at zero after 2^32") };
+    place as usize % MAX_REMEMBERED_CHANGES
+}
+
 const REFUSED: &str = "what was not committed was refused";
 
 impl Ring {
     pub fn new(limits: Limits) -> Self {
+        assert!(limits.records <= Limits::PRODUCT.records, "every record has a slot");
         Self {
-            order: Vector::new(),
-            places: OrdMap::new(),
-            more_places: OrdMap::new(),
+            records: Pages::default(),
+            len: 0,
+            heads: Pages::default(),
             refused: OrdMap::new(),
             forgotten: 0,
             bytes: 0,
@@ -114,14 +130,30 @@ impl Ring {
     }
 
     fn find(&self, id: ChangeId) -> Option<(Place, Remembered)> {
-        let at = |place: &Place| Some((*place, *self.order.get(self.position(*place))?));
-        let same_bits = self.places.get(&Bits::of(id)).and_then(at);
-        same_bits.filter(|(_, found)| found.id() == id).or_else(|| self.more_places.get(&id).and_then(at))
+        let (mut place, mut before) = (self.heads.get(chain(id)), self.len);
+        while self.position(place) < before {
+            let found = self.records.get(slot(place));
+            if found.id() == id {
+                return Some((place, found));
+            }
+            (place, before) = (found.older, self.position(place));
+        }
+        None
     }
 
-    /// Where in the order a record stands.
-    const fn position(&self, place: Place) -> usize {
-        place.wrapping_sub(self.forgotten as Place) as usize
+    /// Fetches into the processor's cache, side by side, where these ids will be looked for and recorded.
+    pub fn fetch(&self, ids: impl Iterator<Item = ChangeId>) {
+        let chains: Vec<_> = ids.map(chain).collect();
+        chains.iter().for_each(|chain| self.heads.fetch(*chain));
+        for chain in chains {
+            let position = self.position(self.heads.get(chain)).min(self.len);
+            black_box(self.records.get(slot(self.place(position))));
+        }
+    }
+
+    /// Where in the order a record stands; beyond the end for one that has left.
+    const fn position(&self, place: Place) -> u64 {
+        place.wrapping_sub(self.forgotten as Place) as u64
     }
 
     /// The place of what stands there in the order.
@@ -131,7 +163,7 @@ impl Ring {
 
     /// `None` for a refused one that is not among the refused, which only memory that rots makes.
     fn unpack(&self, place: Place, remembered: Remembered) -> Option<Record> {
-        let (at, outcome) = match remembered.committed {
+        let (at, outcome) = match Revision(remembered.committed) {
             Revision(0) => (**self.refused.get(&place)?).clone(),
             revision => (Revision(revision.0 - 1), Outcome::Committed(revision)),
         };
@@ -152,60 +184,25 @@ impl Ring {
         self.horizons.newest.filter(|newest| *newest < revision).or(self.horizons.before)
     }
 
-    /// Remembers the outcome of a change that is not remembered yet.
+    /// Remembers the outcome of a change that is not remembered yet; forgets the oldest ones that no longer fit.
     pub fn push(&mut self, record: &Record) {
-        let claimed = self.claim(record.id);
-        debug_assert!(claimed.is_ok(), "a change is judged once");
-        self.record(record);
-    }
-
-    /// Reserves the place of the next record for a change, or gives the outcome of one that is remembered. One way down the
-    /// tree for both: [`Self::record`] or [`Self::release`] follows.
-    pub fn claim(&mut self, id: ChangeId) -> Result<(), Outcome> {
-        let (bits, place) = (Bits::of(id), self.place(self.len()));
-        if let Some(other) = self.places.insert(bits, place) {
-            self.places.insert(bits, other);
-            return match self.get(id) {
-                Some(outcome) => Err(outcome),
-                None => {
-                    self.more_places.insert(id, place);
-                    Ok(())
-                }
-            };
-        }
-        if self.more_places.contains_key(&id) {
-            // It came when its bits were taken, by one that has left.
-            self.places.remove(&bits);
-            return Err(self.get(id).expect("its place is there"));
-        }
-        Ok(())
-    }
-
-    /// Gives up the place that is reserved.
-    pub fn release(&mut self, id: ChangeId) {
-        // It is in one of the two. One that came when its bits were taken stays where it is when that one leaves first, and
-        // the bits go to the next that comes.
-        if self.more_places.remove(&id).is_none() {
-            self.places.remove(&Bits::of(id));
-        }
-    }
-
-    /// Remembers an outcome in the place that is reserved; forgets the oldest ones that no longer fit.
-    pub fn record(&mut self, record: &Record) {
-        let number = self.forgotten + self.len();
-        if self.deferred.is_none() {
-            self.hash = self.hash.wrapping_add(hash::change(number, record));
-        }
-        let (place, remembered) = (self.place(self.len()), Remembered::new(record));
-        if remembered.committed == Revision(0) {
-            self.refused.insert(place, Arc::new((record.at, record.outcome.clone())));
-        }
-        self.bytes += remembered.bytes();
-        self.order.push_back(remembered);
+        debug_assert!(self.find(record.id).is_none(), "a change is judged once");
+        let place = self.place(self.len);
+        let remembered = Remembered::new(record, self.heads.replace(chain(record.id), place));
         let most = if planted(Fault::ChangeForgottenEarly) { 8 } else { self.limits.records };
-        while self.order.len() as u64 > most || self.bytes > self.limits.bytes {
+        // First, because in a full ring the oldest has the slot.
+        while self.len > 0 && (self.len >= most || self.bytes + remembered.bytes() > self.limits.bytes) {
             self.pop();
         }
+        if self.deferred.is_none() {
+            self.hash = self.hash.wrapping_add(hash::change(self.forgotten + self.len, record));
+        }
+        if remembered.committed == 0 {
+            self.refused.insert(place, Arc::new((record.at, record.outcome.clone())));
+        }
+        self.records.replace(slot(place), remembered);
+        self.bytes += remembered.bytes();
+        self.len += 1;
     }
 
     /// The same records and horizons, in the same order, under other revisions. `renumber` keeps revisions in order.
@@ -233,11 +230,13 @@ impl Ring {
     }
 
     fn pop(&mut self) {
-        let Some(remembered) = self.order.pop_front() else { return };
         let place = self.place(0);
+        let remembered = self.records.get(slot(place));
         let record = self.unpack(place, remembered).expect(REFUSED);
-        self.release(record.id);
-        self.refused.remove(&place);
+        if remembered.committed == 0 {
+            self.refused.remove(&place);
+        }
+        self.len -= 1;
         self.bytes -= remembered.bytes();
         if self.deferred.is_none_or(|first| self.forgotten < first) {
             self.hash = self.hash.wrapping_sub(hash::change(self.forgotten, &record));
@@ -251,12 +250,12 @@ impl Ring {
 
     /// Every record, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = Record> + '_ {
-        (0..).zip(&self.order).filter_map(|(position, remembered)| self.unpack(self.place(position), *remembered))
+        (0..self.len).filter_map(|position| self.get_at(position))
     }
 
     pub fn get_at(&self, position: u64) -> Option<Record> {
-        let remembered = *self.order.get(usize::try_from(position).ok()?)?;
-        self.unpack(self.place(position), remembered)
+        let place = (position < self.len).then(|| self.place(position))?;
+        self.unpack(place, self.records.get(slot(place)))
     }
 
     /// The digest of the record that stands there in the order; zero where there is none that its id leads to.
@@ -269,25 +268,24 @@ impl Ring {
     #[cfg(test)]
     pub fn rot(&mut self, id: ChangeId) {
         let (place, remembered) = self.find(id).expect("a test rots what is there");
-        self.order.set(self.position(place), Remembered { committed: Revision(1 << 40), ..remembered });
+        self.records.replace(slot(place), Remembered { committed: 1 << 40, ..remembered });
     }
 
     /// Makes a commit of the record look like a refusal.
     #[cfg(test)]
     pub fn rot_outcome(&mut self, id: ChangeId) {
         let (place, remembered) = self.find(id).expect("a test rots what is there");
-        self.order.set(self.position(place), Remembered { committed: Revision(0), ..remembered });
+        self.records.replace(slot(place), Remembered { committed: 0, ..remembered });
     }
 
     /// Loses what leads to a record.
     #[cfg(test)]
     pub fn rot_place(&mut self, id: ChangeId) {
-        self.places.remove(&Bits::of(id));
-        self.more_places.remove(&id);
+        self.heads.replace(chain(id), self.place(self.len));
     }
 
     pub fn len(&self) -> u64 {
-        self.order.len() as u64
+        self.len
     }
 
     pub fn forgotten(&self) -> u64 {
@@ -334,12 +332,12 @@ impl Ring {
 }
 
 impl Remembered {
-    fn new(record: &Record) -> Self {
+    fn new(record: &Record, older: Place) -> Self {
         let committed = match record.outcome {
-            Outcome::Committed(revision) if revision.0.checked_sub(1) == Some(record.at.0) => revision,
-            _ => Revision(0),
+            Outcome::Committed(revision) if revision.0.checked_sub(1) == Some(record.at.0) => revision.0,
+            _ => 0,
         };
-        Self { id: [(record.id.0 >> 64) as u64, record.id.0 as u64], committed }
+        Self { id: [(record.id.0 >> 64) as u64, record.id.0 as u64], committed, older }
     }
 
     fn id(self) -> ChangeId {
@@ -349,7 +347,7 @@ impl Remembered {
     /// What a record counts for: id and content in the maps, rounded. Part of the replicated rule of what is forgotten,
     /// so it must never change.
     const fn bytes(self) -> u64 {
-        if self.committed.0 == 0 { 128 } else { 32 }
+        if self.committed == 0 { 128 } else { 32 }
     }
 }
 
@@ -358,12 +356,11 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
-    use crate::sys::entropy::{Entropy as _, SeededEntropy};
+    use crate::sys::entropy::SeededEntropy;
 
     /// That the ring holds these records, finds each, and keeps nothing of others.
     fn check(ring: &Ring, expected: &VecDeque<Record>) {
         assert!(ring.iter().eq(expected.iter().cloned()));
-        assert_eq!(ring.places.len() + ring.more_places.len(), expected.len());
         let refused = expected.iter().filter(|record| matches!(record.outcome, Outcome::Refused(_)));
         assert_eq!(ring.refused.len(), refused.count());
         assert_eq!(ring.hash(), ring.recompute_hash());
@@ -373,12 +370,25 @@ mod tests {
         }
     }
 
-    fn id(bits: u64, rest: u64) -> ChangeId {
-        ChangeId(u128::from(bits) << 64 | u128::from(rest))
+    #[test]
+    fn a_full_ring_forgets_one_for_each_that_comes() {
+        let record = |at: u64| Record {
+            id: ChangeId(at.into()),
+            at: Revision(at),
+            outcome: Outcome::Committed(Revision(at + 1)),
+        };
+        let (mut ring, most) = (Ring::new(Limits::PRODUCT), Limits::PRODUCT.records);
+        (0..most).for_each(|at| ring.push(&record(at)));
+        let held = ring.clone();
+        (most..most + 1000).for_each(|at| ring.push(&record(at)));
+        check(&held, &(0..most).map(record).collect());
+        check(&ring, &(1000..most + 1000).map(record).collect());
+        assert!((0..1000).all(|id| ring.get(ChangeId(id)).is_none()));
     }
 
     #[test]
-    fn ids_that_share_bits_are_told_apart_and_nothing_stays_of_what_left() {
+    fn ids_of_one_chain_are_told_apart_and_nothing_stays_of_what_left() {
+        let ids: Vec<_> = (0..).map(ChangeId).filter(|id| chain(*id) < 8).take(80).collect();
         let mut entropy = SeededEntropy::new(3);
         // Places begin again at zero after 2^32 records.
         for forgotten in [0, (1 << 32) - 9] {
@@ -386,10 +396,7 @@ mod tests {
                 let mut ring = Ring::resume(limits, forgotten, Horizons::default());
                 let (mut expected, mut revision) = (VecDeque::<Record>::new(), 1);
                 for step in 0..500 {
-                    let bits =
-                        if entropy.next_u64().is_multiple_of(4) { entropy.next_u64() } else { entropy.next_u64() % 3 };
-                    // Some differ in the time alone, of which four seconds are told apart.
-                    let id = ChangeId(id(bits, entropy.next_u64() % 20).0 ^ u128::from(entropy.next_u64() % 2) << 92);
+                    let id = ids[entropy.next_u64() as usize % ids.len()];
                     if expected.iter().any(|record| record.id == id) {
                         continue;
                     }
@@ -405,14 +412,8 @@ mod tests {
                     expected.push_back(record);
                     expected.drain(..expected.len() - ring.len() as usize);
                     check(&ring, &expected);
-                    assert_eq!(ring.get(self::id(bits, 20)), None, "after {step}");
-                    // A change that comes again, or a new one that is not judged after all, leaves no trace.
-                    for record in expected.iter().take(2).chain(expected.back()) {
-                        assert_eq!(ring.claim(record.id), Err(record.outcome.clone()), "after {step}");
-                    }
-                    assert_eq!(ring.claim(self::id(bits, 20)), Ok(()));
-                    ring.release(self::id(bits, 20));
-                    check(&ring, &expected);
+                    let found = ids.iter().filter(|id| ring.get(**id).is_some());
+                    assert_eq!(found.count(), expected.len(), "after {step}");
                 }
                 assert!(ring.forgotten() > forgotten + 100, "many have left");
             }

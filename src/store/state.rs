@@ -343,7 +343,8 @@ impl State {
 
     /// Fetches into the processor's cache what these changes will touch. Each waits several times for memory, one wait after
     /// the other; asked for side by side the waits of several changes take hardly longer than those of one.
-    pub fn fetch<'a>(&self, changes: impl Iterator<Item = &'a Change>) {
+    pub fn fetch<'a>(&self, changes: impl Iterator<Item = &'a Change> + Clone) {
+        self.ring.fetch(changes.clone().map(|change| change.id));
         let ways = changes.flat_map(|change| &change.operations).flat_map(|operation| {
             let (kind, id, name) = match operation {
                 Operation::Create(object) | Operation::Update(object) => {
@@ -352,12 +353,17 @@ impl State {
                 Operation::Remove { kind, id, .. } | Operation::Require { kind, id, .. } => (*kind, *id, None),
                 _ => return None,
             };
-            Some(self.table(kind).ways(id, name))
+            let table = self.table(kind);
+            (table.len() > CACHED).then(|| table.ways(id, name))
         });
-        Radix::get_all(ways.flatten(), |stored| {
+        let found = Radix::get_all(ways.flatten());
+        for stored in &found {
             // Its first line and its last.
             black_box((Arc::strong_count(stored), stored.bytes));
-        });
+        }
+        for stored in found {
+            black_box(stored.object.name_bytes().and_then(<[u8]>::first).copied());
+        }
     }
 
     /// Judges a change against this state and carries it out if it passes, all of it or nothing. `term` is its entry's.
@@ -365,16 +371,13 @@ impl State {
     /// A repeated id gets its first answer. Only a committed change has a revision and events. By value, because the
     /// objects of a committed change move into their tables.
     pub fn apply_change(&mut self, change: Change, term: Term) -> (Outcome, Option<EventBatch>) {
-        let first = self.ring.claim(change.id);
-        if let Err(outcome) = &first
+        let first = self.ring.get(change.id);
+        if let Some(outcome) = &first
             && !planted(Fault::RepeatedChangeApplied)
         {
             return (outcome.clone(), None);
         }
         if !self.ring.covers(change.after, self.revision) {
-            if first.is_ok() {
-                self.ring.release(change.id);
-            }
             return (Outcome::Forgotten, None);
         }
         let (id, at) = (change.id, self.revision);
@@ -385,8 +388,8 @@ impl State {
         if planted(Fault::RefusalTakesRevision) && batch.is_none() {
             self.revision = self.revision.next();
         }
-        if first.is_ok() {
-            self.ring.record(&Record { id, at, outcome: outcome.clone() });
+        if first.is_none() {
+            self.ring.push(&Record { id, at, outcome: outcome.clone() });
         }
         (outcome, batch)
     }

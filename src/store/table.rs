@@ -168,8 +168,7 @@ impl Table {
                 by_id.insert(id.0, stored);
             }
             for (kind, mut members) in kinds {
-                members.sort_unstable();
-                by_kind.entry(kind).or_default().settle(&members);
+                by_kind.entry(kind).or_default().settle(&mut members);
             }
             spawned
         });

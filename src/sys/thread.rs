@@ -48,6 +48,29 @@ pub fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> std
     })
 }
 
+/// Calls `each` for every item up to the first error of either, while another thread, if one can be had, makes the next few.
+/// That one also drops them: memory is given back fastest where it was taken.
+pub fn pipe<T: Send, E: Send>(
+    name: &str,
+    mut items: impl Iterator<Item = Result<T, E>> + Send,
+    mut each: impl FnMut(&mut T) -> Result<(), E>,
+) -> Result<(), E> {
+    const AHEAD: usize = 2;
+    let piped = std::thread::scope(|scope| {
+        let ((made, waiting), (used, spent), items) = (bounded(AHEAD), bounded(AHEAD + 2), &mut items);
+        let make = move || items.all(|item| made.send(item).map(|()| spent.try_iter().for_each(drop)).is_ok());
+        std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, make).ok()?;
+        Some(waiting.iter().try_for_each(|item| {
+            let mut item = item?;
+            each(&mut item)?;
+            // The last few find nobody there any more.
+            let _ = used.try_send(item);
+            Ok(())
+        }))
+    });
+    piped.unwrap_or_else(|| items.try_for_each(|item| each(&mut item?)))
+}
+
 /// Ends the process: what this node would do next could not be trusted.
 pub fn abort(why: &str) -> ! {
     last_words(why);
@@ -76,4 +99,26 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Resul
         }
     })?;
     Ok(Thread { name: name.to_owned(), done, handle })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pipe_keeps_the_order_and_ends_with_the_first_error_of_either_side() {
+        let check = |count: u64, not_made: u64, not_taken: u64| {
+            let mut taken = 0;
+            let items = (0..count).map(|item| if item == not_made { Err("not made") } else { Ok(item) });
+            let result = pipe("test", items, |item| {
+                assert_eq!(*item, taken);
+                taken += 1;
+                if *item == not_taken { Err("not taken") } else { Ok(()) }
+            });
+            (result, taken)
+        };
+        assert_eq!(check(100, 100, 100), (Ok(()), 100));
+        assert_eq!(check(u64::MAX, 50, 51), (Err("not made"), 50));
+        assert_eq!(check(u64::MAX, 51, 50), (Err("not taken"), 51));
+    }
 }

@@ -26,6 +26,19 @@ fn ten_leaders_killed_under_load_lose_nothing() {
 }
 
 #[test]
+fn a_manager_that_is_killed_with_a_long_log_starts_with_the_same_state_as_the_others() {
+    let mut swarm = Swarm::of(3);
+    let leader = swarm.leader();
+    // Enough for a replay on two threads.
+    let load = ["bench", "write", "--total", "21000", "--clients", "32", "--size", "16", "--keep"];
+    assert_eq!(swarm.managers[leader].json(&load)["errors"], 0);
+    swarm.managers[leader].kill();
+    swarm.managers[leader].start();
+    swarm.votes(leader);
+    assert!(swarm.converge().len() > 21_000);
+}
+
+#[test]
 fn all_managers_killed_at_once_lose_nothing_and_start_one_after_the_other() {
     let mut swarm = Swarm::of(3);
     let writers = Writers::start(&swarm, 4);

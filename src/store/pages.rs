@@ -1,0 +1,52 @@
+//! A persistent array for what is small and written often.
+
+use triomphe::Arc;
+
+/// Elements of a page, which a write after a clone copies.
+const PAGE: usize = 512;
+
+/// An array without an end, of defaults where nothing was written. Takes memory for the pages that were written, and a word
+/// for each before them. A clone shares everything until one side writes.
+#[derive(Clone, Default)]
+pub(super) struct Pages<T>(Arc<Vec<Option<Arc<[T; PAGE]>>>>);
+
+impl<T: Copy + Default> Pages<T> {
+    pub fn get(&self, index: usize) -> T {
+        match self.0.get(index / PAGE) {
+            Some(Some(page)) => page[index % PAGE],
+            _ => T::default(),
+        }
+    }
+
+    /// Fetches into the processor's cache what [`Self::replace`] reads.
+    pub fn fetch(&self, index: usize) {
+        if let Some(Some(page)) = self.0.get(index / PAGE) {
+            std::hint::black_box((Arc::strong_count(page), page[index % PAGE]));
+        }
+    }
+
+    /// Gives back what stood there.
+    pub fn replace(&mut self, index: usize, value: T) -> T {
+        let pages = Arc::make_mut(&mut self.0);
+        if pages.len() <= index / PAGE {
+            pages.resize(index / PAGE + 1, None);
+        }
+        let page = pages[index / PAGE].get_or_insert_with(|| Arc::new([T::default(); PAGE]));
+        std::mem::replace(&mut Arc::make_mut(page)[index % PAGE], value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clone_does_not_see_what_is_written_later() {
+        let places = [0, PAGE - 1, PAGE, 9 * PAGE];
+        let mut pages = Pages::<u8>::default();
+        pages.replace(PAGE, 1);
+        let clone = pages.clone();
+        assert_eq!(places.map(|place| pages.replace(place, 2)), [0, 0, 1, 0]);
+        assert_eq!(places.map(|place| (clone.get(place), pages.get(place))), [(0, 2), (0, 2), (1, 2), (0, 2)]);
+    }
+}
