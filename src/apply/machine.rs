@@ -1,5 +1,7 @@
 //! One committed entry at a time, in log order, into the store.
 
+use std::borrow::BorrowMut;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use protobuf::Message as _;
@@ -20,6 +22,9 @@ pub struct Applier {
     departed: Vec<NodeId>,
     /// During a replay the first entry whose events are kept: of the ones before it hardly any would stay in the ring.
     watched_from: Index,
+    /// The operations of the changes that were read ahead, in order. If each change kept its list, glibc would cut new objects out
+    /// of the many freed ones, and the remainders fit nothing: 40 bytes lost for each resource.
+    operations: VecDeque<Operation>,
 }
 
 /// The most entries that are read before the first of them is applied.
@@ -85,7 +90,7 @@ pub enum ApplyError {
 impl Applier {
     /// The writer of `store`.
     pub fn new(store: Arc<Store>) -> Self {
-        Self { store, departed: Vec::new(), watched_from: Index(0) }
+        Self { store, departed: Vec::new(), watched_from: Index(0), operations: VecDeque::new() }
     }
 
     /// Nodes that were removed, or are managers no more, since this was asked last: whatever they hold open must be looked at.
@@ -133,25 +138,19 @@ impl Applier {
 
     /// [`Self::apply_all`] for what another thread has decoded. What is left of it is best dropped there.
     pub fn apply_decoded(&mut self, decoded: &mut Decoded) -> Result<(), ApplyError> {
-        let commands = decoded.commands.iter_mut().map(|command| match command {
-            // Their list stays: to free it here would take the lock of that thread's allocator for every entry.
-            Some(Command::Change(change)) => {
-                let mut operations = Vec::with_capacity(change.operations.len());
-                operations.append(&mut change.operations);
-                Some(Command::Change(Change { operations, ..*change }))
-            }
-            other => other.take(),
-        });
-        self.carry_out_all(decoded.entries.iter().zip(commands.map(Ok)), |_, _| {})
+        // Lent: to free their lists here would take the lock of that thread's allocator for every entry.
+        self.carry_out_all(decoded.entries.iter().zip(decoded.commands.iter_mut().map(Ok)), |_, _| {})
     }
 
     fn carry_out_all<'a>(
         &mut self,
-        mut entries: impl Iterator<Item = (&'a Entry, Result<Option<Command>, ApplyError>)>,
+        mut entries: impl Iterator<Item = (&'a Entry, Result<impl BorrowMut<Option<Command>>, ApplyError>)>,
         mut each: impl FnMut(&'a Entry, Effect),
     ) -> Result<(), ApplyError> {
         let ahead = if self.store.view(State::is_out_of_cache) { AHEAD } else { 1 };
         let mut read_ahead = Vec::with_capacity(ahead.min(entries.size_hint().0));
+        // An error may have left some.
+        self.operations.clear();
         loop {
             let mut bytes = 0;
             while read_ahead.len() < ahead
@@ -159,22 +158,35 @@ impl Applier {
                 && let Some((entry, command)) = entries.next()
             {
                 bytes += entry.data.len();
-                read_ahead.push((entry, command?));
+                let (command, count) = self.take_apart(command?.borrow_mut());
+                read_ahead.push((entry, command, count));
             }
             if read_ahead.is_empty() {
+                self.operations.shrink_to(4 * AHEAD);
                 return Ok(());
             }
             if read_ahead.len() > 1 {
-                let changes = read_ahead.iter().filter_map(|(_, command)| match command {
-                    Some(Command::Change(change)) => Some(change),
+                let ids = read_ahead.iter().filter_map(|(_, command, _)| match command {
+                    Some(Command::Change(change)) => Some(change.id),
                     _ => None,
                 });
-                self.store.view(|state| state.fetch(changes));
+                self.store.view(|state| state.fetch(ids, self.operations.iter()));
             }
-            for (entry, command) in read_ahead.drain(..) {
+            for (entry, mut command, count) in read_ahead.drain(..) {
+                if let Some(Command::Change(change)) = &mut command {
+                    change.operations = self.operations.drain(..count).collect();
+                }
                 each(entry, self.carry_out(entry, command)?);
             }
         }
+    }
+
+    /// The command without its operations, and how many of them went to [`Self::operations`].
+    fn take_apart(&mut self, command: &mut Option<Command>) -> (Option<Command>, usize) {
+        let Some(Command::Change(change)) = command else { return (command.take(), 0) };
+        let count = change.operations.len();
+        self.operations.extend(change.operations.drain(..));
+        (Some(Command::Change(Change { operations: Vec::new(), ..*change })), count)
     }
 
     /// Applies an entry whose command was read.
@@ -336,6 +348,32 @@ pub(super) mod tests {
             applier.store().view(|state| assert_eq!(state.hash(), state.recompute_hash()));
         }
         applier
+    }
+
+    #[test]
+    fn changes_that_are_read_ahead_keep_their_own_operations() {
+        let change = |index: u64| {
+            let node =
+                |number: u64| Operation::Create(Node::new(NodeId((8 * index + number).into()), Role::Worker).into());
+            let (id, after, time) = (ChangeId(index.into()), Revision(0), Timestamp(5));
+            Command::Change(Change { id, after, time, term: None, operations: (0..index % 5).map(node).collect() })
+        };
+        let mixed = |index| match index % 11 {
+            0 => entry(index, Vec::new()),
+            1 => entry(index, super::super::encode(&Command::Mark { floors: Vec::new() })),
+            2 => member(index, ConfChangeType::AddLearnerNode, 2, &learner(2)),
+            _ => entry(index, super::super::encode(&change(index))),
+        };
+        let entries: Vec<_> = (2..600).map(mixed).collect();
+        let (mut singly, mut together, mut effects) = (applier(), applier(), Vec::new());
+        let expected: Vec<_> = entries.iter().map(|entry| singly.apply(entry).unwrap()).collect();
+        together.apply_all(&entries[..200], |_, effect| effects.push(effect)).unwrap();
+        assert!(together.store().view(State::is_out_of_cache));
+        together.apply_all(entries[200..210].iter().chain([&entry(212, vec![0xff])]), |_, _| {}).unwrap_err();
+        together.apply_all(&entries[200..400], |_, effect| effects.push(effect)).unwrap();
+        together.apply_decoded(&mut Decoded::new(entries[400..].to_vec()).unwrap()).unwrap();
+        assert_eq!(effects, expected[..400]);
+        assert_eq!(together.store().view(State::hash), singly.store().view(State::hash));
     }
 
     #[test]

@@ -138,16 +138,6 @@ impl ByAge {
     }
 }
 
-/// Takes every second element that is still there, and then the others: a tree that is filled at its end leaves its leaves half
-/// full, and the second round fills them.
-pub(super) fn take_twice<K: Copy, V>(sorted: &mut [(K, Option<V>)]) -> impl Iterator<Item = (K, V)> {
-    let places = (0..sorted.len()).step_by(2).chain((1..sorted.len()).step_by(2));
-    places.filter_map(|place| {
-        let (key, value) = &mut sorted[place];
-        Some((*key, value.take()?))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::by_age::take_twice;
 use super::radix::{EACH, Radix};
 use super::{Objects, Stored};
 use crate::types::ObjectId;
@@ -165,14 +164,15 @@ impl Names {
     }
 
     /// Adds many at once, in their order. Moves them: to count references would touch each object.
-    pub fn load(&mut self, mut names: Vec<(NameKey, Option<Arc<Stored>>)>) {
+    pub fn load(&mut self, mut names: Vec<(NameKey, Arc<Stored>)>) {
         names.sort_unstable_by_key(|(key, _)| *key);
-        for holders in names.chunk_by_mut(|one, other| one.0 == other.0).filter(|holders| holders.len() > 1) {
-            let taken: Vec<_> = holders.iter_mut().filter_map(|(_, holder)| holder.take()).collect();
-            self.join(holders[0].0, &taken);
-        }
-        for (key, holder) in take_twice(&mut names) {
+        let mut names = names.into_iter().peekable();
+        while let Some((key, holder)) = names.next() {
             self.add(key, holder);
+            let others: Vec<_> = std::iter::from_fn(|| Some(names.next_if(|next| next.0 == key)?.1)).collect();
+            if !others.is_empty() {
+                self.join(key, &others);
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use triomphe::Arc;
 
 /// Entries of a leaf. More make the tree lower, and a write after a clone dearer, which copies the leaf.
 const ROOM: usize = 24;
-/// Entries that two neighbouring leaves may have between them to become one.
+/// Entries that two neighbouring leaves may have between them to become one after a removal.
 const FEW: usize = ROOM / 2;
 /// Ways that room is kept for when many are gone side by side.
 const WAYS: usize = 64;
@@ -340,7 +340,12 @@ impl<V: Clone> Branch<V> {
                 // In two here, if its keys have several digits, before it becomes a branch.
                 if let Some((second, from)) = Arc::make_mut(leaf).split(self.shift) {
                     self.add(place + 1, from, Node::Leaf(Arc::new(second)));
-                    return self.insert(key, value);
+                    let old = self.insert(key, value);
+                    // Keys that come in order would leave a row of halves behind them.
+                    if place > 0 {
+                        self.join(place - 1, ROOM);
+                    }
+                    return old;
                 }
                 digit(leaf.keys[0], self.shift)
             }
@@ -362,21 +367,22 @@ impl<V: Clone> Branch<V> {
         let left = if let Node::Leaf(leaf) = child { leaf.len } else { ROOM };
         if left == 0 {
             self.drop_child(place);
-        } else if left <= FEW && !self.join(place) && place > 0 {
-            self.join(place - 1);
+        } else if left <= FEW && !self.join(place, FEW) && place > 0 {
+            self.join(place - 1, FEW);
         }
         old
     }
 
-    /// Makes one leaf of two that have few entries; tells whether it did.
-    fn join(&mut self, place: usize) -> bool {
+    /// Makes one leaf of two that have no more than `most` entries between them; tells whether it did.
+    fn join(&mut self, place: usize, most: usize) -> bool {
         let [Node::Leaf(first), Node::Leaf(second), ..] = &mut self.children[place..] else { return false };
-        if first.len + second.len > FEW {
+        if first.len + second.len > most {
             return false;
         }
-        let first = Arc::make_mut(first);
-        for (key, value) in second.keys.iter().zip(&second.values).take(second.len) {
-            first.push(*key, value.clone().expect("a leaf has as many values as its length says"));
+        // Moved: to count references would touch each object.
+        let (first, second) = (Arc::make_mut(first), Arc::make_mut(second));
+        for (key, value) in second.keys.iter().zip(&mut second.values).take(second.len) {
+            first.push(*key, value.take().expect("a leaf has as many values as its length says"));
         }
         self.drop_child(place + 1);
         true
@@ -545,6 +551,18 @@ mod tests {
             assert_eq!(map.remove(key), Some(value));
         }
         assert!(map.root.is_none() && map.len() == 0 && map.iter().next().is_none());
+    }
+
+    #[test]
+    fn keys_that_come_in_order_fill_their_leaves() {
+        fn leaves(node: &Node<()>) -> usize {
+            if let Node::Branch(branch) = node { branch.children.iter().map(leaves).sum() } else { 1 }
+        }
+        let mut map = Radix::default();
+        (0..10_000).for_each(|number| assert_eq!(map.insert(number << LOWEST_SHIFT, ()), None));
+        let root = map.root.expect("it has entries");
+        assert_eq!(check_shape(&root, 0..=u128::MAX, u128::BITS), 10_000);
+        assert!(leaves(&root) * ROOM * 3 / 4 < 10_000, "{} leaves", leaves(&root));
     }
 
     #[test]

@@ -341,11 +341,11 @@ impl State {
         self.tables.iter().any(|table| table.len() > CACHED)
     }
 
-    /// Fetches into the processor's cache what these changes will touch. Each waits several times for memory, one wait after
-    /// the other; asked for side by side the waits of several changes take hardly longer than those of one.
-    pub fn fetch<'a>(&self, changes: impl Iterator<Item = &'a Change> + Clone) {
-        self.ring.fetch(changes.clone().map(|change| change.id));
-        let ways = changes.flat_map(|change| &change.operations).flat_map(|operation| {
+    /// Fetches into the processor's cache what changes of these ids and operations will touch. Each waits several times for memory,
+    /// one wait after the other; asked for side by side the waits of several changes take hardly longer than those of one.
+    pub fn fetch<'a>(&self, ids: impl Iterator<Item = ChangeId>, operations: impl Iterator<Item = &'a Operation>) {
+        self.ring.fetch(ids);
+        let ways = operations.flat_map(|operation| {
             let (kind, id, name) = match operation {
                 Operation::Create(object) | Operation::Update(object) => {
                     (object.kind(), object.id(), object.name_bytes())

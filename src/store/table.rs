@@ -8,7 +8,7 @@ use std::thread;
 use imbl::{OrdMap, OrdSet};
 
 use super::Stored;
-use super::by_age::{ByAge, Place, take_twice};
+use super::by_age::{ByAge, Place};
 use super::names::{NameKey, Names};
 use super::radix::Radix;
 use crate::sys::faults::{Fault, planted};
@@ -140,7 +140,7 @@ impl Table {
         self.bytes += objects.iter().map(|stored| u64::from(stored.bytes)).sum::<u64>();
         let mut names: Vec<_> = objects
             .iter()
-            .filter_map(|stored| Some((NameKey::new(stored.object.name_bytes()?), Some(stored.clone()))))
+            .filter_map(|stored| Some((NameKey::new(stored.object.name_bytes()?), stored.clone())))
             .collect();
         let mut kinds: BTreeMap<Arc<[u8]>, Vec<Place>> = BTreeMap::new();
         for (kind, object) in objects.iter().filter_map(|stored| resource_kind(&stored.object)) {
@@ -156,7 +156,7 @@ impl Table {
                 self.relations.insert((relation, id));
             }
         }
-        let mut objects: Vec<_> = objects.into_iter().map(|stored| (stored.object.id(), Some(stored))).collect();
+        let mut objects: Vec<_> = objects.into_iter().map(|stored| (stored.object.id(), stored)).collect();
         let (by_id, by_name, by_kind) = (&mut self.objects, &mut self.names, &mut self.kinds);
         let many = objects.len() >= MANY;
         let mut load_names = || by_name.load(std::mem::take(&mut names));
@@ -164,7 +164,7 @@ impl Table {
             // Many are worth a thread for a moment, if there is one: the processor waits for memory most of the time.
             let spawned = many && thread::Builder::new().spawn_scoped(scope, &mut load_names).is_ok();
             objects.sort_unstable_by_key(|(id, _)| *id);
-            for (id, stored) in take_twice(&mut objects) {
+            for (id, stored) in objects {
                 by_id.insert(id.0, stored);
             }
             for (kind, mut members) in kinds {
