@@ -17,12 +17,13 @@
 //! * Updates of one object that callers ask for go to the log one at a time, in order of arrival: whoever names no version
 //!   is not refused for what other callers write at the same moment.
 //! * Lists, which take milliseconds, are decided two in a turn of the loop, however many are ready.
+//! * While writes queue, connections that do nothing but read give way to them, for 50 ms at most before a round.
 //! * A stream sends no more than its receiver has credit for, and keeps nothing back but its place in the store's ring.
 //!
 //! Not here: what a request means ([`Service`]), who may make it ([`super::routes`]), bytes on sockets.
 //!
 //! Files: `interface` what goes in and out, `pass` from arrival to the wait, `held` the wait for a leader, `replies` what
-//! ends a wait, `turns` who changes an object next, `end` the one answer, `streams` what has many.
+//! ends a wait, `turns` who changes an object next, `floods` who reads next, `end` the one answer, `streams` what has many.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -42,6 +43,7 @@ use crate::types::{Change, NodeId, ObjectId, Operation};
 
 mod commands;
 mod end;
+mod floods;
 mod held;
 mod interface;
 mod pass;
@@ -54,6 +56,7 @@ mod turns;
 use commands::Commands;
 pub use end::is_unreachable_joiner;
 use end::{overloaded, unreachable_joiner};
+use floods::Floods;
 pub use interface::{Effect, Event, Leadership, Limits, Load, NotProposed, ProposalResult, Pull, Service, Step, Token};
 use streams::Streams;
 
@@ -94,7 +97,7 @@ enum Phase {
     Long,
     /// Waits for a leader, and for this moment.
     Held(Instant),
-    /// Waits for the turn's end to share a round.
+    /// Waits for the turn's end to share a round; as part of a flood for a later turn's.
     Gathered,
     /// Waits for a round.
     Reading(#[cfg_attr(not(debug_assertions), allow(dead_code, reason = "for the invariants of debug builds"))] Token),
@@ -135,6 +138,7 @@ pub struct Requests<S: Service> {
     /// Requests under way whose callers show no certificate in force.
     strangers: usize,
     gathered: Vec<Key>,
+    floods: Floods,
     /// Who takes long, in the order in which they can be decided; and keys of requests that are over.
     long: VecDeque<Key>,
     rounds: BTreeMap<Token, Vec<Key>>,
@@ -163,6 +167,7 @@ impl<S: Service> Requests<S> {
             held_bytes: 0,
             strangers: 0,
             gathered: Vec::new(),
+            floods: Floods::default(),
             long: VecDeque::new(),
             rounds: BTreeMap::new(),
             turns: BTreeMap::new(),
@@ -211,7 +216,7 @@ impl<S: Service> Requests<S> {
             return Some(Instant::default());
         }
         let timer = self.timers.first().map(|(at, _)| *at);
-        timer.into_iter().chain(self.streams.next_deadline()).min()
+        [timer, self.floods.deadline(), self.streams.next_deadline()].into_iter().flatten().min()
     }
 
     /// Takes one event and appends what must be done, in order.
@@ -243,6 +248,7 @@ impl<S: Service> Requests<S> {
         }
         self.decide_long_ones(now, effects);
         let mut gathered = std::mem::take(&mut self.gathered);
+        self.floods.release(now, &mut gathered);
         gathered.retain(|key| self.requests.contains_key(key));
         if !gathered.is_empty() {
             let token = self.next_token;
@@ -292,7 +298,7 @@ impl<S: Service> Requests<S> {
             match &pending.phase {
                 Phase::Deciding => panic!("a request that nobody will look at again"),
                 Phase::Held(_) => held_bytes += pending.incoming.body.len(),
-                Phase::Gathered => assert!(self.gathered.contains(key)),
+                Phase::Gathered => assert!(self.gathered.contains(key) || self.floods.contains(*key)),
                 Phase::Long => assert!(self.long.contains(key)),
                 Phase::Reading(token) => assert!(self.rounds[token].contains(key)),
                 Phase::Queued(object) => {

@@ -25,6 +25,9 @@ impl<S: Service> Requests<S> {
             return;
         }
         self.strangers += of_stranger;
+        if incoming.call == Call::Write {
+            self.floods.write(now, stream.connection, self.tokens.len());
+        }
         let key = self.next_key;
         self.next_key += 1;
         self.by_stream.insert(stream, key);
@@ -139,14 +142,18 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Joins the round that begins when the turn ends.
+    /// Joins the round that begins when the turn ends, unless it has to give way to writes.
     fn gather(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         if !self.knows_leader() {
             return self.hold(now, key, now, effects);
         }
         if let Some(pending) = self.requests.get_mut(&key) {
             pending.phase = Phase::Gathered;
-            self.gathered.push(key);
+            if self.floods.read(now, &pending.incoming) && !self.service.takes_long(&pending.incoming, true) {
+                self.floods.hold(now, key);
+            } else {
+                self.gathered.push(key);
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 //! both count from 1.
 #![allow(clippy::unwrap_used)]
 
+mod floods;
 mod streams;
 mod turns;
 mod writes;

@@ -1,0 +1,97 @@
+//! A flood of reads gives way to writes that queue.
+//!
+//! No write waits for a read, but both take the socket thread and the same processors, and a read is over sooner: 128 clients that
+//! read in a loop took a third from 128 that write. So while thousands of writes a second find a queue at this manager, linearizable
+//! reads of connections that do nothing else wait until there were [`WRITES_PER_READ`] writes for each, or for [`PATIENCE`]. They
+//! wait before their round begins, and are as fresh as any.
+//!
+//! Not held back: the first [`STREAK`] reads of a connection after a pause or a write, and so what people type, what polls and what
+//! reads in order to write; a read whose time is nearly over; lists, which take turns of their own; stale reads, status and watches.
+//!
+//! It is no defence: who has thousands of reads under way gets them all, later. And it does not know what writes queue for: if that is
+//! the disk, a flood gives way for nothing.
+
+use super::*;
+use crate::net::handler::ConnectionId;
+
+/// Who floods, whether writes queue, and the reads that wait for that reason.
+#[derive(Debug, Default)]
+pub(super) struct Floods {
+    /// When each connection has read last, and how often in a row.
+    streaks: FxHashMap<ConnectionId, (Instant, u32)>,
+    /// Since when how many writes have found a queue.
+    queued: (Instant, usize),
+    crowded_until: Instant,
+    /// Writes since reads were last let go.
+    writes: usize,
+    /// With keys of requests that are over.
+    waiting: Vec<Key>,
+    /// When the first of them has waited long enough.
+    due: Option<Instant>,
+}
+
+impl Floods {
+    /// A write has arrived, while so many were under way.
+    pub fn write(&mut self, now: Instant, connection: ConnectionId, under_way: usize) {
+        self.streaks.remove(&connection);
+        self.writes = self.writes.saturating_add(1);
+        if now.since(self.queued.0) > PATIENCE {
+            self.queued = (now, 0);
+        }
+        self.queued.1 += usize::from(under_way >= QUEUE);
+        if self.queued.1 >= CROWD {
+            (self.queued, self.crowded_until) = ((now, 0), now + PATIENCE);
+        }
+    }
+
+    /// Counts a request that needs a round. True when it is part of a flood that has to give way.
+    pub fn read(&mut self, now: Instant, request: &Incoming) -> bool {
+        if request.call != Call::Query {
+            return false;
+        }
+        if self.streaks.len() >= CONNECTIONS {
+            self.streaks.clear();
+        }
+        let (last, streak) = self.streaks.entry(request.stream.connection).or_default();
+        (*last, *streak) = (now, if now.since(*last) > PAUSE { 1 } else { streak.saturating_add(1) });
+        *streak > STREAK && now < self.crowded_until && request.deadline > now + 2 * PATIENCE
+    }
+
+    /// Keeps a read until [`Self::release`].
+    pub fn hold(&mut self, now: Instant, key: Key) {
+        self.waiting.push(key);
+        self.due.get_or_insert(now + PATIENCE);
+    }
+
+    /// Adds all that wait to `round` if it is their turn. Together they cost least.
+    pub fn release(&mut self, now: Instant, round: &mut Vec<Key>) {
+        if self.due.is_some_and(|due| due <= now || self.writes >= self.waiting.len() * WRITES_PER_READ) {
+            (self.due, self.writes) = (None, 0);
+            round.append(&mut self.waiting);
+        }
+    }
+
+    pub const fn deadline(&self) -> Option<Instant> {
+        self.due
+    }
+
+    #[cfg(debug_assertions)]
+    pub fn contains(&self, key: Key) -> bool {
+        self.waiting.contains(&key)
+    }
+}
+
+/// Reads in a row after which a connection floods.
+const STREAK: u32 = 64;
+/// Between two reads that are not in a row. More than it takes to be held back and answered.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Connections that are remembered, closed ones among them; then all begin anew. Twice what the local socket takes.
+const CONNECTIONS: usize = 8192;
+/// Writes under way that are a queue.
+const QUEUE: usize = 16;
+/// So many writes find a queue within [`PATIENCE`] before reads give way for as long: 5,000 a second.
+const CROWD: usize = 250;
+/// To get an object takes a third to a half of the processor time of a write, so that reads are left about a twentieth.
+const WRITES_PER_READ: usize = 8;
+/// The longest that a read is held back before a round.
+const PATIENCE: Duration = Duration::from_millis(50);
