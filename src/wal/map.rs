@@ -36,8 +36,9 @@ impl Map {
         // target is borrowed mutably and cannot lie in the map, of which no reference is ever made. The file is not
         // shortened while it is mapped: only this folder opens segments, under the data directory's lock, and it only
         // removes them, which leaves mapped pages alone. The log's writer changes the file through its descriptor
-        // only above the mark that readers keep below; the copy of a byte that changes nevertheless (recovery alone
-        // reads past the mark, and nobody writes then) would give either value, and checksums judge every byte.
+        // only above the mark that readers keep below (a direct write repeats the bytes before it in its first page, unchanged);
+        // the copy of a byte that changes nevertheless (recovery alone reads past the mark, and nobody writes then) would give
+        // either value, and checksums judge every byte.
         unsafe { std::ptr::copy_nonoverlapping(self.raw.as_ptr().add(start), bytes.as_mut_ptr(), bytes.len()) };
         Ok(())
     }

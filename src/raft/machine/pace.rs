@@ -6,7 +6,7 @@
 //! - *Group commit.* A few proposals wait until those before them are committed, and rounds of reads leave with them.
 //! - *Thrifty replication* (Moraru et al., "There Is More Consensus in Egalitarian Parliaments", SOSP 2013). The followers that
 //!   answered first, enough for a majority, get every batch. The others are *spared*: they get many as one. Each time all race
-//!   again, so that a follower that stalls holds up commits once, for [`Pace::lag`].
+//!   again, so that a follower that stalls holds up commits once, for [`Pace::lag`]; reads until an entry has been raced for.
 //!
 //! Messages are delayed or left out, as a network might do it, and each delay has a deadline. What counts as committed, and
 //! which read as confirmed, is raft-rs's decision alone.
