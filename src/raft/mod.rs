@@ -52,6 +52,8 @@
 //! | followers beyond a majority get their entries every 8 ms, while busy (`pace`) | kept: 16 clients 10,950/s without and 13,470 with it, p99 7.7 and 3.9 ms, in forty runs in turn; 128 clients 0 to 4 % more, and 4 µs less of processor. 4 ms give the same rate there |
 //! | on top of these: followers that apply every 8 ms, or at a lower priority; the log thread at a higher one; `SCHED_BATCH`; threads tied to cores; all turns in place; mimalloc | each within 3 %, in 36 to 70 runs in turn: thrown out |
 //! | batches of 16, 64 or 128 instead of 32; a lag of 16 ms instead of 8 | nothing in 50 to 150 runs in turn. A lag of 32 ms with all turns in place 6 %, as much as equal swarms differ, and a worse p99: thrown out. Half of the leader's socket thread is system calls, and nothing else in it more than 3 % |
+//! | proposals held only behind 16 others | kept: 4 clients of a leader that counts as busy 3,240/s when held and 4,380 when not; 16 to 128 clients the same |
+//! | followers spared from 400 changes a second on; commits told after 8 ms | a lone writer a tenth faster in one series of runs in turn, not at all in the next: thrown out |
 //!
 //! Not here: disk (`wal`), sockets (`net`), what an entry means (`apply`).
 

@@ -3,7 +3,7 @@
 //! A batch costs each manager a message, a sync and several wake-ups, however little is in it. While few changes come, each goes
 //! out at once. While a leader is [busy](Pace::busy_entries):
 //!
-//! - *Group commit.* A few proposals wait until those before them are committed, and rounds of reads leave with them.
+//! - *Group commit.* A few proposals wait until the many before them are committed, and rounds of reads leave with them.
 //! - *Thrifty replication* (Moraru et al., "There Is More Consensus in Egalitarian Parliaments", SOSP 2013). The followers that
 //!   answered first, enough for a majority, get every batch. The others are *spared*: they get many as one. Each time all race
 //!   again, so that a follower that stalls holds up commits once, for [`Pace::lag`]; reads until an entry has been raced for.
@@ -20,7 +20,8 @@ pub struct Pace {
     pub busy_entries: u64,
     /// See [`Self::busy_entries`].
     pub window: Duration,
-    /// So many proposals are a batch that waits for nothing.
+    /// So many proposals are a batch that waits for nothing. Fewer wait while half as many are not committed: with less under way
+    /// there are few writers, and no company to wait for.
     pub batch: usize,
     /// The longest that fewer wait, and reads.
     pub linger: Duration,
@@ -100,7 +101,7 @@ impl Machine {
         // A sole voter sends nothing, and its log makes one batch of what comes during a sync.
         let wanted = self.leads_busily(now)
             && !self.is_sole_voter()
-            && log.committed < log.last_index()
+            && 2 * (log.last_index() - log.committed) >= self.pacing.pace.batch as u64
             && self.proposing.len() < self.pacing.pace.batch
             && (!self.proposing.is_empty() || self.reads.can_begin());
         let due = self.pacing.batch_due.unwrap_or(now + self.pacing.pace.linger);
@@ -256,8 +257,9 @@ mod tests {
     #[test]
     fn a_few_proposals_wait_for_the_commit_before_them_or_for_more_but_not_for_long() {
         let mut leader = Leader::after(3, 100);
-        assert_eq!([leader.propose(1), leader.propose(1), leader.propose(1)], ["3:1", "", ""]);
-        assert_eq!(leader.hear(3, MsgAppendResponse), "3:2");
+        assert_eq!([leader.propose(15), leader.propose(1)], ["3:15", "3:1"], "few writers");
+        assert_eq!([leader.propose(1), leader.propose(15)], ["", ""]);
+        assert_eq!(leader.hear(3, MsgAppendResponse), "3:16");
         assert_eq!([leader.propose(31), leader.propose(1), leader.propose(1)], ["", "3:32", ""]);
         assert_eq!(leader.turn([Event::Read { token: 9 }]), "");
         assert_eq!(leader.wait(Pace::default().linger), "3:1 3:read");
