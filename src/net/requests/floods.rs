@@ -91,7 +91,7 @@ const CONNECTIONS: usize = 8192;
 const QUEUE: usize = 16;
 /// So many writes find a queue within [`PATIENCE`] before reads give way for as long: 5,000 a second.
 const CROWD: usize = 250;
-/// To get an object takes a third to a half of the processor time of a write, so that reads are left about a twentieth.
-const WRITES_PER_READ: usize = 8;
+/// To get an object takes a third to a half of the processor time of a write, so that reads are left less than a twentieth.
+const WRITES_PER_READ: usize = 12;
 /// The longest that a read is held back before a round.
 const PATIENCE: Duration = Duration::from_millis(50);

@@ -70,10 +70,10 @@ impl Manager {
 }
 
 #[test]
-fn a_flood_has_one_read_for_eight_writes_while_they_queue() {
+fn a_flood_has_one_read_for_twelve_writes_while_they_queue() {
     let mut manager = Manager::crowded();
     for _ in 0..3 {
-        assert_eq!([manager.read(FLOOD, 10), manager.write(WRITER, 79, 40), manager.write(WRITER, 1, 40)], [0, 0, 10]);
+        assert_eq!([manager.read(FLOOD, 10), manager.write(WRITER, 119, 40), manager.write(WRITER, 1, 40)], [0, 0, 10]);
     }
 }
 
@@ -116,7 +116,7 @@ fn a_read_that_is_cancelled_while_it_gives_way_is_not_answered() {
     let mut manager = Manager::crowded();
     manager.read(FLOOD, 2);
     manager.step(Event::Cancelled(StreamId { connection: ConnectionId(FLOOD), stream: manager.streams }));
-    assert_eq!(manager.write(WRITER, 16, 40), 1);
+    assert_eq!(manager.write(WRITER, 24, 40), 1);
 }
 
 #[test]
