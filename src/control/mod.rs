@@ -32,9 +32,11 @@
 //! | each watcher pulled in every turn in which the store moved, with its timer taken out and put back | 5,780 and 4,535 |
 //! | a watcher that waits is only asked, once a turn, whether it wants any of the new changes; taking them out of the ring is left to those who do | 6,522 and 5,368; kept |
 //! | and the new changes found by their names, in order, where each watcher compared its filter with all of them | with 128 writers on a slower machine 5,650 to 6,570 before, 7,570 to 8,660 after, in four runs each, in turn; kept |
+//! | after many were told, nobody looks at what is new for up to 25 ms | two fifths more; thrown out, because a few large changes in that time overrun the ring and close every watch |
+//! | watchers collect what they want in that time, and only the sending waits (`net::requests`) | 8,420 before and 9,730 after, medians of six runs in turn, and a quarter more in the median pair; a delivery after 21 ms in both; kept |
 //!
 //! Sixteen writers with one write outstanding each bound the rate themselves: 6,753 with 16, 8,061 with 64, 10,101 with
-//! 128, in one sitting. What is left is one `send` for each delivery, twenty of them for a change. An operation of
+//! 128, in one sitting. What is left is one `send` for each watcher and round. An operation of
 //! `skep bench watch --clients 1000 --one-in 100 --unfiltered 10 --writers 128 --total 1000000` is a delivery.
 //!
 //! Not here: who may ask (`net::routes`), waiting and forwarding (`net::requests`), certificates (`ca`), how members are
@@ -102,7 +104,12 @@ impl Feed {
         }
     }
 
-    /// Whether there is something for it in what is new, while it has nothing else to send.
+    /// See [`Watch::can_wait`].
+    pub fn can_wait(&self) -> bool {
+        matches!(self, Self::Watch(watch) if watch.can_wait())
+    }
+
+    /// Whether a pull may find something after these news.
     pub fn has_news(&mut self, news: &News) -> bool {
         match self {
             Self::Watch(watch) => watch.has_news(news),

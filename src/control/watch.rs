@@ -29,6 +29,8 @@ const POLLS: usize = 4;
 /// Values of a filter that what is new is compared with for all watchers at once. With more a pull does it, of which a turn
 /// makes only so many.
 const QUICK: usize = 4;
+/// Bytes of changes after which a watcher collects no more news before it is pulled.
+const COLLECTED_BYTES: u64 = 32 << 10;
 /// A position is marked at most so often.
 const MARK_EVERY: Duration = Duration::from_millis(500);
 
@@ -47,6 +49,9 @@ pub struct Watch {
     /// Taken from the ring, not yet sent. Shared with the ring and the other watchers.
     /// Without any, everything up to the cursor was sent or does not match.
     taken: VecDeque<Arc<EventBatch>>,
+    /// What is taken is little, and all that it wants of the latest [`News`]. The next ones bring the rest: in the ring each of a thousand
+    /// watchers would go through everything that came since.
+    awaits_news: bool,
     /// The last position that the watcher was told by a mark (or by the beginning), and when.
     marked: (Revision, Option<Instant>),
 }
@@ -141,7 +146,15 @@ impl Watch {
             }
         };
         let at = cursor.seen();
-        Ok(Self { request, cursor, snapshot, begin: Some(at), taken: VecDeque::new(), marked: (at, None) })
+        Ok(Self {
+            request,
+            cursor,
+            snapshot,
+            begin: Some(at),
+            taken: VecDeque::new(),
+            awaits_news: false,
+            marked: (at, None),
+        })
     }
 
     /// Whether a snapshot, and with it the state of the beginning, has still to be sent.
@@ -150,15 +163,16 @@ impl Watch {
     }
 
     /// The store has moved by `news`: whether a pull may find something. What the watcher does not want is passed here, and a
-    /// mark tells of it when it is due.
+    /// mark tells of it when it is due. Whoever calls this does so each time that the store has moved.
     pub fn has_news(&mut self, news: &News) -> bool {
+        let has_room = std::mem::take(&mut self.awaits_news) || self.taken.is_empty();
         let filter = &self.request.filter;
         let is_quick = filter::values(filter) <= QUICK && filter.id_prefixes.is_empty();
         if self.has_snapshot() {
             // Where the next part does not fit, only the receiver can help.
             return false;
         }
-        if self.begin.is_some() || !self.taken.is_empty() || !is_quick {
+        if self.begin.is_some() || !has_room || !is_quick {
             return true;
         }
         // It is further behind: a pull takes it from the ring, or tells that it is no longer there.
@@ -169,7 +183,13 @@ impl Watch {
         } else {
             self.taken.extend(unseen.named(&filter.names, &filter.name_prefixes).filter(is_wanted).cloned());
         }
+        self.awaits_news = (1..COLLECTED_BYTES).contains(&self.taken.iter().map(|batch| batch.bytes).sum());
         !self.taken.is_empty()
+    }
+
+    /// Whether it has put aside all that it wants of the latest news, and has room for more: the ring may move on.
+    pub const fn can_wait(&self) -> bool {
+        self.awaits_news
     }
 
     /// The next part, of at most `room` bytes.
@@ -188,6 +208,9 @@ impl Watch {
         for _ in 0..POLLS {
             if let Some(part) = self.next_change(room) {
                 return part;
+            }
+            if std::mem::take(&mut self.awaits_news) {
+                return self.mark(now, room);
             }
             match store.poll(&mut self.cursor, POLL) {
                 Ok(batches) if batches.is_empty() => return self.mark(now, room),

@@ -188,6 +188,10 @@ impl Service for Services {
         }
     }
 
+    fn can_wait(&self, stream: &Feed) -> bool {
+        matches!(stream, Feed::Control(feed) if feed.can_wait())
+    }
+
     fn news(&mut self) -> News {
         self.control.news()
     }

@@ -375,3 +375,38 @@ fn a_filter_that_makes_no_sense_is_refused() {
     let request = WatchRequest { kinds: vec![Kind::Config], filter, ..WatchRequest::default() };
     assert_eq!(Watch::begin(swarm.control.store(), request).unwrap_err().code, Code::InvalidArgument);
 }
+
+#[test]
+fn what_comes_between_the_news_and_the_pull_is_told_after_the_next_news() {
+    let mut swarm = Swarm::new();
+    let request = WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() };
+    let mut watcher = Watcher::begin(&swarm, request);
+    swarm.create_config("a");
+    watcher.check(&swarm, "begin 0; 1: +a; mark 1");
+    swarm.create_config("b");
+    assert!(watcher.has_news(&swarm));
+    swarm.create_config("c");
+    watcher.check(&swarm, "2: +b");
+    assert!(watcher.has_news(&swarm));
+    // News that pass while its receiver takes nothing are not lost.
+    swarm.create_config("d");
+    assert!(watcher.has_news(&swarm));
+    watcher.check(&swarm, "3: +c; 4: +d");
+}
+
+#[test]
+fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
+    let mut swarm = Swarm::with_ring(1000);
+    let request = WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() };
+    let mut watcher = Watcher::begin(&swarm, request);
+    watcher.check(&swarm, "begin 0");
+    let is_enough = |number: &u32| {
+        swarm.create_config(&format!("c{number}"));
+        assert!(watcher.has_news(&swarm));
+        !watcher.watch.can_wait()
+    };
+    let last = (1..200).find(is_enough).unwrap();
+    assert!(last > 20);
+    let changes: Vec<_> = (1..=last).map(|number| format!("{number}: +c{number}")).collect();
+    watcher.check(&swarm, &format!("{}; mark {last}", changes.join("; ")));
+}

@@ -47,8 +47,11 @@ pub trait Service: Send {
     /// The store has moved: by what, since this was asked last.
     fn news(&mut self) -> Self::News;
 
-    /// The stream has a time at which it will be pulled anyway: whether to pull it now for some of these news.
+    /// Whether to pull the stream for some of these news. Every stream but a session is shown all news.
     fn has_news(&self, news: &Self::News, stream: &mut Self::Stream) -> bool;
+
+    /// Whether the stream has put aside what it wants of the news, and loses nothing if it is pulled later.
+    fn can_wait(&self, stream: &Self::Stream) -> bool;
 
     /// Whether a stream holds on to something that costs memory until it has gone on.
     fn holds(&self, stream: &Self::Stream) -> bool;

@@ -3,6 +3,10 @@
 //! A part goes whole or not at all. One that is larger than the credit waits until the receiver takes so much, so a
 //! receiver that wants everything grants a frame's worth more than what it leaves ungranted while it reads.
 //!
+//! A write to a socket costs more than the change in it. So after a hundred streams or more were told of something new, they collect
+//! the next news for a moment, [`LONGEST_REST`] at most, and each gets several changes at once. Only the sending waits: a source that
+//! would lose something by it is pulled at once.
+//!
 //! What a stream is taken from may be a state of some time ago, which costs memory for as long as it is held. A receiver of
 //! such a stream that takes nothing for [`STALLED`] loses it.
 
@@ -28,6 +32,12 @@ const BYTES_PER_TURN: usize = 1 << 20;
 /// Pulls in one turn of streams that are taken from a state of some time ago, each of which takes up to a third of a
 /// millisecond.
 const SEARCHES_PER_TURN: usize = 16;
+/// Streams with news that are worth a rest.
+const MANY: u32 = 100;
+/// From one round of sending news to the next, for each stream that had news: three times what it takes to tell it.
+const REST: Duration = Duration::from_micros(30);
+/// The most of that in all.
+const LONGEST_REST: Duration = Duration::from_millis(25);
 /// How long a receiver may take nothing of a stream that holds on to something.
 const STALLED: Duration = Duration::from_secs(60);
 
@@ -42,8 +52,11 @@ pub(super) struct Streams<W> {
     ready: BTreeSet<StreamId>,
     /// The one that had to wait for the next turn, which begins with it.
     first: Option<StreamId>,
-    /// The store moved since the last pull.
+    /// The store moved since the last look at what is new.
     moved: bool,
+    /// Have news that can wait until the rest is over.
+    collecting: BTreeSet<StreamId>,
+    rests_until: Instant,
     timers: BTreeSet<(Instant, StreamId)>,
 }
 
@@ -69,6 +82,8 @@ impl<W> Default for Streams<W> {
             ready: BTreeSet::new(),
             first: None,
             moved: false,
+            collecting: BTreeSet::new(),
+            rests_until: Instant::default(),
             timers: BTreeSet::new(),
         }
     }
@@ -151,18 +166,33 @@ impl<W> Streams<W> {
         }
         let news = service.news();
         for (stream, streaming) in &mut self.open {
-            if streaming.is_full {
-                continue;
-            }
-            if streaming.wake.is_none() || service.has_news(&news, &mut streaming.source) {
-                self.ready.insert(*stream);
+            // Each hears of it, because a source may rely on that instead of looking for itself.
+            let has_news = service.has_news(&news, &mut streaming.source);
+            if !streaming.is_full && (has_news || streaming.wake.is_none()) {
+                let set = if service.can_wait(&streaming.source) { &mut self.collecting } else { &mut self.ready };
+                set.insert(*stream);
             }
         }
     }
 
+    /// Lets those that have collected news send them, if it is time.
+    fn end_rest(&mut self, now: Instant) {
+        if now < self.rests_until {
+            return;
+        }
+        let told = u32::try_from(self.collecting.len()).unwrap_or(u32::MAX);
+        if told >= MANY {
+            self.rests_until = now + (REST * told).min(LONGEST_REST);
+        }
+        self.ready.append(&mut self.collecting);
+    }
+
     pub fn next_deadline(&self) -> Option<Instant> {
-        let is_due = !self.ready.is_empty() || self.moved && !self.open.is_empty();
-        if is_due { Some(Instant::default()) } else { self.timers.first().map(|(at, _)| *at) }
+        if !self.ready.is_empty() || self.moved && !self.open.is_empty() {
+            return Some(Instant::default());
+        }
+        let rest = (!self.collecting.is_empty()).then_some(self.rests_until);
+        rest.into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
     /// Sends what can be sent.
@@ -174,6 +204,7 @@ impl<W> Streams<W> {
         if std::mem::take(&mut self.moved) {
             self.look_at_what_is_new(service);
         }
+        self.end_rest(now);
         let mut before = std::mem::take(&mut self.ready);
         let after = self.first.take().map(|first| before.split_off(&first)).unwrap_or_default();
         let (mut bytes_left, mut searches_left, mut pulls_left) = (BYTES_PER_TURN, SEARCHES_PER_TURN, PULLS_PER_TURN);

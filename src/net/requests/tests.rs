@@ -32,6 +32,9 @@ struct Scripted {
     wake: Option<Instant>,
     /// What is new is not for its streams.
     no_news: bool,
+    /// How often a stream was shown news.
+    shown: std::cell::Cell<usize>,
+    can_wait: bool,
     holds: bool,
     /// An object was removed meanwhile.
     gone: bool,
@@ -95,7 +98,12 @@ impl Service for Scripted {
     fn news(&mut self) {}
 
     fn has_news(&self, (): &(), (): &mut ()) -> bool {
+        self.shown.set(self.shown.get() + 1);
         !self.no_news
+    }
+
+    fn can_wait(&self, (): &()) -> bool {
+        self.can_wait
     }
 
     fn pull(&mut self, _: Instant, (): &mut (), room: usize) -> Pull {

@@ -171,7 +171,7 @@ impl World {
         let now = node.clock.at(self.now);
         let store = run.applier.store();
         // As the machine that carries streams does. Some watchers are further behind than these news reach.
-        if wake.is_some_and(|at| at > now) && !watching.has_news(&store.news(Revision(0), NEWS_BYTES)) {
+        if !watching.has_news(&store.news(Revision(0), NEWS_BYTES)) && wake.is_some_and(|at| at > now) {
             return;
         }
         let chain = chains.last_mut().expect("there is always one");

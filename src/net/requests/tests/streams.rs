@@ -16,6 +16,7 @@ fn a_stream_sends_what_its_receiver_takes() {
     run.machine.service.parts = VecDeque::from([most, 1200, 50]);
     run.check(Event::StoreMoved, "").turn(&format!("part s1 of {most}"));
     run.check(Event::StoreMoved, "").turn("");
+    assert_eq!(run.machine.service.shown.get(), 2, "one that is full hears of news too");
     run.check(Event::Credit(stream(1), rest), "").turn("");
     run.check(Event::Credit(stream(1), 1200), "").turn("part s1 of 1200").turn("");
     run.check(Event::Credit(stream(1), 50), "").turn("part s1 of 50");
@@ -218,4 +219,27 @@ fn streams_whose_time_comes_at_once_take_turns() {
     // What is new is not for them.
     run.check(Event::StoreMoved, "").turn("");
     assert_eq!(run.machine.service.pulls, 1500);
+}
+
+#[test]
+fn after_many_streams_had_news_the_next_wait_a_moment() {
+    for (streams, rest_ms) in [(99, 0), (100, 3), (1000, 25)] {
+        let mut run = Run::under(1);
+        run.machine.service.can_wait = true;
+        for number in 1..=streams {
+            run.check(ask(number, Call::Watch, "watch"), "");
+        }
+        run.turn("").machine.service.parts.push_back(7);
+        run.check(Event::StoreMoved, "").turn("part s1 of 7");
+        assert_eq!(run.machine.next_deadline(), None);
+        run.check(Event::StoreMoved, "").machine.service.parts.push_back(8);
+        if rest_ms > 0 {
+            run.at(rest_ms - 1).turn("");
+            assert_eq!(run.machine.next_deadline(), Some(at(rest_ms)));
+        }
+        run.at(rest_ms).turn("part s1 of 8");
+        run.machine.service.can_wait = false;
+        run.machine.service.parts.push_back(9);
+        run.check(Event::StoreMoved, "").turn("part s1 of 9");
+    }
 }
