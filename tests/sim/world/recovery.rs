@@ -175,7 +175,7 @@ fn everything(node: &Node, layout: &Layout, lineage: Lineage) -> (State, Revisio
         let (state, known) = rebuild::read_all(&reader, &recovered, &snapshots)?;
         Ok((state, known, recovered.hard_state.term))
     };
-    read().unwrap_or_else(|error| fail("history", format!("the log of node {} cannot be read: {error}", node.id.0)))
+    read().unwrap_or_else(|error| fail("stopped", format!("the log of node {} cannot be read: {error}", node.id.0)))
 }
 
 /// One attempt.
