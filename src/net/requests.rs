@@ -17,7 +17,7 @@
 //! * Updates of one object that callers ask for go to the log one at a time, in order of arrival: whoever names no version
 //!   is not refused for what other callers write at the same moment.
 //! * Lists, which take milliseconds, are decided two in a turn of the loop, however many are ready.
-//! * While writes queue, connections that do nothing but read give way to them, for 50 ms at most before a round.
+//! * While writes crowd this machine, connections that do nothing but read give way to them, for 50 ms at most before a round.
 //! * A stream sends no more than its receiver has credit for, and keeps only its place in the store's ring and a bounded part
 //!   of what it took from there. Where a hundred or more have news, those may wait 25 ms for further ones.
 //!
@@ -233,6 +233,7 @@ impl<S: Service> Requests<S> {
             Event::RaftResult { token, result } => self.on_raft_result(now, token, result, effects),
             Event::Leadership(leadership) => self.on_leadership(now, leadership, effects),
             Event::StoreMoved => self.streams.store_moved(),
+            Event::WrittenNearby(changes) => self.floods.written_nearby(now, changes),
             Event::TurnEnded => self.on_turn_ended(now, effects),
         }
         #[cfg(debug_assertions)]

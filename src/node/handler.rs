@@ -163,6 +163,8 @@ pub struct NodeHandler {
     settling: Option<Instant>,
     /// The certificate that the links were made with had ended.
     was_expired: bool,
+    /// The store's revision at the end of the last turn, if another manager on this machine led then.
+    nearby_revision: Option<Revision>,
     /// Peers for whom appends were dropped in this turn.
     unreachable: BTreeSet<NodeId>,
     /// Something was queued for the raft thread in this turn, which makes one batch of all of it.
@@ -242,6 +244,7 @@ impl NodeHandler {
             leaving: BTreeSet::new(),
             parting: Vec::new(),
             settling: None,
+            nearby_revision: None,
             was_expired: false,
             unreachable: BTreeSet::new(),
             raft_waits: false,
@@ -474,6 +477,9 @@ impl Handler for NodeHandler {
         self.ask_for_addresses(now, out);
         if self.fetching.as_ref().and_then(|fetching| fetching.retry_at).is_some_and(|at| at <= now) {
             self.call_for_snapshot(out);
+        }
+        if let Some(changes) = self.take_nearby_changes() {
+            self.drive(now, Event::WrittenNearby(changes), out);
         }
         self.drive(now, Event::TurnEnded, out);
         self.wake_raft();

@@ -5,11 +5,14 @@
 //! reads of connections that do nothing else wait until there were [`WRITES_PER_READ`] writes for each, or for [`PATIENCE`]. They
 //! wait before their round begins, and are as fresh as any.
 //!
+//! A follower does the same while it applies as many changes of a leader that advertises the same host: on two cores its readers took
+//! a quarter from that leader's writers. With a core of their own they took nothing, so followers elsewhere hold back nobody for it.
+//!
 //! Not held back: the first [`STREAK`] reads of a connection after a pause or a write, and so what people type, what polls and what
 //! reads in order to write; a read whose time is nearly over; lists, which take turns of their own; stale reads, status and watches.
 //!
 //! It is no defence: who has thousands of reads under way gets them all, later. And it does not know what writes queue for: if that is
-//! the disk, a flood gives way for nothing.
+//! the disk, or a leader nearby has processors to spare, a flood gives way for nothing.
 
 use super::*;
 use crate::net::handler::ConnectionId;
@@ -19,11 +22,15 @@ use crate::net::handler::ConnectionId;
 pub(super) struct Floods {
     /// When each connection has read last, and how often in a row.
     streaks: FxHashMap<ConnectionId, (Instant, u32)>,
-    /// Since when how many writes have found a queue.
-    queued: (Instant, usize),
+    /// Since when how many writes have found a queue, or were made nearby.
+    crowd: (Instant, usize),
     crowded_until: Instant,
-    /// Writes since reads were last let go.
+    /// Writes that have arrived since reads were last let go.
     writes: usize,
+    /// Changes of a leader on this machine since then, those writes among them.
+    nearby: usize,
+    /// Until when the leader counts as being on this machine.
+    nearby_until: Instant,
     /// With keys of requests that are over.
     waiting: Vec<Key>,
     /// When the first of them has waited long enough.
@@ -35,12 +42,25 @@ impl Floods {
     pub fn write(&mut self, now: Instant, connection: ConnectionId, under_way: usize) {
         self.streaks.remove(&connection);
         self.writes = self.writes.saturating_add(1);
-        if now.since(self.queued.0) > PATIENCE {
-            self.queued = (now, 0);
+        // What is passed on to a leader on this machine counts when it comes back.
+        if now >= self.nearby_until {
+            self.count_crowd(now, usize::from(under_way >= QUEUE));
         }
-        self.queued.1 += usize::from(under_way >= QUEUE);
-        if self.queued.1 >= CROWD {
-            (self.queued, self.crowded_until) = ((now, 0), now + PATIENCE);
+    }
+
+    /// Changes of a leader on this machine were applied. Its queue cannot be seen from here, so their rate alone decides.
+    pub fn written_nearby(&mut self, now: Instant, changes: usize) {
+        (self.nearby, self.nearby_until) = (self.nearby.saturating_add(changes), now + PATIENCE);
+        self.count_crowd(now, changes);
+    }
+
+    fn count_crowd(&mut self, now: Instant, writes: usize) {
+        if now.since(self.crowd.0) > PATIENCE {
+            self.crowd = (now, 0);
+        }
+        self.crowd.1 = self.crowd.1.saturating_add(writes);
+        if self.crowd.1 >= CROWD {
+            (self.crowd, self.crowded_until) = ((now, 0), now + PATIENCE);
         }
     }
 
@@ -65,8 +85,9 @@ impl Floods {
 
     /// Adds all that wait to `round` if it is their turn. Together they cost least.
     pub fn release(&mut self, now: Instant, round: &mut Vec<Key>) {
-        if self.due.is_some_and(|due| due <= now || self.writes >= self.waiting.len() * WRITES_PER_READ) {
-            (self.due, self.writes) = (None, 0);
+        let writes = self.writes.max(self.nearby);
+        if self.due.is_some_and(|due| due <= now || writes >= self.waiting.len() * WRITES_PER_READ) {
+            (self.due, self.writes, self.nearby) = (None, 0, 0);
             round.append(&mut self.waiting);
         }
     }

@@ -148,6 +148,8 @@ pub enum Event {
     Leadership(Leadership),
     /// The store has moved on.
     StoreMoved,
+    /// So many more changes were applied here, of a leader that is another manager on this very machine.
+    WrittenNearby(usize),
     /// All that arrived in this turn of the loop has been delivered, or [`super::Requests::next_deadline`] has come.
     TurnEnded,
 }

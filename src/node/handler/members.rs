@@ -21,6 +21,19 @@ impl NodeHandler {
         self.move_if_needed(out);
     }
 
+    /// Changes since the last call, if there were any and their leader is another manager that advertises the same host.
+    pub(super) fn take_nearby_changes(&mut self) -> Option<usize> {
+        let before = self.nearby_revision.take();
+        let leader = self.leadership.leader.filter(|leader| *leader != self.identity.node_id)?;
+        let host =
+            |node| self.peers.iter().find(|peer| peer.node_id == node)?.addr.rsplit_once(':').map(|(host, _)| host);
+        if host(leader)? != host(self.identity.node_id)? {
+            return None;
+        }
+        let revision = *self.nearby_revision.insert(self.member.as_ref()?.store.revision());
+        usize::try_from(revision.0.saturating_sub(before?.0)).ok().filter(|changes| *changes > 0)
+    }
+
     /// With a certificate that had ended, the others turned this manager away. With the next one they do not, and callers
     /// wait for the moment that it takes to reach them. Who has a leader has a majority, and nothing to look at.
     pub(super) fn look_at_certificate(&mut self, now: Instant, out: &mut Outbox) {

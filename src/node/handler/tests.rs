@@ -7,9 +7,9 @@ use crate::pki::testing;
 use crate::raft::run::{Inbox, queues};
 use crate::store::State;
 use crate::sys::queue::{Receiver, bounded};
-use crate::types::MemberRole;
 use crate::types::api::SnapshotRequest;
 use crate::types::log::Configuration;
+use crate::types::{Change, ChangeId, MemberRole, ObjectId, Operation, Timestamp};
 
 /// Node 1 of the members 1, 2 and 3.
 struct Node {
@@ -217,7 +217,7 @@ fn a_certificate_asked_for_on_the_local_socket_is_this_nodes_own() {
     node.act(|handler, out, now| handler.drive(now, Event::Leadership(leadership), out));
     let mut passed_on = |caller: Caller, stream: u32| {
         let request = IssueRequest {
-            change: crate::types::ChangeId(1),
+            change: ChangeId(1),
             after: Revision(0),
             csr: "a request".to_owned(),
             token: crate::types::object::Sensitive::default(),
@@ -315,4 +315,28 @@ fn a_snapshot_that_is_offered_again_is_fetched_on_and_another_one_from_its_begin
     let commands = node.act(|handler, out, now| handler.completed(now, vec![ended], out));
     assert!(matches!(&commands[..], [Command::Abandon { token }] if *token == fourth), "{commands:?}");
     assert!(matches!(node.transfers.try_recv(), Some(Transfer::Abort)));
+}
+
+#[test]
+fn only_the_changes_of_another_manager_on_this_host_are_written_nearby() {
+    let Node { mut handler, .. } = Node::new();
+    handler.peers[1].addr = "10.0.0.1:4243".to_owned();
+    let store = handler.member.as_ref().unwrap().store.clone();
+    let mut after_a_change_under = |leader| {
+        handler.leadership.leader = Some(NodeId(leader));
+        store.write(|state| {
+            let applied = state.applied();
+            state.advance(Position { index: applied.index.next(), ..applied });
+            let mut config = crate::types::object::Config::default();
+            (config.id, config.spec.annotations.name) =
+                (ObjectId(applied.index.0.into()), format!("c{}", applied.index));
+            let (id, operations) = (ChangeId(config.id.0), vec![Operation::Create(config.into())]);
+            let change = Change { id, after: state.revision(), time: Timestamp(1), term: None, operations };
+            state.apply_change(change, applied.term)
+        });
+        handler.take_nearby_changes()
+    };
+    let told = [1, 1, 2, 2, 3, 3, 2, 2].map(&mut after_a_change_under);
+    assert_eq!(told, [None, None, None, Some(1), None, None, None, Some(1)]);
+    assert_eq!(handler.take_nearby_changes(), None);
 }

@@ -57,6 +57,10 @@ impl Manager {
         self.step(Event::TurnEnded)
     }
 
+    fn nearby(&mut self, changes: usize) -> usize {
+        self.step(Event::WrittenNearby(changes)) + self.step(Event::TurnEnded)
+    }
+
     fn write(&mut self, connection: u64, count: usize, under_way: usize) -> usize {
         for _ in 0..count {
             self.ask(connection, Call::Write, "x");
@@ -75,6 +79,25 @@ fn a_flood_has_one_read_for_twelve_writes_while_they_queue() {
     for _ in 0..3 {
         assert_eq!([manager.read(FLOOD, 10), manager.write(WRITER, 119, 40), manager.write(WRITER, 1, 40)], [0, 0, 10]);
     }
+}
+
+#[test]
+fn a_flood_gives_way_to_a_busy_leader_on_the_same_machine() {
+    let mut manager = Manager::new();
+    manager.nearby(249);
+    assert_eq!([manager.read(FLOOD, 100), manager.nearby(1), manager.read(FLOOD, 1)], [100, 0, 1]);
+    assert_eq!([manager.read(FLOOD, 10), manager.nearby(119), manager.nearby(1)], [0, 0, 10]);
+    manager.run.at(50);
+    assert_eq!(manager.read(FLOOD, 100), 100);
+}
+
+#[test]
+fn a_write_that_arrives_here_and_is_made_nearby_counts_once() {
+    let mut manager = Manager::new();
+    manager.nearby(1);
+    assert_eq!([manager.write(WRITER, 200, 40), manager.nearby(200), manager.read(FLOOD, 100)], [0, 0, 100]);
+    assert_eq!([manager.nearby(49), manager.read(FLOOD, 1), manager.read(FLOOD, 10)], [0, 1, 0]);
+    assert_eq!([manager.write(WRITER, 100, 40), manager.nearby(100), manager.nearby(20)], [0, 0, 10]);
 }
 
 #[test]
