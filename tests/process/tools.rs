@@ -115,6 +115,8 @@ fn a_small_measurement_has_all_its_numbers() {
             assert!(report[key].as_f64().is_some_and(|value| value > 0.0), "{what} {key}: {report}");
         }
         assert_eq!(report["errors"], 0, "{what}: {report}");
+        let counts = report["histogram"].as_array().unwrap().iter().map(|bar| bar["count"].as_u64().unwrap());
+        assert_eq!(report["ops"], counts.sum::<u64>(), "{what}: {report}");
     }
     let kept = ["bench", "write", "--overwrite", "1", "--total", "500", "--clients", "32", "--keep"];
     let over = swarm.managers[0].json(&kept);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mio::{Events, Poll, Token};
 
 use super::connection::{Connection, next_frame};
-use super::{Measured, Plan, Work, interrupted};
+use super::{Measured, Plan, Work};
 use crate::cli::exit::Failure;
 use crate::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
 use crate::codec::request::Ping;
@@ -22,7 +22,7 @@ use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::object::Sensitive;
 use crate::types::{ChangeId, Code, Kind, Object, Revision, Status};
 
-/// Runs the plan to its end.
+/// Runs the plan to its end, or until it is told to stop.
 pub fn drive(plan: &Plan) -> Result<Measured, Failure> {
     let mut driver = Driver::connect(plan)?;
     driver.greet()?;
@@ -168,10 +168,7 @@ impl<'a> Driver<'a> {
         let start = monotonic();
         self.start = start;
         let (mut last_ended, mut last_progress, mut last_shown) = (0, start, start);
-        while !self.is_done() {
-            if self.plan.stop.load(Relaxed) {
-                return Err(interrupted());
-            }
+        while !self.is_done() && !self.plan.stop.load(Relaxed) {
             let now = monotonic();
             for number in 0..self.clients.len() {
                 match self.clients[number].state {

@@ -53,6 +53,23 @@ impl Histogram {
         0
     }
 
+    /// Few enough counts to look at: two ranges for each power of two, from the smallest value to the largest, each as the
+    /// first value beyond it and how many are in it.
+    pub fn bars(&self) -> Vec<(u64, u64)> {
+        let mut bars: Vec<(u64, u64)> = Vec::new();
+        let buckets = self.counts[..=bucket(self.max)].iter().enumerate();
+        for (bucket, count) in buckets.skip_while(|(_, count)| **count == 0) {
+            let value = middle(bucket);
+            let width = 1 << (value.max(2).ilog2() - 1);
+            let below = (value - value % width).saturating_add(width);
+            match bars.last_mut() {
+                Some((last, sum)) if *last == below => *sum += count,
+                _ => bars.push((below, *count)),
+            }
+        }
+        bars
+    }
+
     /// Adds the counts of another one.
     pub fn add(&mut self, other: &Self) {
         for (mine, theirs) in self.counts.iter_mut().zip(&other.counts) {
@@ -97,6 +114,19 @@ mod tests {
             assert!(shown.abs_diff(value) as f64 <= 0.01 * value as f64, "{value} shows as {shown}");
         }
         assert!(bucket(u64::MAX) < BUCKETS);
+    }
+
+    #[test]
+    fn bars_hold_every_value_and_show_the_gaps() {
+        let bars = |values: &[u64]| {
+            let mut histogram = Histogram::default();
+            values.iter().for_each(|value| histogram.record(*value));
+            histogram.bars()
+        };
+        assert_eq!(bars(&[]), []);
+        assert_eq!(bars(&[0, 2]), [(1, 1), (2, 0), (3, 1)]);
+        assert_eq!(bars(&[384, 511, 512, 767, 1536]), [(512, 2), (768, 2), (1024, 0), (1536, 0), (2048, 1)]);
+        assert_eq!(bars(&[u64::MAX]), [(u64::MAX, 1)]);
     }
 
     #[test]

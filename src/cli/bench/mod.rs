@@ -4,6 +4,8 @@
 //! refusal is an error and counts as one. With `--rate` operations begin at even distances instead of one after the other:
 //! what a swarm does under a load that it does not slow down. The driver shares the machine with the managers that it measures, so it is
 //! one thread that spends its time in the kernel; threads per client would measure the scheduler.
+//!
+//! Ctrl-C ends a run with a report of the operations that were answered until then.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -12,12 +14,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use signal_hook::consts::SIGINT;
 
 use super::args::{BenchArgs, BenchCommand, Common, WatchBenchArgs, WriteBenchArgs};
 use super::exit::{Exit, Failure};
-use super::output::{Output, table, tell};
+use super::output::{Output, tell};
 use super::session::{data_dir, unexpected};
 use crate::client::Client;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
@@ -28,9 +29,11 @@ mod connection;
 mod counters;
 mod driver;
 mod histogram;
+mod report;
 
 use counters::Look;
 use histogram::Histogram;
+use report::report;
 
 /// What the clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,14 +169,21 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
     report(&plan, &measured, costs, out)?;
     out.flush()?;
     if let Some(error) = measured.first_error.as_ref().filter(|_| !out.json) {
-        tell(&format!("skep: {} of {} operations failed, the first with: {error}", measured.errors, plan.total));
+        let ended = operations + measured.errors;
+        tell(&format!("skep: {} of {ended} operations failed, the first with: {error}", measured.errors));
+    }
+    if plan.stop.load(Relaxed) {
+        if !args.keep {
+            tell_what_is_left(&plan.extension, "it was not tried");
+        }
+        return Err(interrupted());
     }
     if !args.keep
         && let Err(failure) = clean_up(&plan)
     {
         tell_what_is_left(&plan.extension, &failure.message);
     }
-    Ok(if measured.operations(work).total() == 0 { Exit::Unavailable } else { Exit::Done })
+    Ok(if operations == 0 { Exit::Unavailable } else { Exit::Done })
 }
 
 fn interrupted() -> Failure {
@@ -195,6 +205,9 @@ fn clean_up(plan: &Plan) -> Result<(), Failure> {
         let clients = plan.clients.min(made as usize).min(CLEANERS);
         let removal = Plan { work: Work::Remove, total: made, clients, rate: None, ..plan.clone() };
         driver::drive(&removal)?;
+    }
+    if plan.stop.load(Relaxed) {
+        return Err(interrupted());
     }
     let mut client = Client::local(&plan.sockets[0], plan.timeout)?;
     let mut remove = |kind, object| client.write(Write::Remove { kind, object, if_version: None }, plan.timeout);
@@ -282,98 +295,6 @@ fn prepare(
         overwrite,
         progress: !common.json && std::io::stderr().is_terminal(),
         stop,
-    })
-}
-
-/// `costs` are the counters of the managers asked, per operation.
-fn report(plan: &Plan, measured: &Measured, costs: Vec<Value>, out: &mut Output) -> Result<(), Failure> {
-    let all = figures(&measured.operations(plan.work), measured.elapsed);
-    if out.json {
-        let mut value = all;
-        value["errors"] = measured.errors.into();
-        value["clients"] = plan.clients.into();
-        value["size"] = plan.size.into();
-        value["rate"] = plan.rate.into();
-        value["overwrite"] = plan.overwrite.len().into();
-        value["elapsed_ms"] = json!(u64::try_from(measured.elapsed.as_millis()).unwrap_or(u64::MAX));
-        if plan.work == Work::Mixed {
-            value["write"] = figures(&measured.writes, measured.elapsed);
-            value["read"] = figures(&measured.reads, measured.elapsed);
-        }
-        if plan.work == Work::Watch {
-            value["unfiltered"] = plan.unfiltered.into();
-            value["writers"] = plan.writers.into();
-            value["one_in"] = plan.groups.into();
-            value["write"] = figures(&measured.writes, measured.elapsed);
-        }
-        value["managers"] = costs.into();
-        out.document(&value)?;
-        return Ok(());
-    }
-    let mut rows = Vec::new();
-    let mut add = |name: &str, histogram: &Histogram| {
-        let mut row = figures(histogram, measured.elapsed);
-        row["what"] = name.into();
-        rows.push(row);
-    };
-    match plan.work {
-        Work::Write | Work::Remove => add("write", &measured.writes),
-        Work::Read => add("read", &measured.reads),
-        Work::Mixed => {
-            add("write", &measured.writes);
-            add("read", &measured.reads);
-        }
-        Work::Watch => {
-            add("write", &measured.writes);
-            add("delivery", &measured.deliveries);
-        }
-    }
-    let columns = [
-        ("", "what"),
-        ("OPS", "ops"),
-        ("OPS/S", "ops_per_s"),
-        ("P50 US", "p50_us"),
-        ("P90 US", "p90_us"),
-        ("P99 US", "p99_us"),
-        ("P99.9 US", "p999_us"),
-        ("MAX US", "max_us"),
-    ];
-    out.text(&table(&columns, &rows))?;
-    if !costs.is_empty() {
-        let columns = [
-            ("MANAGER", "node_id"),
-            ("CPU US/OP", "cpu_us"),
-            ("SYNCS/OP", "syncs"),
-            ("SLEEPS/OP", "sleeps"),
-            ("PREEMPTIONS/OP", "preemptions"),
-            ("FRAMES/OP", "frames_sent"),
-            ("SOCKET CALLS/OP", "socket_calls"),
-            ("LOG BYTES/OP", "log_bytes"),
-        ];
-        out.text(&table(&columns, &costs))?;
-    }
-    let rate = plan.rate.map_or(String::new(), |rate| format!(", {rate} asked for in a second"));
-    out.line(&format!(
-        "{} clients{rate}, {} bytes, {} errors, {:.2} s",
-        plan.clients,
-        plan.size,
-        measured.errors,
-        measured.elapsed.as_secs_f64()
-    ))?;
-    Ok(())
-}
-
-fn figures(histogram: &Histogram, elapsed: Duration) -> Value {
-    let seconds = elapsed.as_secs_f64();
-    let rate = if seconds > 0.0 { histogram.total() as f64 / seconds } else { 0.0 };
-    json!({
-        "ops": histogram.total(),
-        "ops_per_s": rate.round() as u64,
-        "p50_us": histogram.quantile(0.5),
-        "p90_us": histogram.quantile(0.9),
-        "p99_us": histogram.quantile(0.99),
-        "p999_us": histogram.quantile(0.999),
-        "max_us": histogram.max(),
     })
 }
 

@@ -213,6 +213,12 @@ fn writing_over_takes_the_objects_in_turn_and_creates_none() {
 }
 
 #[test]
+fn a_run_that_is_told_to_stop_gives_what_it_has() {
+    let (measured, _) = drive_plan(Plan { stop: Arc::new(true.into()), ..plan() }, None);
+    assert_eq!((measured.writes.total(), measured.errors), (0, 0));
+}
+
+#[test]
 fn a_refusal_is_counted_and_not_retried() {
     let (measured, state) = drive(Work::Write, 8, 200, Some(10));
     assert_eq!((measured.writes.total(), measured.errors), (180, 20));
