@@ -54,6 +54,8 @@
 //! | batches of 16, 64 or 128 instead of 32; a lag of 16 ms instead of 8 | nothing in 50 to 150 runs in turn. A lag of 32 ms with all turns in place 6 %, as much as equal swarms differ, and a worse p99: thrown out. Half of the leader's socket thread is system calls, and nothing else in it more than 3 % |
 //! | proposals held only behind 16 others | kept: 4 clients of a leader that counts as busy 3,240/s when held and 4,380 when not; 16 to 128 clients the same |
 //! | followers spared from 400 changes a second on; commits told after 8 ms | a lone writer a tenth faster in one series of runs in turn, not at all in the next: thrown out |
+//! | followers spared from 800 changes a second on, fifty runs in turn on six swarms | one and three writers 4 % faster, their p99 no better: not worth followers that lag so early, thrown out |
+//! | the tail of a lone write, by a trace of the scheduler | p99 0.7 to 1.0 ms on a quiet host, 1.0 to 1.8 about when the next segment is filled (`wal`). Slower writes come in bursts that hold up any thread, also while both processors idle: nothing changed |
 //!
 //! Not here: disk (`wal`), sockets (`net`), what an entry means (`apply`).
 

@@ -30,16 +30,21 @@
 //!
 //! `wal-<sequence>` are segments: allocated, filled with zeros and synced before use by a helper thread (see `ahead`), then
 //! renamed in with a header that repeats all that a reader needs when older segments are gone. A write is one
-//! positioned write and one `fdatasync`; a store through a writable map and `msync` was measured at twice the time, and at
-//! 1 MiB on the device for a record of 256 bytes (`tests/bench/disk.rs` measures the other variants). On ext4 and XFS writes go
-//! past the page cache (`append`): with 128 clients the log threads of three managers take 6.3 µs of processor for a change
-//! instead of 9.5. The price is that every start reads the log from the disk, as one after a power cut does anyway. Zeros
-//! that were written in one go halved the rate of three managers on one disk for 150 ms in every segment; written little by
-//! little they leave the mean rate as it is, and the 99th percentile at 8.0 ms instead of 9.7.
+//! positioned write and one `fdatasync`. On ext4 and XFS writes go past the page cache (`append`); the price is that every start
+//! reads the log from the disk, as one after a power cut does anyway.
 //! A start reads the log through read-only maps. A manager that runs reads its files, and so do [`inspect`], [`look`] and
 //! [`repair`]: under a map, what the disk cannot deliver ends the process, and they are for that day.
 //! `spare` is the next segment, `newest` names the last one that was begun, `snap-<index>` are snapshots,
 //! `reserve` holds space for a full disk, `lost+found/` keeps what was cut off. The bytes are described in `format`, `newest` and `snapshot`.
+//!
+//! # What was tried for speed
+//!
+//! | what | what it gave |
+//! |---|---|
+//! | a store through a writable map and `msync` (`tests/bench/disk.rs` measures the other variants) | twice the time, and 1 MiB on the device for a record of 256 bytes: thrown out |
+//! | direct writes | kept: with 128 clients the log threads of three managers take 6.3 µs of processor for a change instead of 9.5 |
+//! | zeros written little by little; in one go they halved the rate of three managers on one disk for 150 ms in every segment | kept: the same mean rate, p99 8.0 ms instead of 9.7 |
+//! | no disk at all (tmpfs), to see what is left to gain here | 128 clients 14 % more, in twelve pairs |
 //!
 //! # Invariants
 //!
