@@ -24,7 +24,7 @@ pub fn look(
     options: &Options,
 ) -> Result<(LogReader, Recovered), WalError> {
     let keys = keys.into();
-    let mut found = recover::recover(&Frozen(disk), dir, &keys, options)?;
+    let mut found = recover::recover(&Frozen(disk), dir, &keys, options, false)?;
     let position = found.catalog.snapshot();
     let snapshot = match position.index.0 {
         0 => None,

@@ -44,6 +44,7 @@
 //! | a store through a writable map and `msync` (`tests/bench/disk.rs` measures the other variants) | twice the time, and 1 MiB on the device for a record of 256 bytes: thrown out |
 //! | direct writes | kept: with 128 clients the log threads of three managers take 6.3 µs of processor for a change instead of 9.5 |
 //! | zeros written little by little; in one go they halved the rate of three managers on one disk for 150 ms in every segment | kept: the same mean rate, p99 8.0 ms instead of 9.7 |
+//! | every other segment checked and unsealed by a second thread when the log is opened (`outline`) | kept: 500 MB from the disk of a 2 GHz Xeon in 0.56 s instead of 0.70 to 0.98, in three pairs |
 //! | no disk at all (tmpfs), to see what is left to gain here | 128 clients 14 % more, in twelve pairs |
 //!
 //! # Invariants
@@ -73,6 +74,7 @@ mod keys;
 mod look;
 mod map;
 mod newest;
+mod outline;
 mod recover;
 pub mod repair;
 mod reserve;
@@ -235,7 +237,7 @@ impl Wal {
         Self::open_with(disk, dir, keys, options, Box::new(OsEntropy), true)
     }
 
-    /// As [`Self::open`], with random bytes from `entropy` and, unless `threaded`, without the helper thread: the same
+    /// As [`Self::open`], with random bytes from `entropy` and, unless `threaded`, without helper threads: the same
     /// calls then do the same to the disk every time, which is what a simulation needs.
     pub fn open_with(
         disk: Arc<dyn Disk>,
@@ -252,7 +254,7 @@ impl Wal {
         );
         disk.create_dir(dir).doing("create", dir)?;
         let mut ahead = Ahead::new(disk.clone(), dir, options.segment_bytes, threaded)?;
-        let mut found = recover::recover(disk.as_ref(), dir, &keys, &options)?;
+        let mut found = recover::recover(disk.as_ref(), dir, &keys, &options, threaded)?;
         let state =
             State { hard_state: found.hard_state, snapshot: found.catalog.snapshot(), last: found.catalog.last() };
         let snapshot = if state.snapshot.index.0 > 0 {
