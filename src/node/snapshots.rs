@@ -406,7 +406,7 @@ impl Mover {
             return self.report(Completion::FetchEnded(position));
         }
         let writer = SnapshotWriter::create(disk.clone(), dir, keys, *lineage, position, &mark.configuration);
-        let begun = writer.map_err(|error| error.to_string()).and_then(|writer| {
+        let begun = writer.map(SnapshotWriter::uncached).map_err(|error| error.to_string()).and_then(|writer| {
             let (owed, decoded) = (Arc::default(), Latest::default());
             let parts = self.spawn_decoder(position, &owed, &decoded).map_err(|error| error.to_string())?;
             Ok(Taking { mark, writer, parts: Some(parts), owed, decoded })

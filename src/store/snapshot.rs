@@ -18,6 +18,7 @@ use super::hash;
 use super::membership::Membership;
 use super::ring::{Horizons, Limits, Record, Ring};
 use super::state::{State, Stored};
+use super::table::Loading;
 use crate::codec::{DecodeError, envelope};
 use crate::sys::faults::{Fault, planted};
 use crate::sys::memory;
@@ -247,8 +248,9 @@ pub struct SnapshotDecoder {
     pending: Vec<u8>,
     state: Option<State>,
     last: Option<(Kind, ObjectId)>,
-    /// In order of kind and id. They are put into their tables all at once.
-    objects: Vec<Arc<Stored>>,
+    tables: Box<[Loading; Kind::ALL.len()]>,
+    objects: u64,
+    objects_hash: u128,
     end: Option<End>,
 }
 
@@ -260,22 +262,31 @@ impl SnapshotDecoder {
 
     /// Takes the next bytes of the stream. After an error the decoder is of no use.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.pending.extend_from_slice(bytes);
-        let pending = std::mem::take(&mut self.pending);
-        let mut rest = pending.as_slice();
-        while let Some((header, tail)) = rest.split_first_chunk::<RECORD_HEADER_BYTES>() {
-            let [kind, length @ ..] = header;
-            let length = u32::from_le_bytes(*length) as usize;
-            if length > MAX_FRAME_BYTES {
-                let (length, limit) = (length as u64, MAX_FRAME_BYTES as u64);
-                return Err(DecodeError::TooLong { length, limit }.into());
+        let mut bytes = bytes;
+        // The record that began in an earlier piece is the only one that is copied.
+        while !self.pending.is_empty() && !bytes.is_empty() {
+            let mut pending = std::mem::take(&mut self.pending);
+            let length = pending.first_chunk().map_or(Ok(0), body_length)?;
+            let (more, rest) = bytes.split_at(bytes.len().min(RECORD_HEADER_BYTES + length - pending.len()));
+            pending.extend_from_slice(more);
+            if !self.records(&pending)?.is_empty() {
+                self.pending = pending;
             }
-            let Some((body, after)) = tail.split_at_checked(length) else { break };
-            self.record(*kind, body)?;
+            bytes = rest;
+        }
+        let rest = self.records(bytes)?;
+        self.pending.extend_from_slice(rest);
+        Ok(())
+    }
+
+    /// Takes the whole records that `rest` begins with, and gives what follows them.
+    fn records<'a>(&mut self, mut rest: &'a [u8]) -> Result<&'a [u8], SnapshotError> {
+        while let Some((header, tail)) = rest.split_first_chunk::<RECORD_HEADER_BYTES>() {
+            let Some((body, after)) = tail.split_at_checked(body_length(header)?) else { break };
+            self.record(header[0], body)?;
             rest = after;
         }
-        self.pending = rest.to_vec();
-        Ok(())
+        Ok(rest)
     }
 
     /// The state, once everything was pushed and what came is what was sent.
@@ -284,11 +295,10 @@ impl SnapshotDecoder {
         if !self.pending.is_empty() {
             return Err(SnapshotError::Malformed("bytes follow its end"));
         }
-        let found = self.objects.len() as u64;
-        if found != end.objects {
-            return Err(SnapshotError::Count { expected: end.objects, found });
+        if self.objects != end.objects {
+            return Err(SnapshotError::Count { expected: end.objects, found: self.objects });
         }
-        state.load(self.objects);
+        (*state.tables, state.objects_hash) = (self.tables.map(Loading::finish), self.objects_hash);
         // Every share of it was computed from the decoded objects and records.
         if !state.has_hash(end.hash) {
             return Err(SnapshotError::Hash { expected: end.hash, found: state.hash() });
@@ -335,8 +345,17 @@ impl SnapshotDecoder {
         self.last = Some(place);
         let stored = Stored::new(object);
         memory::grown(stored.bytes as usize);
-        self.objects.push(Arc::new(stored));
+        self.objects += 1;
+        self.objects_hash = self.objects_hash.wrapping_add(stored.hash);
+        self.tables[place.0 as usize].add(Arc::new(stored));
         Ok(())
+    }
+}
+
+fn body_length(&[_, length @ ..]: &[u8; RECORD_HEADER_BYTES]) -> Result<usize, DecodeError> {
+    match u32::from_le_bytes(length) as usize {
+        length @ ..=MAX_FRAME_BYTES => Ok(length),
+        length => Err(DecodeError::TooLong { length: length as u64, limit: MAX_FRAME_BYTES as u64 }),
     }
 }
 

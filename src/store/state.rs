@@ -403,18 +403,6 @@ impl State {
         old
     }
 
-    /// Puts objects in their tables that are in none yet, each once.
-    pub(super) fn load(&mut self, objects: Vec<Arc<Stored>>) {
-        self.objects_hash = objects.iter().fold(self.objects_hash, |sum, stored| sum.wrapping_add(stored.hash));
-        let mut of_kinds = [const { Vec::new() }; Kind::ALL.len()];
-        for stored in objects {
-            of_kinds[stored.object.kind() as usize].push(stored);
-        }
-        for (table, objects) in self.tables.iter_mut().zip(of_kinds) {
-            table.load(objects);
-        }
-    }
-
     /// Puts in an object unless its id or its name is taken.
     pub(super) fn create(&mut self, stored: Arc<Stored>) -> Result<(), Taken> {
         let (kind, hash) = (stored.object.kind(), stored.hash);

@@ -1,9 +1,7 @@
 //! One table: objects by id, and the indexes that answer every selector without a scan. Here they are written; how they are
 //! read is in `search`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread;
 
 use imbl::{OrdMap, OrdSet};
 
@@ -14,9 +12,11 @@ use super::radix::Radix;
 use crate::sys::faults::{Fault, planted};
 use crate::types::{Object, ObjectId};
 
+mod load;
 mod relation;
 mod search;
 
+pub(super) use load::Loading;
 use relation::Relation;
 pub use search::Search;
 
@@ -44,9 +44,6 @@ pub(super) enum Taken {
     /// This one has its name.
     Name(ObjectId),
 }
-
-/// Objects that are worth a thread to put them in.
-const MANY: usize = 10_000;
 
 impl Table {
     pub fn get(&self, id: ObjectId) -> Option<&Arc<Stored>> {
@@ -134,53 +131,14 @@ impl Table {
         old
     }
 
-    /// Puts in many objects whose ids nothing has, each once. Every index is filled in its own order, so that each insertion finds
-    /// its neighbours in the processor's cache: a million objects take a second instead of ten.
-    pub fn load(&mut self, objects: Vec<Arc<Stored>>) {
-        self.bytes += objects.iter().map(|stored| u64::from(stored.bytes)).sum::<u64>();
-        let mut names: Vec<_> = objects
-            .iter()
-            .filter_map(|stored| Some((NameKey::new(stored.object.name_bytes()?), stored.clone())))
-            .collect();
-        let mut kinds: BTreeMap<Arc<[u8]>, Vec<Place>> = BTreeMap::new();
-        for (kind, object) in objects.iter().filter_map(|stored| resource_kind(&stored.object)) {
-            match kinds.get_mut(kind) {
-                Some(members) => members.push(place(object)),
-                None => kinds.entry(lower(kind)).or_default().push(place(object)),
-            }
-        }
-        for stored in &objects {
-            let (id, object) = (stored.object.id(), Some(&stored.object));
-            self.swap_custom(id, None, object);
-            for relation in Relation::of(object) {
-                self.relations.insert((relation, id));
-            }
-        }
-        let mut objects: Vec<_> = objects.into_iter().map(|stored| (stored.object.id(), stored)).collect();
-        let (by_id, by_name, by_kind) = (&mut self.objects, &mut self.names, &mut self.kinds);
-        let many = objects.len() >= MANY;
-        let mut load_names = || by_name.load(std::mem::take(&mut names));
-        let names_are_loaded = thread::scope(|scope| {
-            // Many are worth a thread for a moment, if there is one: the processor waits for memory most of the time.
-            let spawned = many && thread::Builder::new().spawn_scoped(scope, &mut load_names).is_ok();
-            objects.sort_unstable_by_key(|(id, _)| *id);
-            for (id, stored) in objects {
-                by_id.insert(id.0, stored);
-            }
-            for (kind, mut members) in kinds {
-                by_kind.entry(kind).or_default().settle(&mut members);
-            }
-            spawned
-        });
-        if !names_are_loaded {
-            load_names();
-        }
-    }
-
     /// Takes the old object out of every index but that of names and puts the new one in, leaving alone what both have.
     fn reindex(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
         self.swap_kind(old, new);
         self.swap_custom(id, old, new);
+        self.swap_relations(id, old, new);
+    }
+
+    fn swap_relations(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
         let (before, after) = (Relation::of(old), Relation::of(new));
         for relation in before.iter().filter(|relation| !after.contains(relation)) {
             self.relations.remove(&(*relation, id));
@@ -272,6 +230,7 @@ fn resource_kind(object: &Object) -> Option<(&[u8], &Object)> {
 #[cfg(test)]
 pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
+    use super::load::MANY;
     use super::*;
     use crate::store::names::tests::colliding;
     use crate::types::Selector;
@@ -281,6 +240,12 @@ pub(super) mod tests {
         let mut resource = Resource { id: ObjectId(id), kind: "k".to_owned(), ..Resource::default() };
         resource.annotations.name = name.to_owned();
         Arc::new(Stored::new(Object::from(resource)))
+    }
+
+    fn loaded(objects: impl IntoIterator<Item = Arc<Stored>>) -> Table {
+        let mut loading = Loading::default();
+        objects.into_iter().for_each(|stored| loading.add(stored));
+        loading.finish()
     }
 
     pub fn ids<'a>(found: impl Iterator<Item = &'a Arc<Stored>>) -> Vec<u128> {
@@ -322,9 +287,8 @@ pub(super) mod tests {
 
     #[test]
     fn many_go_into_the_trees_side_by_side() {
-        let mut table = Table::default();
         let count = MANY as u128 + 1;
-        table.load((0..count).rev().map(|number| stored(number, &format!("r{number}"))).collect());
+        let table = loaded((0..count).rev().map(|number| stored(number, &format!("r{number}"))));
         assert!(table.iter().map(|stored| stored.object.id().0).eq(0..count));
         assert_eq!(
             (table.names.len(), table.find(&[Selector::Kind("k".to_owned())], usize::MAX).len()),
@@ -337,11 +301,10 @@ pub(super) mod tests {
     fn names_that_share_a_key_are_told_apart() {
         let (one, other) = colliding();
         let objects = [stored(1, &other), stored(2, &one), stored(3, &one.to_ascii_uppercase()), stored(4, "else")];
-        let (mut built, mut loaded) = (Table::default(), Table::default());
+        let (mut built, mut loaded) = (Table::default(), loaded(objects.clone()));
         for number in [2, 0, 3, 1] {
             built.create(objects[number].clone(), false).unwrap();
         }
-        loaded.load(objects.to_vec());
         for table in [&mut built, &mut loaded] {
             let (bytes, taken) = (table.bytes(), stored(9, &one.to_ascii_uppercase()));
             assert_eq!(table.create(taken, true), Err(Taken::Name(ObjectId(2))));

@@ -64,7 +64,7 @@ fn a_snapshot_gives_the_state_back_in_chunks_of_any_size() {
     assert!(whole.iter().all(|chunk| chunk.len() == SNAPSHOT_CHUNK_BYTES) && last.len() <= SNAPSHOT_CHUNK_BYTES);
     check_same(&decode(&chunks).unwrap(), &state);
     let stream = chunks.concat();
-    for size in [977, 70_001, stream.len()] {
+    for size in [1, 3, 977, 70_001, stream.len()] {
         check_same(&decode(stream.chunks(size)).unwrap(), &state);
     }
 }

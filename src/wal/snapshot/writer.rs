@@ -30,6 +30,8 @@ pub struct SnapshotWriter {
     buffer: Vec<u8>,
     /// Bytes written since the last sync.
     unsynced: usize,
+    /// See [`Self::uncached`].
+    is_cached: bool,
     finished: bool,
 }
 
@@ -73,7 +75,18 @@ impl SnapshotWriter {
         let file = with_reserve(disk.as_ref(), dir, || disk.create(&temporary)).doing("create", &temporary)?;
         let stream = Stream::new(SegmentKey::derive(&key, &header.salt), &bytes);
         let dir = dir.to_owned();
-        let writer = Self { disk, dir, key, header, file, stream, buffer: Vec::new(), unsynced: 0, finished: false };
+        let writer = Self {
+            disk,
+            dir,
+            key,
+            header,
+            file,
+            stream,
+            buffer: Vec::new(),
+            unsynced: 0,
+            is_cached: true,
+            finished: false,
+        };
         with_reserve(writer.disk.as_ref(), &writer.dir, || writer.file.write_at(0, &bytes))
             .doing("write", &temporary)?;
         Ok(writer)
@@ -119,10 +132,18 @@ impl SnapshotWriter {
             stream,
             buffer: Vec::new(),
             unsynced: 0,
+            is_cached: true,
             finished: false,
         };
         writer.begin_salt(salt(entropy))?;
         Ok(Some(writer))
+    }
+
+    /// For a snapshot that nobody will read soon: what is on the disk leaves the page cache, and its pages take the next bytes.
+    #[must_use]
+    pub const fn uncached(mut self) -> Self {
+        self.is_cached = false;
+        self
     }
 
     /// Appends bytes of the state. Where one call ends and the next begins is kept (up to 1 MiB), but means nothing.
@@ -200,6 +221,9 @@ impl SnapshotWriter {
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
             self.file.sync_data().doing("sync", &self.temporary())?;
+            if !self.is_cached {
+                self.file.write_back(0, self.stream.at);
+            }
         }
         Ok(())
     }
