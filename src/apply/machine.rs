@@ -1,19 +1,19 @@
 //! One committed entry at a time, in log order, into the store.
 
-use std::borrow::BorrowMut;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 
 use crate::codec::{DecodeError, envelope};
-use crate::store::{Event, EventBatch, State, Store};
+use crate::store::{Event, EventBatch, Prepared, State, Store};
 use crate::sys::memory;
 use crate::types::api::Action;
 use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::log::{Command, StateHash};
-use crate::types::{Change, Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Role, Term};
+use crate::types::{Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Revision, Role, Term};
 
 /// Applies entries to the store. There is one per node: it is the only writer.
 #[derive(Debug)]
@@ -22,9 +22,8 @@ pub struct Applier {
     departed: Vec<NodeId>,
     /// During a replay the first entry whose events are kept: of the ones before it hardly any would stay in the ring.
     watched_from: Index,
-    /// The operations of the changes that were read ahead, in order. If each change kept its list, glibc would cut new objects out
-    /// of the many freed ones, and the remainders fit nothing: 40 bytes lost for each resource.
-    operations: VecDeque<Operation>,
+    /// Empty between two calls; here for its room.
+    ahead: Commands,
 }
 
 /// The most entries that are read before the first of them is applied.
@@ -32,17 +31,73 @@ const AHEAD: usize = 32;
 /// The most bytes of them, but for the last one's.
 const AHEAD_BYTES: usize = 256 << 10;
 
-/// Entries with their commands, which any thread can read from them.
+/// Reads the entries of a replay on another thread, and does there what it can of the applier's work.
+#[derive(Debug)]
+pub struct Decoder {
+    /// The revision after what was read, if every change took one.
+    counted: u64,
+    /// By how much that was too high when the applier looked last.
+    excess: Arc<AtomicU64>,
+}
+
+impl Decoder {
+    /// The entries that follow those of the last call, for [`Applier::apply_decoded`].
+    pub fn decode(&mut self, entries: Vec<Entry>) -> Result<Decoded, ApplyError> {
+        let (mut commands, excess) = (Commands::with_capacity(entries.len()), self.excess.load(Relaxed));
+        for entry in &entries {
+            match read(entry)? {
+                (Some(Command::Change(change)), operations) => {
+                    self.counted += 1;
+                    let (guess, time) = (Revision(self.counted.wrapping_sub(excess)), change.time);
+                    let prepared = operations.into_iter().map(|operation| Prepared::new(operation, guess, time));
+                    commands.push(Some(Command::Change(change)), prepared);
+                }
+                (other, _) => commands.push(other, std::iter::empty()),
+            }
+        }
+        Ok(Decoded { entries, commands, counted: self.counted, excess: self.excess.clone() })
+    }
+}
+
+/// Entries with their commands.
 #[derive(Debug)]
 pub struct Decoded {
     entries: Vec<Entry>,
-    commands: Vec<Option<Command>>,
+    commands: Commands,
+    /// The [`Decoder`]'s.
+    counted: u64,
+    excess: Arc<AtomicU64>,
 }
 
-impl Decoded {
-    /// For [`Applier::apply_decoded`].
-    pub fn new(entries: Vec<Entry>) -> Result<Self, ApplyError> {
-        Ok(Self { commands: entries.iter().map(read).collect::<Result<_, _>>()?, entries })
+/// The commands of entries that were read and are not applied yet, in order.
+#[derive(Debug, Default)]
+struct Commands {
+    /// Changes without their operations, and how many each has.
+    heads: VecDeque<(Option<Command>, usize)>,
+    /// In one list. If each change kept its own, glibc would cut new objects out of the many freed ones, and the remainders fit
+    /// nothing: 40 bytes lost for each resource.
+    operations: VecDeque<Prepared>,
+}
+
+impl Commands {
+    /// Most changes write one object and require another.
+    fn with_capacity(entries: usize) -> Self {
+        Self { heads: VecDeque::with_capacity(entries), operations: VecDeque::with_capacity(2 * entries) }
+    }
+
+    fn push(&mut self, command: Option<Command>, operations: impl ExactSizeIterator<Item = Prepared>) {
+        self.heads.push_back((command, operations.len()));
+        self.operations.extend(operations);
+    }
+
+    /// Fetches into the processor's cache what the first so many will touch.
+    fn fetch(&self, count: usize, state: &State) {
+        let ids = self.heads.range(..count).filter_map(|(command, _)| match command {
+            Some(Command::Change(change)) => Some(change.id),
+            _ => None,
+        });
+        let operations: usize = self.heads.range(..count).map(|(_, operations)| operations).sum();
+        state.fetch(ids, self.operations.range(..operations));
     }
 }
 
@@ -90,7 +145,7 @@ pub enum ApplyError {
 impl Applier {
     /// The writer of `store`.
     pub fn new(store: Arc<Store>) -> Self {
-        Self { store, departed: Vec::new(), watched_from: Index(0), operations: VecDeque::new() }
+        Self { store, departed: Vec::new(), watched_from: Index(0), ahead: Commands::default() }
     }
 
     /// Nodes that were removed, or are managers no more, since this was asked last: whatever they hold open must be looked at.
@@ -121,8 +176,8 @@ impl Applier {
     ///
     /// When the entry is not the next one: raft and the store disagree on where they are.
     pub fn apply(&mut self, entry: &Entry) -> Result<Effect, ApplyError> {
-        let command = read(entry)?;
-        self.carry_out(entry, command)
+        let (command, operations) = read(entry)?;
+        self.carry_out(entry, command, operations.into_iter().map(Prepared::from))
     }
 
     /// [`Self::apply`] for many that follow each other, each of which `each` is called for. What several of them will touch is
@@ -131,69 +186,72 @@ impl Applier {
     pub fn apply_all<'a>(
         &mut self,
         entries: impl IntoIterator<Item = &'a Entry>,
-        each: impl FnMut(&'a Entry, Effect),
+        mut each: impl FnMut(&'a Entry, Effect),
     ) -> Result<(), ApplyError> {
-        self.carry_out_all(entries.into_iter().map(|entry| (entry, read(entry))), each)
+        let most = if self.store.view(State::is_out_of_cache) { AHEAD } else { 1 };
+        let (mut entries, mut commands) = (entries.into_iter(), std::mem::take(&mut self.ahead));
+        let mut together = Vec::with_capacity(most.min(entries.size_hint().0));
+        loop {
+            let mut bytes = 0;
+            while together.len() < most
+                && bytes < AHEAD_BYTES
+                && let Some(entry) = entries.next()
+            {
+                bytes += entry.data.len();
+                let (command, operations) = read(entry)?;
+                commands.push(command, operations.into_iter().map(Prepared::from));
+                together.push(entry);
+            }
+            if together.is_empty() {
+                commands.operations.shrink_to(4 * AHEAD);
+                self.ahead = commands;
+                return Ok(());
+            }
+            self.carry_out_together(together.drain(..), &mut commands, &mut each)?;
+        }
+    }
+
+    /// For the entries after the last one applied.
+    pub fn decoder(&self) -> Decoder {
+        Decoder { counted: self.store.revision().0, excess: Arc::default() }
     }
 
     /// [`Self::apply_all`] for what another thread has decoded. What is left of it is best dropped there.
     pub fn apply_decoded(&mut self, decoded: &mut Decoded) -> Result<(), ApplyError> {
-        // Lent: to free their lists here would take the lock of that thread's allocator for every entry.
-        self.carry_out_all(decoded.entries.iter().zip(decoded.commands.iter_mut().map(Ok)), |_, _| {})
+        for entries in decoded.entries.chunks(AHEAD) {
+            self.carry_out_together(entries.iter(), &mut decoded.commands, |_, _| {})?;
+        }
+        decoded.excess.store(decoded.counted.wrapping_sub(self.store.revision().0), Relaxed);
+        Ok(())
     }
 
-    fn carry_out_all<'a>(
+    /// Applies a few entries, whose commands are the first of `commands`.
+    fn carry_out_together<'a>(
         &mut self,
-        mut entries: impl Iterator<Item = (&'a Entry, Result<impl BorrowMut<Option<Command>>, ApplyError>)>,
+        entries: impl ExactSizeIterator<Item = &'a Entry>,
+        commands: &mut Commands,
         mut each: impl FnMut(&'a Entry, Effect),
     ) -> Result<(), ApplyError> {
-        let ahead = if self.store.view(State::is_out_of_cache) { AHEAD } else { 1 };
-        let mut read_ahead = Vec::with_capacity(ahead.min(entries.size_hint().0));
-        // An error may have left some.
-        self.operations.clear();
-        loop {
-            let mut bytes = 0;
-            while read_ahead.len() < ahead
-                && bytes < AHEAD_BYTES
-                && let Some((entry, command)) = entries.next()
-            {
-                bytes += entry.data.len();
-                let (command, count) = self.take_apart(command?.borrow_mut());
-                read_ahead.push((entry, command, count));
-            }
-            if read_ahead.is_empty() {
-                self.operations.shrink_to(4 * AHEAD);
-                return Ok(());
-            }
-            if read_ahead.len() > 1 {
-                let ids = read_ahead.iter().filter_map(|(_, command, _)| match command {
-                    Some(Command::Change(change)) => Some(change.id),
-                    _ => None,
-                });
-                self.store.view(|state| state.fetch(ids, self.operations.iter()));
-            }
-            for (entry, mut command, count) in read_ahead.drain(..) {
-                if let Some(Command::Change(change)) = &mut command {
-                    change.operations = self.operations.drain(..count).collect();
-                }
-                each(entry, self.carry_out(entry, command)?);
-            }
+        if entries.len() > 1 {
+            self.store.view(|state| commands.fetch(entries.len(), state));
         }
+        for entry in entries {
+            let (command, count) = commands.heads.pop_front().expect("every entry was read");
+            each(entry, self.carry_out(entry, command, commands.operations.drain(..count))?);
+        }
+        Ok(())
     }
 
-    /// The command without its operations, and how many of them went to [`Self::operations`].
-    fn take_apart(&mut self, command: &mut Option<Command>) -> (Option<Command>, usize) {
-        let Some(Command::Change(change)) = command else { return (command.take(), 0) };
-        let count = change.operations.len();
-        self.operations.extend(change.operations.drain(..));
-        (Some(Command::Change(Change { operations: Vec::new(), ..*change })), count)
-    }
-
-    /// Applies an entry whose command was read.
-    fn carry_out(&mut self, entry: &Entry, command: Option<Command>) -> Result<Effect, ApplyError> {
+    /// Applies an entry that was [`read`].
+    fn carry_out(
+        &mut self,
+        entry: &Entry,
+        command: Option<Command>,
+        operations: impl ExactSizeIterator<Item = Prepared>,
+    ) -> Result<Effect, ApplyError> {
         let position = Position { term: Term(entry.term), index: Index(entry.index) };
         match (entry.entry_type, command) {
-            (EntryType::EntryNormal, Some(command)) => Ok(self.apply_command(position, command)),
+            (EntryType::EntryNormal, Some(command)) => Ok(self.apply_command(position, command, operations)),
             (EntryType::EntryNormal, None) => Ok(self.write(position, |state| {
                 state.advance(position);
                 (Effect::None, None)
@@ -205,13 +263,18 @@ impl Applier {
         }
     }
 
-    fn apply_command(&mut self, position: Position, command: Command) -> Effect {
+    fn apply_command(
+        &mut self,
+        position: Position,
+        command: Command,
+        operations: impl ExactSizeIterator<Item = Prepared>,
+    ) -> Effect {
         let mut departed = Vec::new();
         let effect = self.write(position, |state| {
             state.advance(position);
             match command {
                 Command::Change(change) => {
-                    let (outcome, events) = state.apply_change(change, position.term);
+                    let (outcome, events) = state.apply_operations(&change, operations, position.term);
                     departed.extend(events.iter().flat_map(|batch| &*batch.events).filter_map(gone));
                     (Effect::Outcome(outcome), events)
                 }
@@ -255,19 +318,22 @@ impl Applier {
     }
 }
 
-/// The command of an entry, which a leader's first entry and membership changes do not have.
-fn read(entry: &Entry) -> Result<Option<Command>, ApplyError> {
+/// The command of an entry, which a leader's first entry and membership changes do not have; and apart from it its operations.
+fn read(entry: &Entry) -> Result<(Option<Command>, Vec<Operation>), ApplyError> {
     if entry.entry_type != EntryType::EntryNormal || entry.data.is_empty() {
-        return Ok(None);
+        return Ok((None, Vec::new()));
     }
     let index = Index(entry.index);
-    let command = super::decode(&entry.data).map_err(|source| ApplyError::Undecodable { index, source })?;
-    let creates = |operation: &Operation| matches!(operation, Operation::Create(_));
-    if matches!(&command, Command::Change(change) if change.operations.iter().any(creates)) {
+    let mut command = super::decode(&entry.data).map_err(|source| ApplyError::Undecodable { index, source })?;
+    let operations = match &mut command {
+        Command::Change(change) => std::mem::take(&mut change.operations),
+        _ => Vec::new(),
+    };
+    if operations.iter().any(|operation| matches!(operation, Operation::Create(_))) {
         // Of what is written over as much is given back.
         memory::grown(entry.data.len());
     }
-    Ok(Some(command))
+    Ok((Some(command), operations))
 }
 
 /// The node that an event took away something from.
@@ -371,9 +437,24 @@ pub(super) mod tests {
         assert!(together.store().view(State::is_out_of_cache));
         together.apply_all(entries[200..210].iter().chain([&entry(212, vec![0xff])]), |_, _| {}).unwrap_err();
         together.apply_all(&entries[200..400], |_, effect| effects.push(effect)).unwrap();
-        together.apply_decoded(&mut Decoded::new(entries[400..].to_vec()).unwrap()).unwrap();
+        together.apply_decoded(&mut together.decoder().decode(entries[400..].to_vec()).unwrap()).unwrap();
         assert_eq!(effects, expected[..400]);
         assert_eq!(together.store().view(State::hash), singly.store().view(State::hash));
+    }
+
+    #[test]
+    fn a_refusal_spoils_the_guesses_of_a_decoder_for_a_while_and_nothing_else() {
+        // The third is refused.
+        let entries: Vec<_> =
+            (2..).zip(["a", "b", "A", "c", "d", "e"]).map(|(index, name)| create(index, name)).collect();
+        let (mut singly, mut replayed) = (applier(), applier());
+        entries.iter().for_each(|entry| drop(singly.apply(entry).unwrap()));
+        let mut decoder = replayed.decoder();
+        for part in entries.chunks(4) {
+            replayed.apply_decoded(&mut decoder.decode(part.to_vec()).unwrap()).unwrap();
+            assert_eq!(decoder.counted - decoder.excess.load(Relaxed), replayed.store().revision().0);
+        }
+        assert_eq!(replayed.store().view(State::hash), singly.store().view(State::recompute_hash));
     }
 
     #[test]

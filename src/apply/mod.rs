@@ -61,8 +61,10 @@
 //! - No digests of remembered changes that leave again, and no events that the watch ring would have no room for.
 //! - The map for objects and names. Before it, what was created waited in hash maps and went into `imbl`'s trees in order when the
 //!   log had ended; without that, and with the map, a start takes 3.26 s where it took 3.47 (means of three, in turn).
-//! - A thread that reads, opens and decodes ahead ([`Decoded`]), and frees what it allocated: 2.2 s where 2.9 to 3.2 stand
-//!   without it. An earlier attempt at one had given nothing, and nor do transparent huge pages.
+//! - A thread that reads, opens and decodes ahead, and frees what it allocated: 2.2 s where 2.9 to 3.2 stand
+//!   without it. An earlier attempt at one had given nothing, and transparent huge pages give 5 % at most.
+//! - That thread also makes and hashes what creates will store, under the revisions that it guesses ([`Decoder`]): a tenth less in
+//!   three pairs, and both threads are about equally busy.
 //!
 //! Not here: whether an entry is committed (`raft`); what a change may do (`store`); recovery, which feeds the same
 //! entries to the same [`Applier`] before its thread runs.
@@ -70,7 +72,7 @@
 mod machine;
 mod run;
 
-pub use machine::{Applier, ApplyError, Decoded, Effect};
+pub use machine::{Applier, ApplyError, Decoded, Decoder, Effect};
 pub use run::{Handle, Progress, Request, Work, spawn};
 
 use crate::codec::{DecodeError, envelope};

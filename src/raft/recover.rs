@@ -234,13 +234,14 @@ pub fn recover(
 /// Applies the entries of the log from `next` to `last`.
 pub fn replay(applier: &mut Applier, reader: &LogReader, mut next: Index, last: Index) -> Result<(), RecoverError> {
     let is_long = last.0.saturating_sub(next.0) > LONG_LOG;
+    let mut decoder = applier.decoder();
     let mut batches = std::iter::from_fn(|| {
         // Nothing is read after an error.
         let from = std::mem::replace(&mut next, last.next());
         (from <= last).then(|| {
             let entries = reader.read(from, last.next(), REPLAY_BYTES)?;
             let count = entries.len() as u64;
-            let decoded = Decoded::new(entries)?;
+            let decoded = decoder.decode(entries)?;
             next = Index(from.0 + count);
             Ok(decoded)
         })

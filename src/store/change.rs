@@ -11,24 +11,63 @@ use crate::types::api::Action;
 use crate::types::change::InvalidChange;
 use crate::types::limits::MAX_LABEL_BYTES;
 use crate::types::object::Meta;
-use crate::types::{Change, Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
+use crate::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
 
-/// Carries out `change` under the next revision, or leaves `state` as it was.
-pub(super) fn execute(state: &mut State, change: Change) -> Result<EventBatch, Refusal> {
-    if change.operations.is_empty() {
+/// An operation, with what another thread than the writer could do for it beforehand.
+#[derive(Debug)]
+pub struct Prepared(pub(super) Step);
+
+#[derive(Debug)]
+pub(super) enum Step {
+    AsGiven(Operation),
+    /// What a create stores, if its change gets the revision that was guessed.
+    Create(Arc<Stored>),
+}
+
+impl Prepared {
+    /// For a change made at `time` that will probably get this revision. A wrong guess costs time and changes nothing.
+    pub fn new(operation: Operation, guess: Revision, time: Timestamp) -> Self {
+        match operation {
+            Operation::Create(object) => Self(Step::Create(with_meta(object, created(guess, time)))),
+            other => other.into(),
+        }
+    }
+}
+
+impl From<Operation> for Prepared {
+    fn from(operation: Operation) -> Self {
+        Self(Step::AsGiven(operation))
+    }
+}
+
+/// Carries out the operations of a change made at `time` under the next revision, or leaves `state` as it was.
+pub(super) fn execute(
+    state: &mut State,
+    operations: impl ExactSizeIterator<Item = Prepared>,
+    time: Timestamp,
+) -> Result<EventBatch, Refusal> {
+    if operations.len() == 0 {
         return Err(Refusal::Invalid(InvalidChange::Empty));
     }
     let revision = state.revision.next();
-    let made = if planted(Fault::ClockInApply) { Timestamp(time::monotonic().as_nanos()) } else { change.time };
-    let mut events = Vec::with_capacity(change.operations.len());
+    let made = if planted(Fault::ClockInApply) { Timestamp(time::monotonic().as_nanos()) } else { time };
+    let mut events = Vec::with_capacity(operations.len());
     // Carried out when nothing can be refused any more: there is no event to take them back by.
     let mut revoked = Vec::new();
-    for operation in change.operations {
-        if let Operation::Revoke { node, until } = operation {
-            revoked.push((node, until));
-            continue;
-        }
-        match step(state, operation, revision, made) {
+    for Prepared(prepared) in operations {
+        let done = match prepared {
+            Step::AsGiven(Operation::Revoke { node, until }) => {
+                revoked.push((node, until));
+                continue;
+            }
+            Step::AsGiven(operation) => step(state, operation, revision, made),
+            Step::Create(stored) if *stored.object.meta() == created(revision, made) => create(state, stored).map(Some),
+            Step::Create(stored) => {
+                let stored = Arc::into_inner(stored).expect("nobody else has seen it");
+                step(state, Operation::Create(stored.object), revision, made)
+            }
+        };
+        match done {
             Ok(event) => events.extend(event),
             Err(refusal) => {
                 if !planted(Fault::RefusedChangeHalfDone) {
@@ -53,7 +92,7 @@ fn step(
     time: Timestamp,
 ) -> Result<Option<Event>, Refusal> {
     match operation {
-        Operation::Create(object) => create(state, object, revision, time).map(Some),
+        Operation::Create(object) => create(state, with_meta(object, created(revision, time))).map(Some),
         Operation::Update(object) => update(state, object, revision, time).map(Some),
         Operation::Remove { kind, id, version } => {
             let found = state.get(kind, id).ok_or(Refusal::NotFound { kind, id })?;
@@ -88,11 +127,13 @@ fn use_token(state: &mut State, id: ObjectId, revision: Revision, time: Timestam
     update(state, Object::Token(token), revision, time).map(Some)
 }
 
-fn create(state: &mut State, object: Object, revision: Revision, time: Timestamp) -> Result<Event, Refusal> {
-    let (kind, id) = (object.kind(), object.id());
-    check_shape(&object)?;
-    let meta = Meta { version: revision, created_at: time, updated_at: time };
-    let stored = with_meta(object, meta);
+const fn created(revision: Revision, time: Timestamp) -> Meta {
+    Meta { version: revision, created_at: time, updated_at: time }
+}
+
+fn create(state: &mut State, stored: Arc<Stored>) -> Result<Event, Refusal> {
+    let (kind, id) = (stored.object.kind(), stored.object.id());
+    check_shape(&stored.object)?;
     match state.create(stored.clone()) {
         Err(Taken::Id) => return Err(Refusal::Exists { kind, id }),
         Err(Taken::Name(holder)) => return Err(Refusal::NameConflict { kind, holder }),

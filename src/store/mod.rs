@@ -66,6 +66,7 @@ pub(crate) use tests::samples;
 pub mod watch;
 
 pub use anew::ERA;
+pub use change::Prepared;
 pub use handle::Store;
 pub use snapshot::{SNAPSHOT_CHUNK_BYTES, SnapshotDecoder, SnapshotEncoder, SnapshotError};
 pub use state::{MAX_CANDIDATES, ResolveError, State, Stored};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use super::change::{Prepared, Step};
 use super::hash;
 use super::membership::Membership;
 use super::radix::Radix;
@@ -343,34 +344,50 @@ impl State {
 
     /// Fetches into the processor's cache what changes of these ids and operations will touch. Each waits several times for memory,
     /// one wait after the other; asked for side by side the waits of several changes take hardly longer than those of one.
-    pub fn fetch<'a>(&self, ids: impl Iterator<Item = ChangeId>, operations: impl Iterator<Item = &'a Operation>) {
+    pub fn fetch<'a>(
+        &self,
+        ids: impl Iterator<Item = ChangeId>,
+        operations: impl Iterator<Item = &'a Prepared> + Clone,
+    ) {
+        // What another processor has prepared is not in this one's cache either.
+        touch(operations.clone().filter_map(|Prepared(step)| match step {
+            Step::Create(stored) => Some(stored),
+            Step::AsGiven(_) => None,
+        }));
         self.ring.fetch(ids);
-        let ways = operations.flat_map(|operation| {
-            let (kind, id, name) = match operation {
-                Operation::Create(object) | Operation::Update(object) => {
-                    (object.kind(), object.id(), object.name_bytes())
+        let ways = operations.flat_map(|Prepared(step)| {
+            let of = |object: &'a Object| (object.kind(), object.id(), object.name_bytes());
+            let (kind, id, name) = match step {
+                Step::Create(stored) => of(&stored.object),
+                Step::AsGiven(Operation::Create(object) | Operation::Update(object)) => of(object),
+                Step::AsGiven(Operation::Remove { kind, id, .. } | Operation::Require { kind, id, .. }) => {
+                    (*kind, *id, None)
                 }
-                Operation::Remove { kind, id, .. } | Operation::Require { kind, id, .. } => (*kind, *id, None),
-                _ => return None,
+                Step::AsGiven(_) => return None,
             };
             let table = self.table(kind);
             (table.len() > CACHED).then(|| table.ways(id, name))
         });
-        let found = Radix::get_all(ways.flatten());
-        for stored in &found {
-            // Its first line and its last.
-            black_box((Arc::strong_count(stored), stored.bytes));
-        }
-        for stored in found {
-            black_box(stored.object.name_bytes().and_then(<[u8]>::first).copied());
-        }
+        touch(Radix::get_all(ways.flatten()).iter().copied());
     }
 
     /// Judges a change against this state and carries it out if it passes, all of it or nothing. `term` is its entry's.
     ///
     /// A repeated id gets its first answer. Only a committed change has a revision and events. By value, because the
     /// objects of a committed change move into their tables.
-    pub fn apply_change(&mut self, change: Change, term: Term) -> (Outcome, Option<EventBatch>) {
+    pub fn apply_change(&mut self, mut change: Change, term: Term) -> (Outcome, Option<EventBatch>) {
+        let operations = std::mem::take(&mut change.operations);
+        self.apply_operations(&change, operations.into_iter().map(Prepared::from), term)
+    }
+
+    /// [`Self::apply_change`] for a change whose operations were taken out of it.
+    pub fn apply_operations(
+        &mut self,
+        change: &Change,
+        operations: impl ExactSizeIterator<Item = Prepared>,
+        term: Term,
+    ) -> (Outcome, Option<EventBatch>) {
+        debug_assert!(change.operations.is_empty(), "they would be left out");
         let first = self.ring.get(change.id);
         if let Some(outcome) = &first
             && !planted(Fault::RepeatedChangeApplied)
@@ -381,7 +398,7 @@ impl State {
             return (Outcome::Forgotten, None);
         }
         let (id, at) = (change.id, self.revision);
-        let (outcome, batch) = match self.try_change(change, term) {
+        let (outcome, batch) = match self.try_change(change, operations, term) {
             Ok(batch) => (Outcome::Committed(self.revision), Some(batch)),
             Err(refusal) => (Outcome::Refused(refusal), None),
         };
@@ -469,11 +486,27 @@ impl State {
         (!self.ring.is_deferred()).then(hash)
     }
 
-    fn try_change(&mut self, change: Change, term: Term) -> Result<EventBatch, Refusal> {
+    fn try_change(
+        &mut self,
+        change: &Change,
+        operations: impl ExactSizeIterator<Item = Prepared>,
+        term: Term,
+    ) -> Result<EventBatch, Refusal> {
         if change.term.is_some_and(|made_in| made_in != term) && !planted(Fault::TermUnchecked) {
             return Err(Refusal::TermChanged);
         }
-        super::change::execute(self, change)
+        super::change::execute(self, operations, change.time)
+    }
+}
+
+/// Fetches objects and their names into the processor's cache, side by side.
+fn touch<'a>(objects: impl Iterator<Item = &'a Arc<Stored>> + Clone) {
+    for stored in objects.clone() {
+        // Its first line and its last.
+        black_box((Arc::strong_count(stored), stored.bytes));
+    }
+    for stored in objects {
+        black_box(stored.object.name_bytes().and_then(<[u8]>::first).copied());
     }
 }
 
