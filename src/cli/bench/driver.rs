@@ -56,7 +56,7 @@ struct Driver<'a> {
     /// Writes of a watch benchmark that were committed, by group.
     committed: Vec<u64>,
     /// When each of them began, by its number.
-    write_times: BTreeMap<u64, Instant>,
+    write_times: Vec<Instant>,
     measured: Measured,
 }
 
@@ -135,7 +135,7 @@ impl<'a> Driver<'a> {
             events: Events::with_capacity(1024),
             chunk: vec![0; CHUNK],
             committed: vec![0; plan.groups as usize],
-            write_times: BTreeMap::new(),
+            write_times: Vec::new(),
             measured: Measured::default(),
         })
     }
@@ -170,7 +170,7 @@ impl<'a> Driver<'a> {
         let (mut last_ended, mut last_progress, mut last_shown) = (0, start, start);
         while !self.is_done() && !self.plan.stop.load(Relaxed) {
             let now = monotonic();
-            for number in 0..self.clients.len() {
+            for number in self.first_asker()..self.clients.len() {
                 match self.clients[number].state {
                     State::Pausing { until } if until <= now => self.revive(number),
                     _ => {}
@@ -197,6 +197,11 @@ impl<'a> Driver<'a> {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
         Ok(())
+    }
+
+    /// The clients before this one watch.
+    fn first_asker(&self) -> usize {
+        if self.plan.work == Work::Watch { self.plan.watchers() } else { 0 }
     }
 
     fn is_done(&self) -> bool {
@@ -301,8 +306,8 @@ impl<'a> Driver<'a> {
         self.begun += 1;
         self.encode(operation);
         let since = due.filter(|_| was_busy).unwrap_or_else(monotonic);
-        if let (Operation::Write(sequence), Work::Watch) = (operation, self.plan.work) {
-            self.write_times.insert(sequence, since);
+        if self.plan.work == Work::Watch {
+            self.write_times.push(since);
         }
         let client = &mut self.clients[number];
         let Some(connection) = client.connection.as_mut() else { return };
@@ -463,7 +468,7 @@ impl<'a> Driver<'a> {
     fn write_time(&self, object: &Object) -> Option<Instant> {
         let Object::Resource(resource) = object else { return None };
         let (_, sequence) = resource.name().strip_prefix(&self.plan.extension)?.rsplit_once('-')?;
-        self.write_times.get(&sequence.parse().ok()?).copied()
+        self.write_times.get(sequence.parse::<usize>().ok()?).copied()
     }
 
     /// The client's connection is gone; what it waited for is an error.
@@ -505,8 +510,8 @@ impl<'a> Driver<'a> {
 
     /// An error once there is nobody left to begin an operation.
     fn none_left(&self) -> Result<(), Failure> {
-        let able = |client: &&Client| !client.watches && client.state != State::Gone;
-        if self.clients.iter().any(|client| able(&client)) && self.watchers_alive() {
+        if self.clients[self.first_asker()..].iter().any(|client| client.state != State::Gone) && self.watchers_alive()
+        {
             return Ok(());
         }
         let why = self.measured.first_error.clone().unwrap_or_default();
