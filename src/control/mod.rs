@@ -34,6 +34,7 @@
 //! | and the new changes found by their names, in order, where each watcher compared its filter with all of them | with 128 writers on a slower machine 5,650 to 6,570 before, 7,570 to 8,660 after, in four runs each, in turn; kept |
 //! | after many were told, nobody looks at what is new for up to 25 ms | two fifths more; thrown out, because a few large changes in that time overrun the ring and close every watch |
 //! | watchers collect what they want in that time, and only the sending waits (`net::requests`) | 8,420 before and 9,730 after, medians of six runs in turn, and a quarter more in the median pair; a delivery after 21 ms in both; kept |
+//! | and nobody looks in that time after all, but only while less than 256 KiB are new and the ring has room for the largest change besides; 40 ms | on a 2 GHz Xeon 9,000 and 9,690 before, 10,440 and 10,240 after, a delivery after 22 and 30 ms; kept |
 //!
 //! Sixteen writers with one write outstanding each bound the rate themselves: 6,753 with 16, 8,061 with 64, 10,101 with
 //! 128, in one sitting. What is left is one `send` for each watcher and round. An operation of
@@ -54,6 +55,7 @@ use crate::store::{News, Store};
 use crate::sys::time::Instant;
 use crate::types::api::{Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState};
 use crate::types::error::{Code, Status};
+use crate::types::limits::MAX_CHANGE_BYTES;
 use crate::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
 
 mod backup;
@@ -121,7 +123,11 @@ impl Feed {
 /// Backups that one manager makes at a time: each holds a state of its own.
 const MAX_BACKUPS: usize = 2;
 /// Bytes of changes that idle streams are asked about at once; who is further behind pulls them.
-const NEWS_BYTES: u64 = 256 << 10;
+const NEWS_BYTES: u64 = 2 * WAITING_BYTES;
+/// Bytes of changes that may wait in the ring until they are.
+const WAITING_BYTES: u64 = 256 << 10;
+/// A ring from which no one change pushes those: an update counts twice, and what it replaces once.
+const ROOMY_BYTES: u64 = WAITING_BYTES + 3 * MAX_CHANGE_BYTES as u64;
 /// An [`Answer::Written`]: version, variant, id and revision.
 const WRITTEN_BYTES: usize = 1 + 4 + 16 + 8;
 
@@ -303,11 +309,16 @@ impl Control {
         }
     }
 
-    /// The newest changes, of those since this was asked last, for [`Feed::has_news`].
-    pub fn news(&mut self) -> News {
+    /// The newest changes, of those that were not given yet, for [`Feed::has_news`]. With `may_wait` none while they are few and
+    /// safe in the ring: to ask a thousand watchers about a few takes as long as about many.
+    pub fn news(&mut self, may_wait: bool) -> Option<News> {
         let news = self.store.news(self.looked_at, NEWS_BYTES);
+        let is_little = || news.bytes_after(self.looked_at).is_some_and(|bytes| bytes < WAITING_BYTES);
+        if may_wait && is_little() && self.store.ring_bytes() >= ROOMY_BYTES {
+            return None;
+        }
         self.looked_at = news.revision();
-        news
+        Some(news)
     }
 
     /// The next part of a stream, as [`Service::pull`](crate::net::requests::Service::pull) wants it.

@@ -46,7 +46,7 @@ pub struct Watch {
     snapshot: Option<Box<Snapshot>>,
     /// Where the events begin; told once the snapshot is complete.
     begin: Option<Revision>,
-    /// Taken from the ring, not yet sent. Shared with the ring and the other watchers.
+    /// Taken from the ring and wanted, at least in part; not yet sent. Shared with the ring and the other watchers.
     /// Without any, everything up to the cursor was sent or does not match.
     taken: VecDeque<Arc<EventBatch>>,
     /// What is taken is little, and all that it wants of the latest [`News`]. The next ones bring the rest: in the ring each of a thousand
@@ -177,7 +177,7 @@ impl Watch {
         }
         // It is further behind: a pull takes it from the ring, or tells that it is no longer there.
         let Some(unseen) = news.pass(&mut self.cursor) else { return true };
-        let is_wanted = |batch: &&Arc<EventBatch>| batch.events.iter().any(|event| wants(&self.request, event));
+        let is_wanted = |batch: &&Arc<EventBatch>| wants_any(&self.request, batch);
         if filter.names.is_empty() && filter.name_prefixes.is_empty() {
             self.taken.extend(unseen.all().filter(is_wanted).cloned());
         } else {
@@ -214,7 +214,7 @@ impl Watch {
             }
             match store.poll(&mut self.cursor, POLL) {
                 Ok(batches) if batches.is_empty() => return self.mark(now, room),
-                Ok(batches) => self.taken.extend(batches),
+                Ok(batches) => self.taken.extend(batches.into_iter().filter(|batch| wants_any(&self.request, batch))),
                 Err(error) => return Pull::End(over(&error, Some(self.cursor.seen()))),
             }
         }
@@ -247,35 +247,27 @@ impl Watch {
     }
 
     fn next_change(&mut self, room: usize) -> Option<Pull> {
-        while let Some(batch) = self.taken.front() {
-            if let Some(part) = self.encode(batch) {
-                if part.len() > room {
-                    return Some(Pull::Full);
-                }
-                self.taken.pop_front();
-                return Some(Pull::Part(part));
-            }
-            self.taken.pop_front();
+        let part = self.encode(self.taken.front()?);
+        if part.len() > room {
+            return Some(Pull::Full);
         }
-        None
+        self.taken.pop_front();
+        Some(Pull::Part(part))
     }
 
-    /// The item for a change; `None` when nothing of it matches.
-    fn encode(&self, batch: &EventBatch) -> Option<Bytes> {
-        let matching = batch.events.iter().filter(|event| wants(&self.request, event)).count();
-        if matching == 0 {
-            return None;
-        }
+    /// The item for a change that was taken.
+    fn encode(&self, batch: &EventBatch) -> Bytes {
         let encode = || -> Bytes {
             let wanted = batch.events.iter().filter(|event| wants(&self.request, event));
             let events = wanted.map(|event| self.event(event)).collect();
             envelope::encode(&WatchItem::Change { revision: batch.revision, events }).into()
         };
-        if matching == batch.events.len() && !self.request.include_old {
+        let is_whole = batch.events.len() == 1 || batch.events.iter().all(|event| wants(&self.request, event));
+        if is_whole && !self.request.include_old {
             // The one encoding that all share who get all of it, with whatever filter.
-            return Some(Bytes::clone(batch.encoded.get_or_init(|| Box::new(encode()))));
+            return Bytes::clone(batch.encoded.get_or_init(|| Box::new(encode())));
         }
-        Some(encode())
+        encode()
     }
 
     fn event(&self, event: &Event) -> WatchEvent {
@@ -299,6 +291,10 @@ impl Watch {
         self.marked = (revision, Some(now));
         Pull::Part(mark.into())
     }
+}
+
+fn wants_any(request: &WatchRequest, batch: &EventBatch) -> bool {
+    batch.events.iter().any(|event| wants(request, event))
 }
 
 fn wants(request: &WatchRequest, event: &Event) -> bool {

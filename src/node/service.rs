@@ -192,8 +192,8 @@ impl Service for Services {
         matches!(stream, Feed::Control(feed) if feed.can_wait())
     }
 
-    fn news(&mut self) -> News {
-        self.control.news()
+    fn news(&mut self, may_wait: bool) -> Option<News> {
+        self.control.news(may_wait)
     }
 
     fn has_news(&self, news: &News, stream: &mut Feed) -> bool {

@@ -89,9 +89,14 @@ impl Store {
         result
     }
 
+    /// The most bytes that the ring holds.
+    pub fn ring_bytes(&self) -> u64 {
+        self.lock().ring.capacity
+    }
+
     /// The most entries whose events the ring can hold.
     pub fn most_watched(&self) -> u64 {
-        self.lock().ring.capacity / EVENT_OVERHEAD_BYTES
+        self.ring_bytes() / EVENT_OVERHEAD_BYTES
     }
 
     /// Replaces the state by one from a snapshot. The events between are not known, so the ring starts over: watchers

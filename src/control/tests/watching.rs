@@ -410,3 +410,27 @@ fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
     let changes: Vec<_> = (1..=last).map(|number| format!("{number}: +c{number}")).collect();
     watcher.check(&swarm, &format!("{}; mark {last}", changes.join("; ")));
 }
+
+#[test]
+fn news_wait_only_while_they_are_few_and_no_change_can_push_them_out_of_the_ring() {
+    let create = |swarm: &mut Swarm, bytes: usize, may_wait: bool| {
+        let mut config = crate::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
+        (config.spec.annotations.name, config.spec.data) = (format!("c{}", swarm.changes), vec![0; bytes]);
+        swarm.apply(vec![Operation::Create(config.into())]);
+        swarm.control.news(may_wait)
+    };
+    let mut swarm = Swarm::with_ring(8 << 20);
+    let mut watcher = Watcher::begin(&swarm, WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() });
+    watcher.check(&swarm, "begin 0");
+    for (first, second, may_wait, told) in [
+        (1, 1, false, "1: +c0; 2: +c1; mark 2"),
+        (100_000, 100_000, true, "3: +c2; 4: +c3"),
+        // Too large to be among any news.
+        (1, 1_000_000, true, "5: +c4; 6: +c5"),
+    ] {
+        assert!(create(&mut swarm, first, true).is_none());
+        assert!(watcher.watch.has_news(&create(&mut swarm, second, may_wait).unwrap()));
+        watcher.check(&swarm, told);
+    }
+    assert!(create(&mut Swarm::with_ring(2 << 20), 1, true).is_some());
+}

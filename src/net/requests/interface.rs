@@ -44,8 +44,9 @@ pub trait Service: Send {
     /// The next part of a stream, of at most `room` bytes.
     fn pull(&mut self, now: Instant, stream: &mut Self::Stream, room: usize) -> Pull;
 
-    /// The store has moved: by what, since this was asked last.
-    fn news(&mut self) -> Self::News;
+    /// By what the store has moved since news were given last. With `may_wait` it is `None` if no stream loses anything by hearing
+    /// of it later.
+    fn news(&mut self, may_wait: bool) -> Option<Self::News>;
 
     /// Whether to pull the stream for some of these news. Every stream but a session is shown all news.
     fn has_news(&self, news: &Self::News, stream: &mut Self::Stream) -> bool;

@@ -4,8 +4,8 @@
 //! receiver that wants everything grants a frame's worth more than what it leaves ungranted while it reads.
 //!
 //! A write to a socket costs more than the change in it. So after a hundred streams or more were told of something new, they collect
-//! the next news for a moment, [`LONGEST_REST`] at most, and each gets several changes at once. Only the sending waits: a source that
-//! would lose something by it is pulled at once.
+//! the next news for a moment, [`LONGEST_REST`] at most, and each gets several changes at once. Meanwhile news are
+//! not even shown to them, unless the service says that they cannot wait; a source that would then lose something is pulled at once.
 //!
 //! What a stream is taken from may be a state of some time ago, which costs memory for as long as it is held. A receiver of
 //! such a stream that takes nothing for [`STALLED`] loses it.
@@ -34,10 +34,11 @@ const BYTES_PER_TURN: usize = 1 << 20;
 const SEARCHES_PER_TURN: usize = 16;
 /// Streams with news that are worth a rest.
 const MANY: u32 = 100;
-/// From one round of sending news to the next, for each stream that had news: three times what it takes to tell it.
-const REST: Duration = Duration::from_micros(30);
+/// From one round of sending news to the next, for each stream that had news: three times what it takes to tell it on a
+/// 2 GHz Xeon.
+const REST: Duration = Duration::from_micros(40);
 /// The most of that in all.
-const LONGEST_REST: Duration = Duration::from_millis(25);
+const LONGEST_REST: Duration = Duration::from_millis(40);
 /// How long a receiver may take nothing of a stream that holds on to something.
 const STALLED: Duration = Duration::from_secs(60);
 
@@ -54,6 +55,8 @@ pub(super) struct Streams<W> {
     first: Option<StreamId>,
     /// The store moved since the last look at what is new.
     moved: bool,
+    /// There are news that were not shown, because they can wait until the rest is over.
+    news_wait: bool,
     /// Have news that can wait until the rest is over.
     collecting: BTreeSet<StreamId>,
     rests_until: Instant,
@@ -82,6 +85,7 @@ impl<W> Default for Streams<W> {
             ready: BTreeSet::new(),
             first: None,
             moved: false,
+            news_wait: false,
             collecting: BTreeSet::new(),
             rests_until: Instant::default(),
             timers: BTreeSet::new(),
@@ -160,11 +164,15 @@ impl<W> Streams<W> {
 
     /// Most watchers want few of the changes. One that waits for its time, and wants nothing of what is new, goes on
     /// waiting: with a thousand of them a turn would otherwise go into timers and lists.
-    fn look_at_what_is_new<S: Service<Stream = W>>(&mut self, service: &mut S) {
+    fn look_at_what_is_new<S: Service<Stream = W>>(&mut self, service: &mut S, rests: bool) {
+        self.news_wait = false;
         if self.open.is_empty() {
             return;
         }
-        let news = service.news();
+        let Some(news) = service.news(rests) else {
+            self.news_wait = true;
+            return;
+        };
         for (stream, streaming) in &mut self.open {
             // Each hears of it, because a source may rely on that instead of looking for itself.
             let has_news = service.has_news(&news, &mut streaming.source);
@@ -191,7 +199,7 @@ impl<W> Streams<W> {
         if !self.ready.is_empty() || self.moved && !self.open.is_empty() {
             return Some(Instant::default());
         }
-        let rest = (!self.collecting.is_empty()).then_some(self.rests_until);
+        let rest = (self.news_wait || !self.collecting.is_empty()).then_some(self.rests_until);
         rest.into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
@@ -201,8 +209,9 @@ impl<W> Streams<W> {
             self.timers.remove(&(at, stream));
             self.ready.insert(stream);
         }
-        if std::mem::take(&mut self.moved) {
-            self.look_at_what_is_new(service);
+        let rests = now < self.rests_until;
+        if std::mem::take(&mut self.moved) || self.news_wait && !rests {
+            self.look_at_what_is_new(service, rests);
         }
         self.end_rest(now);
         let mut before = std::mem::take(&mut self.ready);

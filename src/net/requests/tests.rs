@@ -35,6 +35,7 @@ struct Scripted {
     /// How often a stream was shown news.
     shown: std::cell::Cell<usize>,
     can_wait: bool,
+    news_can_wait: bool,
     holds: bool,
     /// An object was removed meanwhile.
     gone: bool,
@@ -95,7 +96,9 @@ impl Service for Scripted {
         self.holds
     }
 
-    fn news(&mut self) {}
+    fn news(&mut self, may_wait: bool) -> Option<()> {
+        (!(may_wait && self.news_can_wait)).then_some(())
+    }
 
     fn has_news(&self, (): &(), (): &mut ()) -> bool {
         self.shown.set(self.shown.get() + 1);

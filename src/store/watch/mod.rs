@@ -2,6 +2,7 @@
 
 pub mod check;
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::sync::{Arc, OnceLock};
 
@@ -137,6 +138,11 @@ impl News {
         Revision(self.base.0 + self.batches.len() as u64)
     }
 
+    /// What its changes count for in the ring; `None` unless they are all that came after this revision.
+    pub fn bytes_after(&self, revision: Revision) -> Option<u64> {
+        (self.base == revision).then(|| self.batches.iter().map(|batch| batch.bytes).sum())
+    }
+
     /// Moves the cursor to the end and gives what it had not seen. `None`, and the cursor stays, when that begins before this.
     pub fn pass(&self, cursor: &mut Cursor) -> Option<Unseen<'_>> {
         if cursor.lineage != self.lineage {
@@ -185,7 +191,10 @@ impl<'a> Unseen<'a> {
         let from = |name: &[u8]| &known[known.partition_point(|(known, _)| &known[..] < name)..];
         let mut places = Vec::new();
         let mut add = |name: &str, is_meant: fn(&[u8], &[u8]) -> bool| {
-            let name = name.to_ascii_lowercase().into_bytes();
+            let name: Cow<'_, [u8]> = match name.as_bytes() {
+                name if name.iter().any(u8::is_ascii_uppercase) => name.to_ascii_lowercase().into(),
+                name => name.into(),
+            };
             let found = from(&name).iter().take_while(|(known, _)| is_meant(known, &name));
             places.extend(found.map(|(_, place)| *place).filter(|place| *place >= self.first));
         };

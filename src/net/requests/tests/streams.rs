@@ -223,7 +223,7 @@ fn streams_whose_time_comes_at_once_take_turns() {
 
 #[test]
 fn after_many_streams_had_news_the_next_wait_a_moment() {
-    for (streams, rest_ms) in [(99, 0), (100, 3), (1000, 25)] {
+    for (streams, rest_ms) in [(99, 0), (100, 4), (1020, 40)] {
         let mut run = Run::under(1);
         run.machine.service.can_wait = true;
         for number in 1..=streams {
@@ -242,4 +242,20 @@ fn after_many_streams_had_news_the_next_wait_a_moment() {
         run.machine.service.parts.push_back(9);
         run.check(Event::StoreMoved, "").turn("part s1 of 9");
     }
+}
+
+#[test]
+fn news_that_can_wait_are_shown_when_the_rest_ends() {
+    let mut run = Run::under(1);
+    (run.machine.service.can_wait, run.machine.service.news_can_wait) = (true, true);
+    for number in 1..=100 {
+        run.check(ask(number, Call::Watch, "watch"), "");
+    }
+    run.turn("").check(Event::StoreMoved, "").turn("");
+    run.machine.service.parts.push_back(8);
+    run.at(1).check(Event::StoreMoved, "").turn("");
+    assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (100, Some(at(4))));
+    // Though the store does not move again.
+    run.at(4).turn("part s1 of 8");
+    assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (200, None));
 }
