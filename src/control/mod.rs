@@ -126,7 +126,7 @@ const MAX_BACKUPS: usize = 2;
 const NEWS_BYTES: u64 = 2 * WAITING_BYTES;
 /// Bytes of changes that may wait in the ring until they are.
 const WAITING_BYTES: u64 = 256 << 10;
-/// A ring from which no one change pushes those: an update counts twice, and what it replaces once.
+/// A ring from which no change of one object, as requests make them, pushes those: an update counts twice, what it replaces once.
 const ROOMY_BYTES: u64 = WAITING_BYTES + 3 * MAX_CHANGE_BYTES as u64;
 /// An [`Answer::Written`]: version, variant, id and revision.
 const WRITTEN_BYTES: usize = 1 + 4 + 16 + 8;

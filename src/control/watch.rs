@@ -163,7 +163,7 @@ impl Watch {
     }
 
     /// The store has moved by `news`: whether a pull may find something. What the watcher does not want is passed here, and a
-    /// mark tells of it when it is due. Whoever calls this does so each time that the store has moved.
+    /// mark tells of it when it is due. Whoever calls this shows it all news, at the latest when a rest ends.
     pub fn has_news(&mut self, news: &News) -> bool {
         let has_room = std::mem::take(&mut self.awaits_news) || self.taken.is_empty();
         let filter = &self.request.filter;

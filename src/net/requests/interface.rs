@@ -44,8 +44,8 @@ pub trait Service: Send {
     /// The next part of a stream, of at most `room` bytes.
     fn pull(&mut self, now: Instant, stream: &mut Self::Stream, room: usize) -> Pull;
 
-    /// By what the store has moved since news were given last. With `may_wait` it is `None` if no stream loses anything by hearing
-    /// of it later.
+    /// By what the store has moved since news were given last. With `may_wait` it is `None` while that is little, and the store has
+    /// room to keep it.
     fn news(&mut self, may_wait: bool) -> Option<Self::News>;
 
     /// Whether to pull the stream for some of these news. Every stream but a session is shown all news.
