@@ -30,8 +30,9 @@
 //! To read a little, [`Store::view`]; to read much, [`Store::snapshot`] and drop it soon: as long as a clone is held the
 //! writer copies each node of a tree that it touches, once.
 //!
-//! Objects by id and by name, where every change and every read goes, are in a map made for that, `radix`. Remembered changes
-//! are in arrays of `pages`. What is indexed besides is in `imbl`'s B-trees.
+//! Objects by id and by name, where every change and every read goes, are in a map made for that, `radix`, and so is who
+//! is in which state. Remembered changes are in arrays of `pages`.
+//! What is indexed besides is in `imbl`'s B-trees.
 //!
 //! Not here: who may write what and whether a spec makes sense (`control`), the order of entries (`apply`), files (`wal`),
 //! redaction. Objects and events hold secrets.

@@ -17,7 +17,7 @@ mod relation;
 mod search;
 
 pub(super) use load::Loading;
-use relation::Relation;
+use relation::Relations;
 pub use search::Search;
 
 /// Objects by the numbers of their ids.
@@ -33,7 +33,7 @@ pub(super) struct Table {
     kinds: OrdMap<Arc<[u8]>, ByAge>,
     /// Custom indices: for each the values, and who has them.
     custom: OrdMap<Arc<str>, OrdSet<(Arc<str>, ObjectId)>>,
-    relations: OrdSet<(Relation, ObjectId)>,
+    relations: Relations,
 }
 
 /// Why an object was not put in.
@@ -135,17 +135,7 @@ impl Table {
     fn reindex(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
         self.swap_kind(old, new);
         self.swap_custom(id, old, new);
-        self.swap_relations(id, old, new);
-    }
-
-    fn swap_relations(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
-        let (before, after) = (Relation::of(old), Relation::of(new));
-        for relation in before.iter().filter(|relation| !after.contains(relation)) {
-            self.relations.remove(&(*relation, id));
-        }
-        for relation in after.iter().filter(|relation| !before.contains(relation)) {
-            self.relations.insert((*relation, id));
-        }
+        self.relations.swap(id, old, new);
     }
 
     fn swap_custom(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {

@@ -36,7 +36,7 @@ impl Loading {
             }
         }
         self.table.swap_custom(id, None, Some(object));
-        self.table.swap_relations(id, None, Some(object));
+        self.table.relations.swap(id, None, Some(object));
         self.table.bytes += u64::from(stored.bytes);
         self.table.objects.insert(id.0, stored);
     }

@@ -1,7 +1,49 @@
 //! What objects have to do with others, and are found by.
 
+use imbl::{OrdMap, OrdSet};
+
+use crate::store::radix::Radix;
 use crate::types::object::{MembershipState, TaskState};
 use crate::types::{Object, ObjectId, Role, Selector};
+
+/// Who has which relation. A clone shares everything until one side writes.
+#[derive(Clone, Default)]
+pub(super) struct Relations {
+    /// States are few and each is had by many, whose ids are found without a comparison in a tree of their own.
+    states: OrdMap<Relation, Radix<()>>,
+    /// The others are many, and a tree for each would be mostly empty.
+    references: OrdSet<(Relation, ObjectId)>,
+}
+
+impl Relations {
+    /// Takes the old object out and puts the new one in, leaving alone what both have.
+    pub fn swap(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
+        let (before, after) = (Relation::of(old), Relation::of(new));
+        for relation in before.iter().filter(|relation| !after.contains(relation)) {
+            if let Some(ids) = self.states.get_mut(relation) {
+                ids.remove(id.0);
+            } else {
+                self.references.remove(&(*relation, id));
+            }
+        }
+        for relation in after.iter().filter(|relation| !before.contains(relation)) {
+            if !relation.is_state() {
+                self.references.insert((*relation, id));
+            } else if let Some(ids) = self.states.get_mut(relation) {
+                ids.insert(id.0, ());
+            } else {
+                self.states.entry(*relation).or_default().insert(id.0, ());
+            }
+        }
+    }
+
+    /// Who has this relation, from this id on, in order.
+    pub fn holders(&self, relation: Relation, from: ObjectId) -> impl Iterator<Item = ObjectId> {
+        let in_state = self.states.get(&relation).into_iter().flat_map(move |ids| ids.range(from.0..=u128::MAX));
+        let referring = self.references.range((relation, from)..=(relation, ObjectId(u128::MAX)));
+        in_state.map(|(id, ())| ObjectId(id)).chain(referring.map(|(_, id)| *id))
+    }
+}
 
 /// What an object is found by besides text: of fixed size, so that an index entry costs no allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +61,10 @@ pub(super) enum Relation {
 }
 
 impl Relation {
+    const fn is_state(self) -> bool {
+        matches!(self, Self::Role(_) | Self::Membership(_) | Self::DesiredState(_) | Self::TaskState(_))
+    }
+
     /// What `object` is found by; may repeat. Resources, the many and small, have none and cost no allocation here.
     pub fn of(object: Option<&Object>) -> Vec<Self> {
         let Some(object) = object else { return Vec::new() };

@@ -151,7 +151,8 @@ impl Table {
                 ids.extend(from.take_while(|(found, _)| found.starts_with(&**prefix)).take(room).map(|(_, id)| *id));
             }
             others => {
-                let related = Relation::asked_for(others).into_iter().flat_map(|relation| self.related(relation, from));
+                let related =
+                    Relation::asked_for(others).into_iter().flat_map(|relation| self.relations.holders(relation, from));
                 ids.extend(related.take(room));
             }
         }
@@ -165,10 +166,6 @@ impl Table {
     fn custom_from(&self, index: &str, value: &str) -> impl Iterator<Item = &(Arc<str>, ObjectId)> {
         let first = (Arc::from(value), ObjectId(0));
         self.custom.get(index).into_iter().flat_map(move |values| values.range(first.clone()..))
-    }
-
-    fn related(&self, relation: Relation, from: ObjectId) -> impl Iterator<Item = ObjectId> {
-        self.relations.range((relation, from)..=(relation, ObjectId(u128::MAX))).map(|(_, id)| *id)
     }
 }
 
