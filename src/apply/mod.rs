@@ -54,6 +54,7 @@
 //! | remembered changes found by hash chains and a kind's resources kept in sorted runs, in the place of the B-trees above; 32 entries fetched ahead, each wait in a loop of its own; tree nodes without weak counts | kept: the apply threads of three managers 17.9 µs a create before, 15.0 after, in sixty runs in turn |
 //! | numbered names as neighbours in the index | kept: a start with a million of them 7 % sooner in four pairs, less than they differ; nothing sure in a swarm |
 //! | the operations of what is read ahead in one list; half of a leaf that splits joined to the leaf before, which also makes loading in two rounds needless | kept: 3.8 and 2.1 MB less with 100,000 resources, by a walk through the allocator's pieces; the same rate in fourteen pairs |
+//! | a radix tree of ids for each state of nodes and tasks, where one B-tree held all relations | kept: creating a node 16 % less, the median of seven pairs (`cargo bench --bench store`) |
 //!
 //! Starting with a million changes behind the last snapshot, each a new resource of 256 bytes, is mostly this work (the README has
 //! the times). What shortens it:
