@@ -96,7 +96,7 @@ impl<V: Clone> Radix<V> {
     /// Gives back what had the key.
     pub fn insert(&mut self, key: u128, value: V) -> Option<V> {
         let old = match &mut self.root {
-            Some(root) => root.insert(key, value),
+            Some(root) => root.put(key, value).unwrap_or_else(|value| root.insert(key, value)),
             None => {
                 self.root = Some(Node::leaf(key, value));
                 None
@@ -238,6 +238,33 @@ impl<V: Clone> Node<V> {
         let mut leaf = Leaf::new();
         leaf.push(key, value);
         Self::Leaf(Arc::new(leaf))
+    }
+
+    /// [`Self::insert`] for what is most usual, a key whose leaf has room; gives the value back otherwise. Only the last branch is
+    /// asked whether the key belongs below it: what its keys have in common led to it.
+    fn put(&mut self, key: u128, value: V) -> Result<Option<V>, V> {
+        let (mut node, mut last) = (self, None);
+        loop {
+            match node {
+                Self::Branch(branch) => {
+                    let branch = Arc::make_mut(branch);
+                    last = Some((branch.lowest, branch.shift));
+                    let child = branch.child(key);
+                    node = &mut branch.children[child];
+                }
+                Self::Leaf(leaf) => {
+                    let belongs = last.is_none_or(|(lowest, shift)| (key ^ lowest) >> shift >> DIGIT_BITS == 0);
+                    return match leaf.find(key) {
+                        Some(place) => Ok(Arc::make_mut(leaf).values[place].replace(value)),
+                        None if belongs && leaf.len < ROOM => {
+                            Arc::make_mut(leaf).push(key, value);
+                            Ok(None)
+                        }
+                        None => Err(value),
+                    };
+                }
+            }
+        }
     }
 
     fn insert(&mut self, key: u128, value: V) -> Option<V> {
@@ -449,21 +476,20 @@ impl<V: Clone> Leaf<V> {
     /// Keeps what comes first and gives what has this digit or a higher one, about half; `None`, and nothing changes, when all
     /// keys have the same.
     fn split(&mut self, shift: u32) -> Option<(Self, u32)> {
-        let mut digits = self.keys.map(|key| digit(key, shift));
-        let digits = &mut digits[..self.len];
-        digits.sort_unstable();
-        let middle = digits.len() / 2;
-        let cuts = (1..digits.len()).filter(|cut| digits[cut - 1] != digits[*cut]);
-        let from = digits[cuts.min_by_key(|cut| cut.abs_diff(middle))?];
-        let (mut first, mut second) = (Self::new(), Self::new());
-        for place in 0..self.len {
+        let mut digits = [u8::MAX; ROOM];
+        digits.iter_mut().zip(&self.keys[..self.len]).for_each(|(it, key)| *it = digit(*key, shift) as u8);
+        // Counted and not sorted: there is no branch in it to guess wrong.
+        let below = |from: u8| digits.iter().map(|digit| u8::from(*digit < from)).sum::<u8>();
+        let cuts = digits[..self.len].iter().map(|from| (below(*from), *from)).filter(|(below, _)| *below > 0);
+        let (_, from) = cuts.map(|(below, from)| (usize::from(below).abs_diff(self.len / 2), from)).min()?;
+        let mut second = Self::new();
+        for (place, digit) in digits.into_iter().enumerate().take(std::mem::take(&mut self.len)) {
             let (key, value) = (self.keys[place], self.values[place].take());
-            let half = if digit(key, shift) < from { &mut first } else { &mut second };
+            let half = if digit < from { &mut *self } else { &mut second };
             half.put(half.len, key, value);
             half.len += 1;
         }
-        *self = first;
-        Some((second, from))
+        Some((second, from.into()))
     }
 }
 
