@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::append::Appender;
+use super::append::{Appender, aligned};
 use super::error::{Doing, WalError};
 use super::format::SECTOR_BYTES;
 use super::{reserve, segment};
-use crate::sys::files::{Disk, File};
+use crate::sys::files::{DIRECT_ALIGN, Disk, File};
 use crate::sys::metrics::Gauge;
 use crate::sys::queue::{self, Receiver, Sender};
 use crate::sys::thread::{self, Thread};
@@ -277,7 +277,9 @@ impl Maker {
 
     fn fill(&self, file: &Arc<dyn File>) -> io::Result<()> {
         file.allocate(self.bytes)?;
-        let zeros = vec![0; self.bytes.min(PIECE_BYTES) as usize];
+        let piece = self.bytes.min(PIECE_BYTES) as usize;
+        let mut memory = vec![0; piece + DIRECT_ALIGN];
+        let zeros = &aligned(&mut memory)[..piece];
         let mut appender = Appender::new(self.disk.as_ref(), &self.unfinished(), file.clone(), self.bytes);
         while appender.end() < self.bytes {
             if appender.end() > self.due.load(Relaxed) {

@@ -56,6 +56,12 @@ impl std::fmt::Debug for Appender {
     }
 }
 
+/// What of `memory` begins at a page. Whole pages of that are appended without a copy.
+pub(super) fn aligned(memory: &mut [u8]) -> &mut [u8] {
+    let skipped = memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN;
+    &mut memory[skipped..]
+}
+
 struct Direct {
     file: Arc<dyn File>,
     /// What stands before the end in the page that the end is in.
@@ -66,12 +72,16 @@ struct Direct {
 
 impl Direct {
     fn write_at(&mut self, end: u64, mut bytes: &[u8]) -> io::Result<()> {
+        if self.begun.is_empty()
+            && [bytes.as_ptr().addr(), bytes.len()].iter().all(|it| it.is_multiple_of(DIRECT_ALIGN))
+        {
+            return self.file.write_at(end, bytes);
+        }
         let longest = (self.begun.len() + bytes.len()).next_multiple_of(DIRECT_ALIGN).min(PIECE);
         if self.memory.len() < longest + DIRECT_ALIGN {
             self.memory = vec![0; longest + DIRECT_ALIGN];
         }
-        let skipped = self.memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN;
-        let piece = &mut self.memory[skipped..skipped + longest];
+        let piece = &mut aligned(&mut self.memory)[..longest];
         let (mut offset, mut filled) = (end - self.begun.len() as u64, self.begun.len());
         piece[..filled].copy_from_slice(&self.begun);
         while let Some((part, rest)) = bytes.split_at_checked(longest - filled).filter(|(_, rest)| !rest.is_empty()) {
