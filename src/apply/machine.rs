@@ -161,7 +161,7 @@ impl Applier {
     /// Lets `feed` apply the entries of a log up to `last` at a start, in less time than one by one. Until it returns nobody may ask
     /// for the state's hash. May be called again with what follows, and whatever `feed` returns, all is as it should be then. `last`
     /// decides which events are kept, and nothing else.
-    pub fn replay<E>(&mut self, last: Index, feed: impl FnOnce(&mut Self) -> Result<(), E>) -> Result<(), E> {
+    pub fn replay<T>(&mut self, last: Index, feed: impl FnOnce(&mut Self) -> T) -> T {
         self.watched_from = Index(last.0.saturating_sub(self.store.most_watched()));
         self.store.write(|state| (state.defer(), None));
         let result = feed(self);
@@ -615,7 +615,7 @@ pub(super) mod tests {
         assert_eq!(events(applied), events(replayed));
         // A replay that ends early leaves a state that can be read.
         let mut cut = applier();
-        let fails = cut.replay(Index(9), |applier| {
+        let fails: Result<(), _> = cut.replay(Index(9), |applier| {
             applier.apply(&entries[0]).unwrap();
             Err("cut")
         });

@@ -66,6 +66,11 @@
 //!   without it. An earlier attempt at one had given nothing, and transparent huge pages give 5 % at most.
 //! - That thread also makes and hashes what creates will store, under the revisions that it guesses ([`Decoder`]): a tenth less in
 //!   three pairs, and both threads are about equally busy.
+//! - That thread also opens the log, which so is read and unsealed once (`raft`, recover); and a key whose leaf has room is put
+//!   there by a loop that asks one branch whether it belongs. From the disk 3.37 s before, 3.03 with the first, 2.76 with both
+//!   (medians of five in turn on a 2 GHz Xeon).
+//! - Not done: huge pages for the trees (`GLIBC_TUNABLES=glibc.malloc.hugetlb=1`) gave a seventh there, but only the environment
+//!   can ask for them.
 //!
 //! Not here: whether an entry is committed (`raft`); what a change may do (`store`); recovery, which feeds the same
 //! entries to the same [`Applier`] before its thread runs.

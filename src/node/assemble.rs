@@ -12,7 +12,7 @@ use super::inside::Inside;
 use super::keeper::Keeper;
 use super::locksmith::Needed;
 use super::manager::{Manager, Running};
-use super::open::{Opened, lineage, open_log, recover_error, segment_bytes};
+use super::open::{Opened, lineage, open_log, segment_bytes};
 use super::outlet::{Completion, Post};
 use super::pace::Pace;
 use super::sockets::Sockets;
@@ -28,7 +28,7 @@ use crate::net::{self, NetHandle, NetInbox};
 use crate::pki;
 use crate::pki::seal::DataKey;
 use crate::raft::machine::{Machine as RaftMachine, Options};
-use crate::raft::recover::{self, Recovery, Snapshots};
+use crate::raft::recover::{Recovery, Snapshots};
 use crate::raft::run::{self as raft_run, Inbox, Outlet, Workers};
 use crate::raft::{self, Timing, run};
 use crate::roles::Roles;
@@ -41,10 +41,8 @@ use crate::sys::thread::{self, Thread};
 use crate::sys::time::{monotonic, set_floor};
 use crate::term::Service;
 use crate::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, PROTOCOL, RaftReport, RaftState, SessionItem};
-use crate::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
-use crate::types::object::Profile;
 use crate::types::{Code, Index, Kind, Lineage, Position, RaftId, Revision, Role, Status, Term};
-use crate::wal::{self, Recovered, Reserve, Wal};
+use crate::wal::{self, Reserve, Wal};
 
 /// Batches that wait for the log or for apply; their bytes are bounded by raft.
 const WORK_QUEUE: usize = 1024;
@@ -160,7 +158,7 @@ impl<'a> Starter<'a> {
 
     fn assemble(mut self, managers: &[String]) -> Result<Manager, StartError> {
         let begun_before = self.opened.log.is_some();
-        let (wal, recovered) = match self.opened.log.take() {
+        let (wal, recovery) = match self.opened.log.take() {
             Some(log) => log,
             None => self.join(managers)?,
         };
@@ -169,14 +167,6 @@ impl<'a> Starter<'a> {
         let raft_id = self.file.raft_id.ok_or_else(|| internal("node.json names no raft id"))?;
         let snapshots =
             Snapshots { disk: Arc::new(RealDisk), dir: dir.raft(), keys: self.opened.keys.store.keyring(), lineage };
-        let ring = if self.file.profile == Profile::Sdcard { WATCH_RING_BYTES_SDCARD } else { WATCH_RING_BYTES };
-        if let Some(cut) = &recovered.cut {
-            log::warn!("the log ended in a write that was not finished: {cut:?}");
-        }
-        let begin = monotonic();
-        let recovery = recover::recover(&wal.reader(), &recovered, &snapshots, ring)
-            .map_err(|error| recover_error(&dir, &error))?;
-        log::info!("replayed the log up to index {} in {:?}", recovery.applied, monotonic().since(begin));
         let pulse = wal.pulse();
         let reader = wal.reader();
         let Recovery { applier, applied, log, hard_state, log_bytes, log_ends } = recovery;
@@ -482,7 +472,7 @@ impl<'a> Starter<'a> {
     }
 
     /// Listens, answering health checks only, and asks for a place: the leader calls back before it agrees.
-    fn join(&mut self, managers: &[String]) -> Result<(Wal, Recovered), StartError> {
+    fn join(&mut self, managers: &[String]) -> Result<(Wal, Recovery), StartError> {
         if let Some((config, handler, inbox)) = self.net_parts.take() {
             self.net_thread = Some(net::spawn(config, handler, inbox).map_err(internal)?);
         }

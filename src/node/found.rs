@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::dir::{DataDir, NodeFile, Phase};
 use super::keys::KeyStore;
+use super::open::ring_bytes;
 use super::{StartError, StartFailure};
 use crate::ca;
 use crate::pki::seal::DataKey;
 use crate::pki::{KeyFile, NodeIdentity};
-use crate::raft::recover::{self, Snapshots};
+use crate::raft::recover::{self, Recovery, Snapshots};
 use crate::store::State;
 use crate::sys::entropy::{Entropy, OsEntropy};
 use crate::sys::files::RealDisk;
@@ -17,7 +18,7 @@ use crate::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
 use crate::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
 };
-use crate::wal::{self, Recovered, Wal};
+use crate::wal::{self, Wal};
 
 /// A node's identity and what seals its disk.
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ pub fn found(
     description: NodeDescription,
     advertise: &str,
     segment_bytes: u64,
-) -> Result<(Keys, Wal, Recovered), StartError> {
+) -> Result<(Keys, Wal, Recovery), StartError> {
     let what = "cannot make a new swarm";
     let internal = |error: &dyn std::fmt::Display| StartError::new(StartFailure::Internal, what, error, "");
     let now_ms = time(what)?;
@@ -92,10 +93,12 @@ pub fn found(
         Wal::open(disk.clone(), &dir.raft(), keys.store.keyring(), options).map_err(|error| internal(&error))?;
     let snapshots = Snapshots { disk, dir: dir.raft(), keys: keys.store.keyring(), lineage };
     let recovered = recover::bootstrap(&mut wal, &snapshots, state, &mut entropy).map_err(|error| internal(&error))?;
+    let recovery = recover::recover(&wal.reader(), &recovered, &snapshots, ring_bytes(file.profile))
+        .map_err(|error| internal(&error))?;
     file.phase = Phase::Member;
     file.node_id = Some(node_id);
     file.cluster_id = Some(cluster_id);
     file.raft_id = Some(FIRST);
     file.lineage = Some(lineage);
-    Ok((keys, wal, recovered))
+    Ok((keys, wal, recovery))
 }

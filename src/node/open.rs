@@ -7,22 +7,27 @@ use super::dir::{DataDir, NodeFile};
 use super::found::Keys;
 use super::{StartError, StartFailure};
 use crate::pki::{self, NodeIdentity, UnlockKey};
-use crate::raft::recover::RecoverError;
+use crate::raft::recover::{self, RecoverError, Recovery, Snapshots};
 use crate::sys::files::RealDisk;
-use crate::sys::time::wall_ms;
+use crate::sys::time::{monotonic, wall_ms};
 use crate::types::Lineage;
+use crate::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
 use crate::types::object::Profile;
-use crate::wal::{self, Recovered, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
+use crate::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
 
 /// What a manager or worker begins with.
 pub(super) struct Opened {
     pub keys: Keys,
     /// `None` for a joiner: its history is not known yet.
-    pub log: Option<(Wal, Recovered)>,
+    pub log: Option<(Wal, Recovery)>,
 }
 
 pub(super) fn segment_bytes(profile: Profile) -> u64 {
     if profile == Profile::Sdcard { SEGMENT_BYTES_SDCARD } else { SEGMENT_BYTES }
+}
+
+pub(super) fn ring_bytes(profile: Profile) -> usize {
+    if profile == Profile::Sdcard { WATCH_RING_BYTES_SDCARD } else { WATCH_RING_BYTES }
 }
 
 /// Certificate, root and keys, if a certificate was issued already. `unlock` opens a key file that is locked.
@@ -127,14 +132,19 @@ pub(super) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage, StartEr
     })
 }
 
+/// The log, and the state that it leads to.
 pub(super) fn open_log(
     dir: &DataDir,
     keys: &Keys,
     profile: Profile,
     lineage: Lineage,
-) -> Result<(Wal, Recovered), StartError> {
-    let options = wal::Options { segment_bytes: segment_bytes(profile), lineage };
-    Wal::open(Arc::new(RealDisk), &dir.raft(), keys.store.keyring(), options).map_err(|error| log_error(dir, &error))
+) -> Result<(Wal, Recovery), StartError> {
+    let begin = monotonic();
+    let snapshots = Snapshots { disk: Arc::new(RealDisk), dir: dir.raft(), keys: keys.store.keyring(), lineage };
+    let (wal, recovery) = recover::open(&snapshots, segment_bytes(profile), ring_bytes(profile))
+        .map_err(|error| recover_error(dir, &error))?;
+    log::info!("replayed the log up to index {} in {:?}", recovery.applied, monotonic().since(begin));
+    Ok((wal, recovery))
 }
 
 pub(super) fn log_error(dir: &DataDir, error: &WalError) -> StartError {

@@ -76,10 +76,10 @@ pub fn start(mut config: Config, mut while_waiting: Option<&mut dyn FnMut(&str)>
         Phase::Founding => {
             let description = describe(config.name.as_deref());
             let bytes = segment_bytes(file.profile);
-            let (keys, wal, recovered) = found::found(&dir, &mut file, description, &sockets.advertise, bytes)?;
+            let (keys, wal, recovery) = found::found(&dir, &mut file, description, &sockets.advertise, bytes)?;
             dir.write(&file)?;
             log::info!("made a new swarm");
-            Opened { keys, log: Some((wal, recovered)) }
+            Opened { keys, log: Some((wal, recovery)) }
         }
         Phase::Restoring => {
             let what = format!("cannot start from {}", dir.path().display());

@@ -9,6 +9,8 @@
 //! take the founders for the whole group. A joiner begins with nothing, and cannot campaign until a leader has sent it a
 //! snapshot that names it.
 
+mod opening;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,13 +18,12 @@ use std::sync::Arc;
 use ::raft::eraftpb::HardState;
 
 use super::storage::{LogView, SnapshotMark};
-use crate::apply::{Applier, ApplyError, Decoded};
+use crate::apply::{Applier, ApplyError};
 use crate::pki::Keyring;
 use crate::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
 use crate::sys::entropy::Entropy;
 use crate::sys::faults::{Fault, planted};
 use crate::sys::files::Disk;
-use crate::sys::thread;
 use crate::types::{Index, Lineage, Position, RaftId};
 use crate::wal::{
     self, LogReader, Persist, ReadError, Recovered, SnapshotMeta, SnapshotReader, SnapshotWriter, Wal, WalError,
@@ -30,8 +31,6 @@ use crate::wal::{
 
 /// Bytes of log read at once while it is applied.
 const REPLAY_BYTES: u64 = 1 << 20;
-/// Entries of a log that is worth a second thread.
-const LONG_LOG: u64 = 20_000;
 
 /// Where a manager's snapshots are, and what they are sealed with. Clones may go to other threads; all see a new key.
 #[derive(Clone, Debug)]
@@ -194,6 +193,16 @@ pub fn bootstrap(
     })
 }
 
+/// Opens the log and does what [`recover`] does, in one reading of it.
+pub fn open(snapshots: &Snapshots, segment_bytes: u64, ring_bytes: usize) -> Result<(Wal, Recovery), RecoverError> {
+    let (wal, recovered, applier) = opening::open(snapshots, segment_bytes, ring_bytes)?;
+    let recovery = match applier {
+        Some(applier) => go_on(applier, &wal.reader(), &recovered),
+        None => recover(&wal.reader(), &recovered, snapshots, ring_bytes),
+    }?;
+    Ok((wal, recovery))
+}
+
 /// Loads the newest snapshot, applies the log after it up to the stored commit index, and reads the rest into memory.
 /// `ring_bytes` is the budget of the store's watch ring, which the last entries fill.
 pub fn recover(
@@ -202,13 +211,18 @@ pub fn recover(
     snapshots: &Snapshots,
     ring_bytes: usize,
 ) -> Result<Recovery, RecoverError> {
-    let (state, mark) = match &recovered.snapshot {
-        Some(meta) => (snapshots.load(meta.position.index)?, SnapshotMark::from(meta.clone())),
-        None => (State::new(snapshots.lineage), SnapshotMark::default()),
+    let state = match &recovered.snapshot {
+        Some(meta) => snapshots.load(meta.position.index)?,
+        None => State::new(snapshots.lineage),
     };
-    let mut applied = recovered.hard_state.commit.max(state.applied().index);
-    let mut next = state.applied().index.next();
-    let mut applier = Applier::new(Arc::new(Store::new(state, ring_bytes)));
+    go_on(Applier::new(Arc::new(Store::new(state, ring_bytes))), reader, recovered)
+}
+
+/// [`recover`] from an applier that has the newest snapshot, and perhaps committed entries after it.
+fn go_on(mut applier: Applier, reader: &LogReader, recovered: &Recovered) -> Result<Recovery, RecoverError> {
+    let mark = recovered.snapshot.clone().map(SnapshotMark::from).unwrap_or_default();
+    let mut applied = recovered.hard_state.commit.max(mark.position.index);
+    let mut next = applier.store().view(State::applied).index.next();
     replay(&mut applier, reader, next, applied)?;
     next = next.max(applied.next());
     if planted(Fault::AppliedTwice) && applied > mark.position.index {
@@ -233,22 +247,13 @@ pub fn recover(
 
 /// Applies the entries of the log from `next` to `last`.
 pub fn replay(applier: &mut Applier, reader: &LogReader, mut next: Index, last: Index) -> Result<(), RecoverError> {
-    let is_long = last.0.saturating_sub(next.0) > LONG_LOG;
-    let mut decoder = applier.decoder();
-    let mut batches = std::iter::from_fn(|| {
-        // Nothing is read after an error.
-        let from = std::mem::replace(&mut next, last.next());
-        (from <= last).then(|| {
-            let entries = reader.read(from, last.next(), REPLAY_BYTES)?;
-            let count = entries.len() as u64;
-            let decoded = decoder.decode(entries)?;
-            next = Index(from.0 + count);
-            Ok(decoded)
-        })
-    });
     applier.replay(last, |applier| {
-        let mut apply = |batch: &mut Decoded| Ok(applier.apply_decoded(batch)?);
-        if is_long { thread::pipe("replay", batches, apply) } else { batches.try_for_each(|batch| apply(&mut batch?)) }
+        while next <= last {
+            let entries = reader.read(next, last.next(), REPLAY_BYTES)?;
+            applier.apply_all(&entries, |_, _| {})?;
+            next = Index(next.0 + entries.len() as u64);
+        }
+        Ok(())
     })
 }
 

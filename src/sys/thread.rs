@@ -48,27 +48,39 @@ pub fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> std
     })
 }
 
-/// Calls `each` for every item up to the first error of either, while another thread, if one can be had, makes the next few.
-/// That one also drops them: memory is given back fastest where it was taken.
-pub fn pipe<T: Send, E: Send>(
+/// Calls `each` for every item that `make` hands over, up to its first error, and gives what both came to. `make` runs a few items
+/// ahead on another thread, if one can be had, and learns by `false` that no more are taken. It also drops them: memory is given
+/// back fastest where it was taken.
+pub fn pipe<T: Send, R: Send, E>(
     name: &str,
-    mut items: impl Iterator<Item = Result<T, E>> + Send,
+    mut make: impl FnMut(&mut dyn FnMut(T) -> bool) -> R + Send,
     mut each: impl FnMut(&mut T) -> Result<(), E>,
-) -> Result<(), E> {
-    const AHEAD: usize = 2;
+) -> (R, Result<(), E>) {
+    /// Enough for either to go on while the other waits for the disk, or for its processor.
+    const AHEAD: usize = 24;
     let piped = std::thread::scope(|scope| {
-        let ((made, waiting), (used, spent), items) = (bounded(AHEAD), bounded(AHEAD + 2), &mut items);
-        let make = move || items.all(|item| made.send(item).map(|()| spent.try_iter().for_each(drop)).is_ok());
-        std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, make).ok()?;
-        Some(waiting.iter().try_for_each(|item| {
-            let mut item = item?;
+        let ((made, waiting), (used, spent), make) = (bounded(AHEAD), bounded(AHEAD + 2), &mut make);
+        let make = move || make(&mut |item| made.send(item).map(|()| spent.try_iter().for_each(drop)).is_ok());
+        let maker = std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, make).ok()?;
+        let taken = waiting.iter().try_for_each(|mut item| {
             each(&mut item)?;
             // The last few find nobody there any more.
             let _ = used.try_send(item);
             Ok(())
-        }))
+        });
+        drop(waiting);
+        Some((maker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), taken))
     });
-    piped.unwrap_or_else(|| items.try_for_each(|item| each(&mut item?)))
+    piped.unwrap_or_else(|| {
+        let mut taken = Ok(());
+        let made = make(&mut |mut item| {
+            if taken.is_ok() {
+                taken = each(&mut item);
+            }
+            taken.is_ok()
+        });
+        (made, taken)
+    })
 }
 
 /// Ends the process: what this node would do next could not be trusted.
@@ -106,19 +118,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pipe_keeps_the_order_and_ends_with_the_first_error_of_either_side() {
-        let check = |count: u64, not_made: u64, not_taken: u64| {
+    fn a_pipe_keeps_the_order_and_tells_the_maker_when_no_more_is_taken() {
+        let check = |count: u64, not_taken: u64| {
             let mut taken = 0;
-            let items = (0..count).map(|item| if item == not_made { Err("not made") } else { Ok(item) });
-            let result = pipe("test", items, |item| {
-                assert_eq!(*item, taken);
-                taken += 1;
-                if *item == not_taken { Err("not taken") } else { Ok(()) }
-            });
-            (result, taken)
+            let results = pipe(
+                "test",
+                |give| (0..count).all(give),
+                |item| {
+                    assert_eq!(*item, taken);
+                    taken += 1;
+                    if *item == not_taken { Err("not taken") } else { Ok(()) }
+                },
+            );
+            (results, taken)
         };
-        assert_eq!(check(100, 100, 100), (Ok(()), 100));
-        assert_eq!(check(u64::MAX, 50, 51), (Err("not made"), 50));
-        assert_eq!(check(u64::MAX, 51, 50), (Err("not taken"), 51));
+        assert_eq!(check(100, 100), ((true, Ok(())), 100));
+        assert_eq!(check(u64::MAX, 50), ((false, Err("not taken")), 51));
     }
 }

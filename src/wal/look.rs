@@ -13,7 +13,7 @@ use super::error::WalError;
 use super::{Options, Recovered, recover, segment, snapshot};
 use crate::pki::Keyring;
 use crate::sys::files::{Disk, File};
-use crate::types::Lineage;
+use crate::types::{Index, Lineage};
 
 /// What [`super::Wal::open`] would find in `dir`, by the same rules, and a reader of the entries. Nothing is written: an
 /// unfinished last write is passed over and stays where it is. Nobody may write the log meanwhile.
@@ -24,7 +24,7 @@ pub fn look(
     options: &Options,
 ) -> Result<(LogReader, Recovered), WalError> {
     let keys = keys.into();
-    let mut found = recover::recover(&Frozen(disk), dir, &keys, options, false)?;
+    let mut found = recover::recover(&Frozen(disk), dir, &keys, options, &mut drop)?;
     let position = found.catalog.snapshot();
     let snapshot = match position.index.0 {
         0 => None,
@@ -40,6 +40,17 @@ pub fn look(
         cut: found.cut.take(),
     };
     Ok((LogReader::new(found.catalog), recovered))
+}
+
+/// How far the log in `dir` was committed when its newest segment began. A guess, for nothing is checked: zero when it is not
+/// known.
+pub fn committed_at_least(disk: &dyn Disk, dir: &Path) -> Index {
+    let newest = || {
+        let name = segment::name(segment::sequences(&disk.list(dir).ok()?).pop()?);
+        let path = dir.join(&name);
+        segment::read_header(&name, &path, disk.open(&path).ok()?.as_ref()).ok()
+    };
+    newest().map_or(Index(0), |header| header.hard_state.commit)
 }
 
 /// The history that the log in `dir` belongs to, by its newest file whose beginning can be read: for whoever has lost the

@@ -72,8 +72,8 @@ struct Slot {
     sequence: AtomicU64,
 }
 
-/// More segments than a log of 64 MiB in the smallest size has. A map without a slot is reported without its name.
-static SLOTS: [Slot; 128] = [const { Slot::new() }; 128];
+/// For a log of 4 GiB in the smallest segments. A media error under a map without a slot ends the process as any SIGBUS does.
+static SLOTS: [Slot; 1024] = [const { Slot::new() }; 1024];
 
 impl Slot {
     const fn new() -> Self {

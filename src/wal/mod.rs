@@ -32,7 +32,7 @@
 //! renamed in with a header that repeats all that a reader needs when older segments are gone. A write is one
 //! positioned write and one `fdatasync`. On ext4 and XFS writes go past the page cache (`append`); the price is that every start
 //! reads the log from the disk, as one after a power cut does anyway.
-//! A start reads the log through read-only maps. A manager that runs reads its files, and so do [`inspect`], [`look`] and
+//! A start reads the log once ([`Wal::open_reading`]), through read-only maps. A manager that runs reads its files, and so do [`inspect`], [`look`] and
 //! [`repair`]: under a map, what the disk cannot deliver ends the process, and they are for that day.
 //! `spare` is the next segment, `newest` names the last one that was begun, `snap-<index>` are snapshots,
 //! `reserve` holds space for a full disk, `lost+found/` keeps what was cut off. The bytes are described in `format`, `newest` and `snapshot`.
@@ -44,7 +44,8 @@
 //! | a store through a writable map and `msync` (`tests/bench/disk.rs` measures the other variants) | twice the time, and 1 MiB on the device for a record of 256 bytes: thrown out |
 //! | direct writes | kept: with 128 clients the log threads of three managers take 6.3 µs of processor for a change instead of 9.5 |
 //! | zeros written little by little; in one go they halved the rate of three managers on one disk for 150 ms in every segment | kept: the same mean rate, p99 8.0 ms instead of 9.7 |
-//! | every other segment checked and unsealed by a second thread when the log is opened (`outline`) | kept: 500 MB from the disk of a 2 GHz Xeon in 0.56 s instead of 0.70 to 0.98, in three pairs |
+//! | a trace of what the zeros cost | 128 clients write 3 % less while a segment is filled, which is half of the time: not worth a format without them |
+//! | every other segment checked and unsealed by a second thread when the log is opened | 500 MB in 0.56 s instead of 0.70 to 0.98; gave way to a replay during the opening, see `apply` |
 //! | no disk at all (tmpfs), to see what is left to gain here | 128 clients 14 % more, in twelve pairs |
 //!
 //! # Invariants
@@ -74,7 +75,6 @@ mod keys;
 mod look;
 mod map;
 mod newest;
-mod outline;
 mod recover;
 pub mod repair;
 mod reserve;
@@ -99,7 +99,7 @@ use self::format::{BATCH_HEADER, OTHER_RECORDS, SECTOR};
 pub use self::format::{BatchHeader, HardState, Record, SegmentHeader};
 pub use self::inspect::{Found, Inspect, inspect};
 pub use self::keys::{NamedKeys, named_keys};
-pub use self::look::{lineage_of, look};
+pub use self::look::{committed_at_least, lineage_of, look};
 pub use self::map::report_media_errors;
 use self::newest::{NEWEST, Newest};
 pub use self::recover::Cut;
@@ -237,7 +237,19 @@ impl Wal {
         Self::open_with(disk, dir, keys, options, Box::new(OsEntropy), true)
     }
 
-    /// As [`Self::open`], with random bytes from `entropy` and, unless `threaded`, without helper threads: the same
+    /// As [`Self::open`], and gives `each` every record in the order in which they were written, those that later ones made void
+    /// too: for whoever would else read all of it again. Nothing of that may be believed unless the log opens.
+    pub fn open_reading(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        keys: impl Into<Keyring>,
+        options: Options,
+        mut each: impl FnMut(Record),
+    ) -> Result<(Self, Recovered), WalError> {
+        Self::begin(disk, dir, keys.into(), options, Box::new(OsEntropy), true, &mut each)
+    }
+
+    /// As [`Self::open`], with random bytes from `entropy` and, unless `threaded`, without the helper thread: the same
     /// calls then do the same to the disk every time, which is what a simulation needs.
     pub fn open_with(
         disk: Arc<dyn Disk>,
@@ -247,14 +259,25 @@ impl Wal {
         entropy: Box<dyn Entropy>,
         threaded: bool,
     ) -> Result<(Self, Recovered), WalError> {
-        let keys = keys.into();
+        Self::begin(disk, dir, keys.into(), options, entropy, threaded, &mut drop)
+    }
+
+    fn begin(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        keys: Keyring,
+        options: Options,
+        entropy: Box<dyn Entropy>,
+        threaded: bool,
+        each: recover::Each<'_>,
+    ) -> Result<(Self, Recovered), WalError> {
         assert!(
             options.segment_bytes >= 8 * SECTOR && options.segment_bytes.is_multiple_of(SECTOR),
             "a segment is a number of sectors, eight at least"
         );
         disk.create_dir(dir).doing("create", dir)?;
         let mut ahead = Ahead::new(disk.clone(), dir, options.segment_bytes, threaded)?;
-        let mut found = recover::recover(disk.as_ref(), dir, &keys, &options, threaded)?;
+        let mut found = recover::recover(disk.as_ref(), dir, &keys, &options, each)?;
         let state =
             State { hard_state: found.hard_state, snapshot: found.catalog.snapshot(), last: found.catalog.last() };
         let snapshot = if state.snapshot.index.0 > 0 {

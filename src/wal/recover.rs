@@ -14,15 +14,13 @@ use std::sync::Arc;
 use super::Options;
 use super::catalog::{Catalog, Effect};
 use super::error::{Doing, WalError};
-use super::format::{BATCH_HEADER, BatchHeader, FILLER, HardState, Record, SECTOR, SECTOR_BYTES};
+use super::format::{BATCH_HEADER, BatchHeader, FILLER, HardState, Record, Records, SECTOR, SECTOR_BYTES};
 use super::newest;
-use super::outline::{self, Outline, Run};
 use super::reserve::with_reserve;
 use super::segment::{self, Next, Segment};
 use crate::pki::Keyring;
 use crate::sys::faults::{Fault, planted};
 use crate::sys::files::{self, Disk};
-use crate::sys::thread;
 use crate::types::{Index, Position, Term};
 
 /// An unfinished write at the end of the log that was cut off. Nothing of it had been acknowledged.
@@ -56,13 +54,15 @@ pub(super) struct State {
 /// Directory for what was cut off.
 pub(super) const LOST: &str = "lost+found";
 
-/// `threaded`: a second thread may help.
+/// Is given every record in the order in which they were written.
+pub(super) type Each<'a> = &'a mut dyn FnMut(Record);
+
 pub(super) fn recover(
     disk: &dyn Disk,
     dir: &Path,
     keys: &Keyring,
     options: &Options,
-    threaded: bool,
+    each: Each<'_>,
 ) -> Result<State, WalError> {
     let names = disk.list(dir).doing("list", dir)?;
     let sequences = segment::sequences(&names);
@@ -79,24 +79,15 @@ pub(super) fn recover(
         is_empty: false,
         cut: None,
     };
-    let mut take = |at: usize, outlines: &[Outline]| {
-        if at > 0 && sequences[at] != state.sequence + 1 {
+    for (at, sequence) in sequences.iter().enumerate() {
+        if at > 0 && *sequence != state.sequence + 1 {
             return Err(WalError::damaged(&segment::name(state.sequence + 1), 0, "the segment is missing"));
         }
-        let segment = Arc::new(Segment::open(disk, dir, sequences[at], keys, options.lineage)?);
+        let segment = Arc::new(Segment::open(disk, dir, *sequence, keys, options.lineage)?);
         if at == 0 {
             state.begin(&segment);
         }
-        state.replay(disk, dir, segment, at + 1 == sequences.len(), outlines)
-    };
-    if threaded && sequences.len() > 2 {
-        let outlined = sequences.iter().enumerate().map(|(at, sequence)| match at % 2 {
-            0 => Ok((at, Vec::new())),
-            _ => Ok((at, outline::of_segment(disk, dir, *sequence, keys, options.lineage))),
-        });
-        thread::pipe("outline", outlined, |(at, outlines)| take(*at, outlines))?;
-    } else {
-        (0..sequences.len()).try_for_each(|at| take(at, &[]))?;
+        state.replay(disk, dir, segment, at + 1 == sequences.len(), each)?;
     }
     state.finish(sequences.first().copied().unwrap_or_default())?;
     disk.sync_dir(dir).doing("sync", dir)?;
@@ -112,14 +103,13 @@ impl State {
         self.terms = vec![header.last];
     }
 
-    /// Takes in a segment, of whose first batches there may be `outlines`.
     fn replay(
         &mut self,
         disk: &dyn Disk,
         dir: &Path,
         segment: Arc<Segment>,
         is_last: bool,
-        outlines: &[Outline],
+        each: Each<'_>,
     ) -> Result<(), WalError> {
         let header = &segment.header;
         let continues = header.first_number == self.next_number
@@ -135,10 +125,6 @@ impl State {
         self.catalog.push(segment.clone());
         let next = if is_last { None } else { segment::begins(disk, dir, header.sequence + 1) };
         let mut offset = SECTOR;
-        for outline in outlines {
-            self.check_order(&segment, offset, &outline.header)?;
-            offset += self.append(&segment, offset, outline)?;
-        }
         let mut newest = None;
         while offset < header.bytes {
             if next == Some((self.next_number, self.previous))
@@ -150,7 +136,7 @@ impl State {
                 );
                 break;
             }
-            match self.batch(&segment, offset, is_last)? {
+            match self.batch(&segment, offset, is_last, each)? {
                 Step::Batch(bytes) => {
                     newest = Some((offset, bytes));
                     offset += bytes;
@@ -177,11 +163,15 @@ impl State {
             settle(disk, dir, &segment, newest)?;
         }
         segment.release();
+        if !is_last {
+            // Hardly anybody reads it again, and its pages take the next segment: fresh ones cost more.
+            segment.file.write_back(0, segment.header.bytes);
+        }
         Ok(())
     }
 
     /// Judges what stands at `offset` and takes in a batch.
-    fn batch(&mut self, segment: &Segment, offset: u64, is_last: bool) -> Result<Step, WalError> {
+    fn batch(&mut self, segment: &Segment, offset: u64, is_last: bool, each: Each<'_>) -> Result<Step, WalError> {
         let sector = segment.sector(offset)?;
         if segment::is_zero(&sector) {
             let what = match segment.next(offset + SECTOR)? {
@@ -202,7 +192,9 @@ impl State {
             }
             return Err(segment.damaged(offset, "the header of a batch does not match its checksum"));
         };
-        self.check_order(segment, offset, &header)?;
+        if (header.epoch, header.number, header.previous) != (segment.header.epoch, self.next_number, self.previous) {
+            return Err(segment.damaged(offset, "the batch does not continue the one before it"));
+        }
         let payload = segment.payload(offset, &header)?;
         if crc32fast::hash(&payload) != header.payload_crc {
             let (_, sectors) = payload.split_at(SECTOR_BYTES - BATCH_HEADER);
@@ -212,43 +204,21 @@ impl State {
             }
             return Err(segment.damaged(offset, "the contents of a batch do not match their checksum"));
         }
-        let outline = Outline::new(header, crc, segment.unseal(offset, &header, payload)?);
-        self.append(segment, offset, &outline.ok_or_else(|| segment.damaged(offset, SENSELESS))?).map(Step::Batch)
-    }
-
-    fn check_order(&self, segment: &Segment, offset: u64, header: &BatchHeader) -> Result<(), WalError> {
-        if (header.epoch, header.number, header.previous) != (segment.header.epoch, self.next_number, self.previous) {
-            return Err(segment.damaged(offset, "the batch does not continue the one before it"));
-        }
-        Ok(())
-    }
-
-    /// Takes in the batch that follows the last one, and gives its bytes on the disk.
-    fn append(&mut self, segment: &Segment, offset: u64, batch: &Outline) -> Result<u64, WalError> {
-        let effect = self.take(&batch.records).ok_or_else(|| segment.damaged(offset, SENSELESS))?;
-        self.catalog.append(offset, batch.header.on_disk(), effect);
-        (self.next_number, self.previous) = (batch.header.number + 1, batch.crc);
-        Ok(batch.header.on_disk())
+        let effect = self
+            .take(Records::new(segment.unseal(offset, &header, payload)?), each)
+            .ok_or_else(|| segment.damaged(offset, "the records of a batch make no sense"))?;
+        self.catalog.append(offset, header.on_disk(), effect);
+        (self.next_number, self.previous) = (header.number + 1, crc);
+        Ok(Step::Batch(header.on_disk()))
     }
 
     /// Takes in a batch's records; `None` when they contradict each other or the log so far.
-    fn take(&mut self, records: &[Run]) -> Option<Effect> {
+    fn take(&mut self, records: Records, each: Each<'_>) -> Option<Effect> {
         let mut effect = Effect::default();
         let (mut last, mut snapshot) = (self.catalog.last(), self.catalog.snapshot());
-        for (at, run) in records.iter().enumerate() {
-            let record = match *run {
-                Run::Entries(first, end) if first.0 == last.index.0 + 1 && end.term >= last.term => {
-                    last = end;
-                    effect.entries = Some((effect.entries.map_or(first, |(first, _)| first), last));
-                    if self.terms.last().is_none_or(|run| run.term != last.term) {
-                        self.terms.push(Position { term: last.term, index: first });
-                    }
-                    continue;
-                }
-                Run::Entries(..) => return None,
-                Run::Other(ref record) => record,
-            };
-            match **record {
+        for (at, record) in records.enumerate() {
+            let record = record.ok()?;
+            match record {
                 Record::Installed(position) if at == 0 => {
                     effect.installed = Some(position);
                     self.terms = vec![position];
@@ -266,9 +236,18 @@ impl State {
                     effect.created = Some(position);
                     snapshot = position;
                 }
+                Record::Entry(ref entry) if entry.index == last.index.0 + 1 && entry.term >= last.term.0 => {
+                    last = Position { term: Term(entry.term), index: Index(entry.index) };
+                    let first = effect.entries.map_or(last.index, |(first, _)| first);
+                    effect.entries = Some((first, last));
+                    if self.terms.last().is_none_or(|run| run.term != last.term) {
+                        self.terms.push(last);
+                    }
+                }
                 Record::HardState(hard_state) if hard_state.commit <= last.index => self.hard_state = hard_state,
                 _ => return None,
             }
+            each(record);
         }
         Some(effect)
     }
@@ -296,8 +275,6 @@ impl State {
         Ok(())
     }
 }
-
-const SENSELESS: &str = "the records of a batch make no sense";
 
 /// What recovery found at an offset.
 enum Step {

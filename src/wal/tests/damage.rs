@@ -43,7 +43,6 @@ pub(super) fn check_disk(pair: &Pair, disk: TestDisk) -> Result<(), (String, u64
             _ => None,
         })
         .collect();
-    check_outlines(&disk, pair.segment_bytes);
     let mut copy =
         Pair { disk, wal: None, segment_bytes: pair.segment_bytes, opened: 0, number: 100, model: pair.model.clone() };
     match open(&copy.disk, copy.segment_bytes, 7) {
@@ -66,27 +65,6 @@ pub(super) fn check_disk(pair: &Pair, disk: TestDisk) -> Result<(), (String, u64
         }
         Err(error) => panic!("{error}"),
     }
-}
-
-#[test]
-fn a_segment_is_outlined_up_to_its_first_damage_and_the_newest_not_at_all() {
-    let pair = written();
-    let outlined =
-        |sequence| crate::wal::outline::of_segment(&pair.disk, dir(), sequence, &key().into(), LINEAGE).len();
-    let first = &pair.segments()[0];
-    let whole = batches(&pair.disk, first);
-    assert_eq!((outlined(1), outlined(3)), (whole.len(), 0));
-    pair.disk.change(first, |bytes| bytes[whole[1].0 + 100] ^= 1);
-    assert_eq!(outlined(1), 1);
-    // Nothing is read behind the batches that the next segment says there are.
-    let pair = written();
-    pair.disk.change(&pair.segments()[2], |bytes| {
-        let mut header = crate::wal::SegmentHeader::decode("", bytes.first_chunk().unwrap()).unwrap();
-        header.first_number -= 1;
-        bytes[..SECTOR_BYTES].copy_from_slice(&header.encode());
-    });
-    let outlines = crate::wal::outline::of_segment(&pair.disk, dir(), 2, &key().into(), LINEAGE);
-    assert_eq!(outlines.len(), batches(&pair.disk, &pair.segments()[1]).len() - 1);
 }
 
 #[test]

@@ -70,19 +70,6 @@ fn open(disk: &TestDisk, segment_bytes: u64, seed: u64) -> Result<(Wal, Recovere
     Wal::open_with(Arc::new(disk.clone()), dir(), key(), options, Box::new(SeededEntropy::new(seed)), false)
 }
 
-/// A second thread changes nothing of what opening finds, or refuses.
-fn check_outlines(disk: &TestDisk, segment_bytes: u64) {
-    let found = |threaded| {
-        let options = Options { segment_bytes, lineage: LINEAGE };
-        let found = super::recover::recover(&disk.duplicate(), dir(), &key().into(), &options, threaded);
-        found.map_err(|error| error.to_string()).map(|found| {
-            let log = (found.catalog.first(), found.catalog.last(), found.catalog.snapshot(), found.catalog.ends());
-            (log, found.terms, found.hard_state, found.next_number, found.previous, found.cut)
-        })
-    };
-    assert_eq!(found(true), found(false));
-}
-
 /// A log beside the plainest thing that does the same.
 struct Pair {
     disk: TestDisk,
@@ -177,7 +164,6 @@ impl Pair {
     fn reopen(&mut self) -> Recovered {
         self.wal = None;
         self.opened += 1;
-        check_outlines(&self.disk, self.segment_bytes);
         let (wal, recovered) = open(&self.disk, self.segment_bytes, self.opened).unwrap();
         self.wal = Some(wal);
         self.adopt_older(&recovered);

@@ -1,0 +1,269 @@
+//! Replaying the log while it is opened, so that it is read, checked and unsealed once.
+//!
+//! Which snapshot counts and how far the log is committed is known only at its end. So this is a bet: on the newest snapshot file,
+//! and that what one batch calls committed no later one takes back. Whatever speaks against it, or goes wrong on the way, loses
+//! the bet and nothing else: the caller then begins anew from the opened log, and says what is wrong.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ::raft::eraftpb::Entry;
+
+use super::Snapshots;
+use crate::apply::Applier;
+use crate::store::{State, Store};
+use crate::sys::thread;
+use crate::types::{Index, Position, Term};
+use crate::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
+
+/// Bytes of entries that are decoded together: they and their objects fit into a processor's own cache.
+const TOGETHER_BYTES: usize = 128 << 10;
+/// What an entry counts for beside its payload.
+const ENTRY_BYTES: usize = size_of::<Entry>();
+
+/// Opens the log. The applier, if there is one, has the recorded snapshot and none but committed entries after it.
+pub(super) fn open(
+    snapshots: &Snapshots,
+    segment_bytes: u64,
+    ring_bytes: usize,
+) -> Result<(Wal, Recovered, Option<Applier>), WalError> {
+    let Snapshots { disk, dir, keys, lineage } = snapshots;
+    let options = wal::Options { segment_bytes, lineage: *lineage };
+    let newest = list_snapshots(disk.as_ref(), dir).ok().and_then(|mut indexes| indexes.pop());
+    let Some(state) = newest.and_then(|index| snapshots.load(index).ok()) else {
+        return Wal::open(disk.clone(), dir, keys, options).map(|(wal, recovered)| (wal, recovered, None));
+    };
+    let snapshot = state.applied();
+    let mut applier = Applier::new(Arc::new(Store::new(state, ring_bytes)));
+    let (mut decoder, mut committed) = (applier.decoder(), Committed::after(snapshot));
+    let (opened, applied) = applier.replay(wal::committed_at_least(disk.as_ref(), dir), |applier| {
+        let read = |give: &mut dyn FnMut(_) -> bool| {
+            let mut decode = |entries| decoder.decode(entries).is_ok_and(&mut *give);
+            let opened = Wal::open_reading(disk.clone(), dir, keys, options, |it| committed.take(it, &mut decode));
+            committed.hand_over(&mut decode);
+            opened
+        };
+        thread::pipe("replay", read, |decoded| applier.apply_decoded(decoded))
+    });
+    let (wal, recovered) = opened?;
+    let is_won = applied.is_ok()
+        && !committed.is_lost
+        && recovered.snapshot.as_ref().is_some_and(|recorded| recorded.position == snapshot)
+        && applier.store().view(State::applied).index <= recovered.hard_state.commit.max(snapshot.index);
+    if !is_won {
+        log::info!(
+            "reading the log again: it does not simply go on from the newest snapshot, at index {}",
+            snapshot.index
+        );
+    }
+    Ok((wal, recovered, is_won.then_some(applier)))
+}
+
+/// Of a log's records the committed entries that follow a snapshot, in order.
+struct Committed {
+    snapshot: Index,
+    /// The last one that is committed, or the snapshot.
+    last: Position,
+    /// Those up to `last` that were not handed over, and their bytes.
+    ready: Vec<Entry>,
+    bytes: usize,
+    /// Those after `last`.
+    waiting: VecDeque<Entry>,
+    is_lost: bool,
+}
+
+impl Committed {
+    fn after(snapshot: Position) -> Self {
+        let (ready, waiting) = (Vec::new(), VecDeque::new());
+        Self { snapshot: snapshot.index, last: snapshot, ready, bytes: 0, waiting, is_lost: false }
+    }
+
+    /// Takes the next record. `give` gets entries when there are enough, and says whether it could use them.
+    fn take(&mut self, record: Record, give: &mut impl FnMut(Vec<Entry>) -> bool) {
+        match record {
+            _ if self.is_lost => {}
+            Record::Entry(entry) if entry.index == self.last.index.0 + 1 + self.waiting.len() as u64 => {
+                self.waiting.push_back(entry);
+            }
+            Record::Entry(_) | Record::Created(_) => {}
+            Record::Truncate(from) => self.void(from),
+            Record::Installed(_) => self.void(Index(0)),
+            Record::HardState(hard_state) => {
+                while !self.is_lost && self.last.index < hard_state.commit {
+                    let Some(entry) = self.waiting.pop_front() else { break };
+                    self.commit(entry, give);
+                }
+            }
+        }
+    }
+
+    /// Entries from this index on do not count.
+    fn void(&mut self, from: Index) {
+        self.is_lost |= from <= self.last.index && self.last.index > self.snapshot;
+        self.waiting.retain(|entry| entry.index < from.0);
+    }
+
+    fn commit(&mut self, entry: Entry, give: &mut impl FnMut(Vec<Entry>) -> bool) {
+        // The snapshot is not of this log then, and the store would take it for a broken invariant.
+        self.is_lost |= Term(entry.term) < self.last.term;
+        self.last = Position { term: Term(entry.term), index: Index(entry.index) };
+        self.bytes += ENTRY_BYTES + entry.data.len();
+        self.ready.push(entry);
+        if self.bytes >= TOGETHER_BYTES {
+            self.hand_over(give);
+        }
+    }
+
+    fn hand_over(&mut self, give: &mut impl FnMut(Vec<Entry>) -> bool) {
+        let next = Vec::with_capacity(self.ready.capacity());
+        let entries = std::mem::replace(&mut self.ready, next);
+        self.is_lost = self.is_lost || !give(entries);
+        self.bytes = 0;
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::ops::RangeInclusive;
+
+    use super::super::{Recovery, bootstrap, recover};
+    use super::*;
+    use crate::pki::Keyring;
+    use crate::pki::seal::DataKey;
+    use crate::sys::entropy::SeededEntropy;
+    use crate::sys::files::RealDisk;
+    use crate::types::log::Command;
+    use crate::types::object::Config;
+    use crate::types::{Change, ChangeId, Lineage, NodeId, ObjectId, Operation, RaftId, Revision, Timestamp};
+    use crate::wal::{HardState, Persist, SnapshotMark};
+
+    const LINEAGE: Lineage = Lineage(7);
+    const SEGMENT_BYTES: u64 = 256 << 10;
+    /// Holds the events of the last few entries.
+    const RING_BYTES: usize = 64 << 10;
+
+    /// A log that begins with a snapshot at index 1.
+    struct Log {
+        wal: Wal,
+        snapshots: Snapshots,
+        _dir: tempfile::TempDir,
+    }
+
+    fn first_state() -> State {
+        State::bootstrap(LINEAGE, NodeId(1), "a:1")
+    }
+
+    /// Each makes a config of 4 KiB that tells its term and index.
+    fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
+        let entry = |index| {
+            let id = u128::from(term << 32 | index);
+            let mut config = Config { id: ObjectId(id), ..Config::default() };
+            (config.spec.annotations.name, config.spec.data) = (id.to_string(), vec![1; 4096]);
+            let operations = vec![Operation::Create(config.into())];
+            let change = Change { id: ChangeId(id), after: Revision(0), time: Timestamp(5), term: None, operations };
+            Entry { term, index, data: crate::apply::encode(&Command::Change(change)).into(), ..Entry::default() }
+        };
+        indexes.map(entry).collect()
+    }
+
+    impl Log {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let keys = Keyring::from(DataKey::generate(&mut SeededEntropy::new(1)));
+            let snapshots = Snapshots { disk: Arc::new(RealDisk), dir: dir.path().to_owned(), keys, lineage: LINEAGE };
+            let (mut wal, _, applier) = open(&snapshots, SEGMENT_BYTES, RING_BYTES).unwrap();
+            assert!(applier.is_none());
+            bootstrap(&mut wal, &snapshots, first_state(), &mut SeededEntropy::new(2)).unwrap();
+            Self { wal, snapshots, _dir: dir }
+        }
+
+        fn write(&mut self, entries: Vec<Entry>, commit: u64, snapshot: Option<SnapshotMark>) {
+            let hard_state = Some(HardState { term: Term(9), vote: RaftId(1), commit: Index(commit) });
+            self.wal.write(&[Persist { number: 1, entries, hard_state, snapshot, must_sync: true }]).unwrap();
+        }
+
+        /// Writes the file of a snapshot of these entries, and does not record it.
+        fn save(&self, entries: &[Entry]) -> Position {
+            let mut applier = Applier::new(Arc::new(Store::new(first_state(), 0)));
+            applier.apply_all(entries, |_, _| {}).unwrap();
+            self.snapshots.save(applier.store().snapshot(), &mut SeededEntropy::new(3)).unwrap().position
+        }
+
+        /// How far opening gets by itself, and that a start ends where one that reads the opened log does.
+        #[track_caller]
+        fn check(self, expected: Option<u64>) {
+            let Self { wal, snapshots, _dir } = self;
+            drop(wal);
+            let (wal, recovered, applier) = open(&snapshots, SEGMENT_BYTES, RING_BYTES).unwrap();
+            assert_eq!(applier.map(|applier| applier.store().view(State::applied).index.0), expected);
+            let seen = |recovery: Recovery| {
+                let store = recovery.applier.store();
+                let events = store.news(Revision(0), u64::MAX);
+                (recovery.applied, recovery.log.last(), store.view(State::hash), format!("{events:?}"))
+            };
+            let twice = seen(recover(&wal.reader(), &recovered, &snapshots, RING_BYTES).unwrap());
+            drop(wal);
+            assert_eq!(seen(super::super::open(&snapshots, SEGMENT_BYTES, RING_BYTES).unwrap().1), twice);
+        }
+    }
+
+    #[test]
+    fn what_is_committed_is_applied_through_many_segments_and_what_was_replaced_is_not() {
+        let mut log = Log::new();
+        log.write(entries(1, 2..=500), 300, None);
+        log.write(entries(2, 400..=450), 350, None);
+        log.write(entries(3, 351..=800), 790, None);
+        log.check(Some(790));
+    }
+
+    #[test]
+    fn entries_that_the_snapshot_holds_are_passed_over() {
+        let mut log = Log::new();
+        log.write(entries(1, 2..=20), 5, None);
+        log.write(entries(2, 8..=30), 25, None);
+        let position = log.save(&[entries(1, 2..=7), entries(2, 8..=12)].concat());
+        log.write(entries(2, 31..=40), 35, Some(SnapshotMark::Created(position)));
+        log.check(Some(35));
+    }
+
+    #[test]
+    fn entries_from_before_a_snapshot_was_installed_do_not_count() {
+        let mut log = Log::new();
+        log.write(entries(1, 2..=20), 5, None);
+        let position = log.save(&[entries(1, 2..=5), entries(2, 6..=10)].concat());
+        log.write(entries(2, 11..=15), 14, Some(SnapshotMark::Installed(position)));
+        log.check(Some(14));
+    }
+
+    #[test]
+    fn a_snapshot_that_the_log_has_not_recorded_loses_the_bet() {
+        for term in [1, 2] {
+            let mut log = Log::new();
+            log.write(entries(1, 2..=20), 20, None);
+            log.save(&entries(term, 2..=10));
+            log.check(None);
+        }
+    }
+
+    #[test]
+    fn a_commit_that_is_taken_back_loses_the_bet() {
+        for (later, commit) in [(entries(2, 15..=30), 30), (entries(2, 21..=30), 10)] {
+            let mut log = Log::new();
+            log.write(entries(1, 2..=20), 20, None);
+            log.write(later, commit, None);
+            log.check(None);
+        }
+    }
+
+    #[test]
+    fn an_entry_that_cannot_be_read_is_told_by_the_second_reading() {
+        let mut log = Log::new();
+        let mut all = entries(1, 2..=400);
+        all[100].data = vec![0xff].into();
+        log.write(all, 400, None);
+        drop(log.wal);
+        let error = super::super::open(&log.snapshots, SEGMENT_BYTES, RING_BYTES).unwrap_err();
+        assert!(error.to_string().starts_with("log entry 102 cannot be read"), "{error}");
+    }
+}
