@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use crate::raft::Event;
 use crate::raft::run::{Handle, Input};
-use crate::store::Store;
+use crate::store::{State, Store};
 use crate::sys::metrics::Metrics;
 use crate::sys::queue::{Received, Sender, bounded};
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::monotonic;
-use crate::types::Kind;
 use crate::types::api::{DiskLevel, DiskSpace};
 use crate::types::object::Profile;
 use crate::wal::Reserve;
@@ -41,7 +40,7 @@ pub fn spawn(
     let mut last = DiskSpace::default();
     let mut failing = false;
     let mut look = move || -> Duration {
-        let state_bytes = store.view(|state| Kind::ALL.into_iter().map(|kind| state.bytes(kind)).sum());
+        let state_bytes = store.view(State::all_bytes);
         match reserve.check(last.level, state_bytes) {
             Ok(space) => {
                 failing = false;

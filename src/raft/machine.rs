@@ -230,6 +230,8 @@ pub struct Machine {
     some_disk_full: bool,
 
     log_bytes: u64,
+    /// What a snapshot would take now, about; zero until something is applied.
+    state_bytes: u64,
     sizes: VecDeque<(Index, u64)>,
     total_bytes: u64,
     creating_snapshot: bool,
@@ -344,6 +346,7 @@ impl Machine {
             stopping: false,
             some_disk_full: false,
             log_bytes: options.log_bytes,
+            state_bytes: 0,
             total_bytes: options.log_ends.last().map_or(0, |(_, bytes)| *bytes),
             sizes: options.log_ends.into(),
             creating_snapshot: false,

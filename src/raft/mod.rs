@@ -16,7 +16,7 @@
 //! - A membership change is handed to apply only after its commit is synced, apply decides it, and raft-rs learns of it
 //!   before anything after it is applied.
 //! - Above 5,000 changes a second a proposal or read may wait 2 ms for company, and a follower that the majority does not need
-//!   is up to 8 ms behind ([`machine::Pace`]).
+//!   is up to 8 ms behind ([`machine::Pace`]). A snapshot that would not halve the log waits until the rate has been less for a second.
 //! - Leadership is announced only after the term's own first entry is applied.
 //!
 //! What raft-rs leaves out and is added here: validation of peers' messages (`validate`), rounds that share many reads
@@ -55,6 +55,9 @@
 //! | proposals held only behind 16 others | kept: 4 clients of a leader that counts as busy 3,240/s when held and 4,380 when not; 16 to 128 clients the same |
 //! | followers spared from 400 changes a second on; commits told after 8 ms | a lone writer a tenth faster in one series of runs in turn, not at all in the next: thrown out |
 //! | followers spared from 800 changes a second on, fifty runs in turn on six swarms | one and three writers 4 % faster, their p99 no better: not worth followers that lag so early, thrown out |
+//! | while the log grows fast, no snapshot before it is twice the objects: a state that grows gets one at the end, not one at every tripling | kept: snapshots were 7 % of the machine while 150,000 resources were made, and with 600,000 a start takes 1.7 s from the log and from a snapshot alike |
+//! | the same at any rate | a follower that missed those catches up in 4.6 s instead of 2.5, and a damaged log has no snapshot to fall back on: thrown out |
+//! | the sockets of 64 local callers read before the first of their requests is looked at, so that no system call comes between those | 128 writers and 128 readers within 2 and 3 %, in thirty pairs: thrown out |
 //! | the tail of a lone write, by a trace of the scheduler | p99 0.7 to 1.0 ms on a quiet host, 1.0 to 1.8 about when the next segment is filled (`wal`). Slower writes come in bursts that hold up any thread, also while both processors idle: nothing changed |
 //!
 //! Not here: disk (`wal`), sockets (`net`), what an entry means (`apply`).
@@ -125,6 +128,8 @@ pub struct Applied {
     pub mark: Option<StateHash>,
     /// The replicated state that raft reads, if it changed.
     pub replicated: Option<Replicated>,
+    /// The encoded size of all objects now.
+    pub state_bytes: u64,
 }
 
 /// Something that only raft can do for a caller.

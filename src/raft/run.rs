@@ -591,12 +591,17 @@ pub fn on_applied(
 ) -> impl FnMut(apply::Progress, Vec<(u64, Outcome)>) + Send + 'static {
     let mut last = store.view(replicated);
     move |progress, outcomes| {
-        let now = store.view(|state| unless_same(state, &last));
+        let (now, state_bytes) = store.view(|state| (unless_same(state, &last), state.all_bytes()));
         if let Some(now) = &now {
             last = now.clone();
         }
-        let applied =
-            Applied { position: progress.applied, members: progress.members, mark: progress.mark, replicated: now };
+        let applied = Applied {
+            position: progress.applied,
+            members: progress.members,
+            mark: progress.mark,
+            replicated: now,
+            state_bytes,
+        };
         if progress.installed {
             outlet.departed(None);
         } else if !progress.departed.is_empty() {

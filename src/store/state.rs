@@ -198,6 +198,11 @@ impl State {
         self.table(kind).bytes()
     }
 
+    /// The encoded size of all objects: about what a snapshot takes.
+    pub fn all_bytes(&self) -> u64 {
+        self.tables.iter().map(Table::bytes).sum()
+    }
+
     /// The swarm's settings; `None` until the first manager's first change is applied.
     pub fn cluster(&self) -> Option<&Cluster> {
         self.iter(Kind::Cluster).find_map(|stored| match &stored.object {

@@ -399,6 +399,7 @@ impl Running {
             }
         }
         turn.applied.position = self.applier.store().view(State::applied);
+        turn.applied.state_bytes = self.applier.store().view(State::all_bytes);
         let replicated = replicated(&self.applier, self.settings);
         if replicated != self.replicated {
             self.replicated = replicated.clone();

@@ -501,7 +501,10 @@ fn log_size(facts: &Facts) -> Vec<Found> {
         let hint = "see its log for the reason, and disk-space above; `skep raft snapshot` tries again now";
         return warn(format!("{said}; {failed} snapshots failed in the last hour"), hint);
     }
-    if raft.log_bytes > LOG_WARNING {
+    let by_kind = told.diagnosis.metrics.lines().filter(|line| line.starts_with("skep_store_object_bytes{"));
+    let objects = by_kind.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).fold(0, u64::saturating_add);
+    // One is due at twice the objects, and later for the voters that wait their turn.
+    if raft.log_bytes > LOG_WARNING.max(objects.saturating_mul(4)) {
         let hint = "`skep raft snapshot` writes one now; `skep cluster inspect` shows when they are due";
         return warn(said, hint);
     }

@@ -68,6 +68,7 @@ impl Machine {
             return;
         }
         self.applied = self.applied.max(index);
+        self.state_bytes = applied.state_bytes;
         if let Some(mark) = &applied.mark {
             self.changes_since_mark = self.handed.iter().filter(|(handed, _)| *handed > mark.index).count() as u64;
         }

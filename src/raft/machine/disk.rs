@@ -304,6 +304,26 @@ mod tests {
     }
 
     #[test]
+    fn while_the_log_grows_fast_a_snapshot_waits_until_it_would_halve_that() {
+        let check = |state_bytes, after_ms, expected| {
+            let mut alone = Alone::new();
+            for token in 0..256 {
+                alone.propose(token, 4 << 10);
+            }
+            alone.machine.replicated.settings.snapshot_bytes = 64 << 10;
+            let report = alone.machine.report(alone.now);
+            let position = Position { term: report.term, index: report.applied };
+            alone.now = alone.now + Duration::from_millis(after_ms);
+            alone.machine.step(alone.now, Event::Applied(Applied { position, state_bytes, ..Applied::default() }));
+            assert_eq!(alone.settle().2, expected, "{state_bytes} bytes of objects, after {after_ms} ms");
+        };
+        check(1 << 20, 0, false);
+        check(1 << 20, 900, false);
+        check(1 << 20, 1100, true);
+        check(400 << 10, 0, true);
+    }
+
+    #[test]
     fn a_low_disk_asks_for_a_snapshot_when_that_would_free_a_segment() {
         let mut alone = Alone::new();
         alone.propose(1, 10);

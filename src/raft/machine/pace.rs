@@ -13,6 +13,9 @@
 
 use super::*;
 
+/// A log that has not grown fast for so long is not just between two bursts.
+const CALM: Duration = Duration::from_secs(1);
+
 /// When batches are made larger, and what that may cost in time.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
@@ -79,6 +82,11 @@ impl Pacing {
         } else if last >= before + self.pace.busy_entries {
             (self.counted, self.busy_until) = ((now, last), now + self.pace.window);
         }
+    }
+
+    /// Whether the log has grown slowly for a while.
+    pub(super) fn is_calm(&self, now: Instant) -> bool {
+        now >= self.busy_until + CALM
     }
 
     /// A follower has asked for a round of reads.

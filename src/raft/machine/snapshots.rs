@@ -93,7 +93,11 @@ impl Machine {
 
     pub(super) fn check_snapshot_due(&mut self, now: Instant) {
         let settings = self.replicated.settings;
-        let size = settings.snapshot_bytes.max(2 * self.node.store().snapshot_mark().bytes);
+        let mut size = settings.snapshot_bytes.max(2 * self.node.store().snapshot_mark().bytes);
+        if !self.pacing.is_calm(now) {
+            // The log of a state that grows is hardly longer than its snapshot, and as soon read: one at the end is enough.
+            size = size.max(2 * self.state_bytes);
+        }
         // The managers of a swarm do not all write at once.
         let due = size + size / 8 * u64::from(self.rank_without(RaftId(0)));
         let wanted = self.node.mut_store().take_snapshot_wanted();

@@ -115,7 +115,8 @@ pub struct ClusterSpec {
 /// Log, snapshots and timing of the Raft group. Changes take effect at once on every manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftSettings {
-    /// A snapshot is due when the log since the last one is larger than this and than twice that snapshot, bytes.
+    /// A snapshot is due when the log since the last one is larger than this and than twice that snapshot, bytes. While
+    /// 5,000 changes a second come it waits until the log is twice the objects, too.
     pub snapshot_bytes: u64,
     /// At most so much log before the last snapshot is kept for followers that lag, bytes.
     pub keep_bytes: u64,

@@ -315,6 +315,14 @@ fn what_is_wrong_with_the_disk() {
         &["7.0 s", "`skep raft transfer`"],
     );
     check(|facts| told_mut(facts).diagnosis.raft.log_bytes = 1 << 30, "log-size", Warn, &["1.0 GiB of log since"]);
+    let grown = |facts: &mut Facts| {
+        let diagnosis = &mut told_mut(facts).diagnosis;
+        diagnosis.raft.log_bytes = 1 << 30;
+        diagnosis.metrics = ["config", "resource"]
+            .map(|kind| format!("skep_store_object_bytes{{kind=\"{kind}\"}} 200000000\n"))
+            .concat();
+    };
+    check(grown, "log-size", Severity::Ok, &["1.0 GiB of log since"]);
     let failed = |facts: &mut Facts| told_mut(facts).diagnosis.events = events("snapshot-failed", 2, 5);
     check(failed, "log-size", Warn, &["2 snapshots failed"]);
     let full = |facts: &mut Facts| told_mut(facts).diagnosis.queues[0].depth = 1000;
