@@ -230,6 +230,7 @@ impl Peers {
     /// A connection that was up closed.
     pub(super) fn link_down(&mut self, now: Instant, id: NodeId, connection: ConnectionId, effects: &mut Vec<Effect>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
+        let was_inbound = peer.inbound.is_some_and(|(found, _)| found == connection);
         let mut lived = None;
         for place in [&mut peer.outbound, &mut peer.inbound] {
             if let Some((found, since)) = *place
@@ -255,6 +256,16 @@ impl Peers {
                         effects.push(Effect::Abort(attempt));
                     }
                     peer.dialling = Dialling::Paused { until: now };
+                }
+            } else if let Some(until) = peer.last_probe.map(|last| last + PROBE)
+                && peer.addr.is_some()
+                && was_inbound
+                && now < until
+            {
+                // The hello of a process may be read after its death. That is no answer to the probe, which goes on.
+                peer.probe = Some(until);
+                if let Dialling::Paused { until } = &mut peer.dialling {
+                    *until = (now + PROBE_RETRY).min(*until);
                 }
             } else {
                 peer.report_if_gone(id, effects);
@@ -580,6 +591,33 @@ mod tests {
         bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true), Effect::Reconnected(PEER)]);
         assert_eq!(bench.peers.best(PEER), Some(connection(2)));
         assert_eq!(bench.peers.next_deadline(), None, "an idle link needs no timer");
+    }
+
+    #[test]
+    fn a_hello_that_is_read_after_its_senders_death_does_not_hide_the_refusal() {
+        let mut bench = Bench::new();
+        bench.up(1, 1, true);
+        bench.down(2, 1);
+        bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true)]);
+        bench.up(2, 2, false);
+        bench.down(2, 2);
+        bench.check(&[Effect::Reconnected(PEER)]);
+        bench.failed(3, 2, Failure::Refused);
+        bench.check(&[lost(true)]);
+    }
+
+    #[test]
+    fn a_refusal_that_came_while_such_a_hello_counted_is_asked_for_again_at_once() {
+        let mut bench = Bench::new();
+        bench.up(1, 1, true);
+        bench.down(2, 1);
+        bench.up(2, 2, false);
+        bench.failed(3, 2, Failure::Refused);
+        bench.down(3, 2);
+        bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true), Effect::Reconnected(PEER)]);
+        assert_eq!(bench.wait(3), 8);
+        bench.failed(9, 3, Failure::Refused);
+        bench.check(&[dial(3, true), lost(true)]);
     }
 
     #[test]
