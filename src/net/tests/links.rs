@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::harness::*;
 use crate::codec::envelope;
 use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::codec::request::Ping;
 use crate::net::Limits;
 use crate::net::handler::{Command, Reply, Target};
 use crate::pki::{self, LinkSettings};
@@ -20,7 +21,10 @@ fn call(token: u64, to: NodeId, call: Call, body: &[u8]) -> Command {
 
 /// Two managers that dialled each other.
 fn pair(swarm: &Swarm) -> (Running, Running) {
-    let (mut one, mut two) = (Running::start(swarm, 1), Running::start(swarm, 2));
+    connect(Running::start(swarm, 1), Running::start(swarm, 2))
+}
+
+fn connect(mut one: Running, mut two: Running) -> (Running, Running) {
     one.dial(&[two.place()]);
     two.dial(&[one.place()]);
     one.wait_connected(two.id);
@@ -139,7 +143,9 @@ fn a_client_on_the_local_socket_gets_answers() {
 #[test]
 fn a_peer_whose_process_is_gone_is_told_within_milliseconds_and_found_again() {
     let swarm = Swarm::new(5);
-    let (mut one, mut two) = pair(&swarm);
+    // An address of its own: no other test gets its port while it is gone.
+    let apart = Setup { listen: Some("127.0.0.77:0".parse().unwrap()), ..Setup::default() };
+    let (mut one, mut two) = connect(Running::start(&swarm, 1), Running::start_with(&swarm, 2, apart));
     let (peer, place) = (two.id, two.addr);
     one.send(call(1, peer, Call::Write, b"never answered"));
     two.wait("call", |event| matches!(event, Event::Request(_)).then_some(()));
@@ -303,7 +309,8 @@ fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
 #[test]
 fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
     let swarm = Swarm::new(43);
-    let limits = Limits { queue_bytes: 8 << 20, ..Limits::default() };
+    // Neither connection answers a ping, however long the filling takes.
+    let limits = Limits { queue_bytes: 8 << 20, missed_pings: 200, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut beside = manual_manager(&swarm, &mut net, NodeId(2));
     // The other one it dials itself, and nobody reads it once it is greeted.
@@ -317,6 +324,9 @@ fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
     full.send(FrameKind::Hello, 0, 0, &envelope::encode(&hello(swarm.cluster, NodeId(2))));
     assert_eq!(full.receive().unwrap().0.kind, FrameKind::Ping);
     fill_the_line(&net);
+    // All of that may have come in one turn, at whose end the socket is tried first. This answer leaves no sooner.
+    beside.send(FrameKind::Ping, 0, 0, &Ping::default().encode());
+    while beside.receive().expect("it stays open").0.kind != FrameKind::Pong {}
     assert!(net.handle().send_raft(NodeId(2), &b"vote"[..], true));
     let raft = std::iter::from_fn(|| beside.receive()).find(|(header, _)| header.kind == FrameKind::Raft);
     assert_eq!(raft.expect("it stays open").1, b"vote"[..]);
