@@ -619,7 +619,7 @@ pub enum ClusterCommand {
     /// Change settings; every manager follows at once
     #[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
     Update {
-        /// Log between two snapshots, such as 64MiB
+        /// Log between two snapshots, such as 64MiB; more if the state is large or grows fast
         #[arg(long, value_name = "SIZE", value_parser = parse::size, group = "settings")]
         snapshot_bytes: Option<u64>,
         /// Log kept for managers that lag, such as 64MiB
