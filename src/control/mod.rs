@@ -35,6 +35,7 @@
 //! | after many were told, nobody looks at what is new for up to 25 ms | two fifths more; thrown out, because a few large changes in that time overrun the ring and close every watch |
 //! | watchers collect what they want in that time, and only the sending waits (`net::requests`) | 8,420 before and 9,730 after, medians of six runs in turn, and a quarter more in the median pair; a delivery after 21 ms in both; kept |
 //! | and nobody looks in that time after all, but only while less than 256 KiB are new and the ring has room for the largest change besides; 40 ms | on a 2 GHz Xeon 9,000 and 9,690 before, 10,440 and 10,240 after, a delivery after 22 and 30 ms; kept |
+//! | the parts of one watcher handed to the sockets together, where each was an effect and a command | handing over takes 15 % of the socket thread where it took 20; 4 % more in twelve pairs, less than they differ; kept |
 //!
 //! Sixteen writers with one write outstanding each bound the rate themselves: 6,753 with 16, 8,061 with 64, 10,101 with
 //! 128, in one sitting. What is left is one `send` for each watcher and round. An operation of

@@ -195,6 +195,13 @@ pub enum Command {
         /// Nothing follows.
         end: bool,
     },
+    /// As a [`Command::Answer`] without `end` for each body: a thousand watchers get several changes each in one turn.
+    Parts {
+        /// Where to.
+        stream: StreamId,
+        /// In order.
+        bodies: Vec<Bytes>,
+    },
     /// Refuse a request.
     Refuse {
         /// Where to.
@@ -274,6 +281,9 @@ impl std::fmt::Debug for Command {
                 .field("body_bytes", &body.len())
                 .field("end", end)
                 .finish(),
+            Self::Parts { stream, bodies } => {
+                f.debug_struct("Parts").field("stream", stream).field("count", &bodies.len()).finish()
+            }
             Self::Refuse { stream, status } => {
                 f.debug_struct("Refuse").field("stream", stream).field("status", status).finish()
             }

@@ -548,6 +548,9 @@ impl<H: Handler> Net<H> {
     fn execute(&mut self, command: Command) {
         match command {
             Command::Answer { stream, body, end } => self.send_answer(stream, body, end),
+            Command::Parts { stream, bodies } => {
+                bodies.into_iter().for_each(|body| self.send_answer(stream, body, false));
+            }
             Command::Refuse { stream, status } => self.send_refusal(stream, &status),
             Command::Call { token, to, call, deadline_ms, forwarded, body } => {
                 self.make_call(token, to, call, deadline_ms, forwarded.as_ref(), &body);

@@ -76,7 +76,7 @@ impl<S: Service> Requests<S> {
 
     pub(super) fn finish_answered(&mut self, key: Key, body: Bytes, effects: &mut Vec<Effect>) {
         if let Some(pending) = self.remove(key) {
-            effects.push(Effect::Answer { stream: pending.incoming.stream, body, end: true });
+            effects.push(Effect::Answer { stream: pending.incoming.stream, body });
         }
     }
 

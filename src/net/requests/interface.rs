@@ -193,14 +193,19 @@ pub enum NotProposed {
 /// Something to do. Its `Debug` form shows the length of what requests and changes carry, which may be secret.
 #[derive(Clone)]
 pub enum Effect {
-    /// Send an answer, or a part of a stream of them.
+    /// Send an answer, or the end of a stream of them.
     Answer {
         /// Where to.
         stream: StreamId,
         /// The body.
         body: Bytes,
-        /// Nothing follows.
-        end: bool,
+    },
+    /// Send parts of a stream, each in a frame of its own.
+    Parts {
+        /// Where to.
+        stream: StreamId,
+        /// At least one.
+        bodies: Vec<Bytes>,
     },
     /// Refuse a request, or end a stream.
     Refuse {
@@ -265,12 +270,12 @@ pub enum Effect {
 impl std::fmt::Debug for Effect {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Answer { stream, body, end } => f
-                .debug_struct("Answer")
-                .field("stream", stream)
-                .field("body_bytes", &body.len())
-                .field("end", end)
-                .finish(),
+            Self::Answer { stream, body } => {
+                f.debug_struct("Answer").field("stream", stream).field("body_bytes", &body.len()).finish()
+            }
+            Self::Parts { stream, bodies } => {
+                f.debug_struct("Parts").field("stream", stream).field("count", &bodies.len()).finish()
+            }
             Self::Refuse { stream, status } => {
                 f.debug_struct("Refuse").field("stream", stream).field("status", status).finish()
             }

@@ -234,7 +234,7 @@ impl<W> Streams<W> {
             if let Some(at) = streaming.wake.take() {
                 self.timers.remove(&(at, stream));
             }
-            let mut waits = false;
+            let (mut bodies, mut waits, mut end) = (Vec::new(), false, None);
             for part in 0.. {
                 let searches = service.holds(&streaming.source);
                 let is_over = part == PARTS_PER_TURN || bytes_left == 0 || pulls_left == 0;
@@ -254,7 +254,7 @@ impl<W> Streams<W> {
                         bytes_left = bytes_left.saturating_sub(body.len());
                         let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
                         streaming.credit = streaming.credit.saturating_sub(bytes);
-                        effects.push(Effect::Answer { stream, body, end: false });
+                        bodies.push(body);
                     }
                     Pull::Full => {
                         (waits, streaming.is_full) = (true, true);
@@ -270,18 +270,22 @@ impl<W> Streams<W> {
                         break;
                     }
                     Pull::Done => {
-                        effects.push(Effect::Answer { stream, body: Bytes::new(), end: true });
-                        self.close(stream);
+                        end = Some(Effect::Answer { stream, body: Bytes::new() });
                         break;
                     }
                     Pull::End(status) => {
-                        effects.push(Effect::Refuse { stream, status });
-                        self.close(stream);
+                        end = Some(Effect::Refuse { stream, status });
                         break;
                     }
                 }
             }
-            if waits {
+            if !bodies.is_empty() {
+                effects.push(Effect::Parts { stream, bodies });
+            }
+            if let Some(end) = end {
+                effects.push(end);
+                self.close(stream);
+            } else if waits {
                 self.wait(now, stream, service, effects);
             }
         }

@@ -279,10 +279,14 @@ impl Run {
 
 fn in_words(effect: &Effect) -> String {
     match effect {
-        Effect::Answer { stream, body, end: true } => {
+        Effect::Answer { stream, body } => {
             format!("answer s{} {}", stream.stream, String::from_utf8_lossy(body))
         }
-        Effect::Answer { stream, body, end: false } => format!("part s{} of {}", stream.stream, body.len()),
+        Effect::Parts { stream, bodies } => bodies
+            .iter()
+            .map(|body| format!("part s{} of {}", stream.stream, body.len()))
+            .collect::<Vec<_>>()
+            .join("; "),
         Effect::Refuse { stream, status } => format!("refuse s{} {}", stream.stream, status.code.name()),
         Effect::Propose { token, command } => {
             let Command::Change(change) = envelope::decode(command, MAX_CHANGE_BYTES).unwrap() else { panic!() };
@@ -442,7 +446,8 @@ fn what_requests_and_changes_carry_is_not_printed() {
         run.machine.step(run.now, event, &mut effects);
         let Event::Request(incoming) = ask(3, Call::Write, MARKER) else { unreachable!() };
         effects.push(Effect::Elsewhere(incoming));
-        effects.push(Effect::Answer { stream: stream(1), body: MARKER.into(), end: true });
+        effects.push(Effect::Answer { stream: stream(1), body: MARKER.into() });
+        effects.push(Effect::Parts { stream: stream(1), bodies: vec![MARKER.into()] });
         effects.push(Effect::Propose { token: 1, command: MARKER.into() });
         let shown = format!("{effects:?} {:?}", run.machine);
         assert!(!shown.contains(MARKER) && !shown.contains(&numbers[1..20]), "{shown}");

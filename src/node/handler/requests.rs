@@ -94,14 +94,15 @@ impl NodeHandler {
 
     fn carry_out(&mut self, effect: Effect, out: &mut Outbox) {
         match effect {
-            Effect::Answer { stream, body, .. } if stream.connection == INSIDE => self.answer_own(stream, Ok(body)),
+            Effect::Answer { stream, body } if stream.connection == INSIDE => self.answer_own(stream, Ok(body)),
             Effect::Refuse { stream, status } if stream.connection == INSIDE => self.answer_own(stream, Err(status)),
-            Effect::Answer { stream, body, end } => {
+            Effect::Answer { stream, body } => {
                 if self.leaving.remove(&stream) {
                     self.stop.stop(Stopped::Removed);
                 }
-                out.commands.push(Command::Answer { stream, body, end });
+                out.answer(stream, body);
             }
+            Effect::Parts { stream, bodies } => out.commands.push(Command::Parts { stream, bodies }),
             Effect::Refuse { stream, status } => {
                 if self.leaving.remove(&stream) && self.leaving.is_empty() {
                     self.stop.ask_to_leave(false);
