@@ -9,6 +9,7 @@ use std::time::Duration;
 use mio::{Events, Poll, Token};
 
 use super::connection::{Connection, next_frame};
+use super::seen::Seen;
 use super::{Measured, Plan, Work};
 use crate::cli::exit::Failure;
 use crate::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
@@ -57,6 +58,8 @@ struct Driver<'a> {
     committed: Vec<u64>,
     /// When each of them began, by its number.
     write_times: Vec<Instant>,
+    /// The same by what a watcher got of it.
+    seen: Seen<Instant>,
     measured: Measured,
 }
 
@@ -136,6 +139,7 @@ impl<'a> Driver<'a> {
             chunk: vec![0; CHUNK],
             committed: vec![0; plan.groups as usize],
             write_times: Vec::new(),
+            seen: Seen::new(),
             measured: Measured::default(),
         })
     }
@@ -438,20 +442,25 @@ impl<'a> Driver<'a> {
     }
 
     fn watched(&mut self, number: usize, header: Header, body: &[u8]) {
-        match envelope::decode::<WatchItem>(body, MAX_FRAME_BYTES) {
-            Ok(WatchItem::Begin { .. }) => {
-                self.clients[number].state = State::Watching { stream: header.stream, begun: true };
-            }
-            Ok(WatchItem::Change { events, .. }) => {
-                let now = monotonic();
-                for event in events {
-                    if let Some(began) = self.write_time(&event.object) {
-                        self.measured.deliveries.record(micros(now.since(began)));
+        if let Some(began) = self.seen.get(body) {
+            self.delivered(began);
+        } else {
+            match envelope::decode::<WatchItem>(body, MAX_FRAME_BYTES) {
+                Ok(WatchItem::Begin { .. }) => {
+                    self.clients[number].state = State::Watching { stream: header.stream, begun: true };
+                }
+                Ok(WatchItem::Change { events, .. }) => {
+                    for event in &events {
+                        let Some(began) = self.write_time(&event.object) else { continue };
+                        self.delivered(began);
+                        if events.len() == 1 {
+                            self.seen.put(body, began);
+                        }
                     }
                 }
+                Ok(WatchItem::Snapshot { .. } | WatchItem::Mark { .. }) => {}
+                Err(error) => return self.lose(number, &std::io::Error::other(error)),
             }
-            Ok(WatchItem::Snapshot { .. } | WatchItem::Mark { .. }) => {}
-            Err(error) => return self.lose(number, &std::io::Error::other(error)),
         }
         let client = &mut self.clients[number];
         client.ungranted += header.length;
@@ -463,6 +472,10 @@ impl<'a> Driver<'a> {
                 self.lose(number, &error);
             }
         }
+    }
+
+    fn delivered(&mut self, began: Instant) {
+        self.measured.deliveries.record(micros(monotonic().since(began)));
     }
 
     fn write_time(&self, object: &Object) -> Option<Instant> {

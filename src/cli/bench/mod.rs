@@ -30,6 +30,7 @@ mod counters;
 mod driver;
 mod histogram;
 mod report;
+mod seen;
 
 use counters::Look;
 use histogram::Histogram;
