@@ -36,6 +36,7 @@
 //! | watchers collect what they want in that time, and only the sending waits (`net::requests`) | 8,420 before and 9,730 after, medians of six runs in turn, and a quarter more in the median pair; a delivery after 21 ms in both; kept |
 //! | and nobody looks in that time after all, but only while less than 256 KiB are new and the ring has room for the largest change besides; 40 ms | on a 2 GHz Xeon 9,000 and 9,690 before, 10,440 and 10,240 after, a delivery after 22 and 30 ms; kept |
 //! | the parts of one watcher handed to the sockets together, where each was an effect and a command | handing over takes 15 % of the socket thread where it took 20; 4 % more in twelve pairs, less than they differ; kept |
+//! | 30 ms from the end of a round, where 40 from its beginning left writers less the slower the machine | 9,130 before and 9,690 after, means of eight pairs; a delivery after 33 and 35 ms; kept |
 //!
 //! Sixteen writers with one write outstanding each bound the rate themselves: 6,753 with 16, 8,061 with 64, 10,101 with
 //! 128, in one sitting. What is left is one `send` for each watcher and round. An operation of

@@ -19,7 +19,7 @@
 //! * Lists, which take milliseconds, are decided two in a turn of the loop, however many are ready.
 //! * While writes crowd this machine, connections that do nothing but read give way to them, for 50 ms at most before a round.
 //! * A stream sends no more than its receiver has credit for, and keeps only its place in the store's ring and a bounded part
-//!   of what it took from there. Where a hundred or more have news, those may wait 40 ms for further ones.
+//!   of what it took from there. Where a hundred or more have news, those may wait 30 to 60 ms for further ones.
 //!
 //! Not here: what a request means ([`Service`]), who may make it ([`super::routes`]), bytes on sockets.
 //!

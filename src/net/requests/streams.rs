@@ -4,8 +4,9 @@
 //! receiver that wants everything grants a frame's worth more than what it leaves ungranted while it reads.
 //!
 //! A write to a socket costs more than the change in it. So after a hundred streams or more were told of something new, they collect
-//! the next news for a moment, [`LONGEST_REST`] at most, and each gets several changes at once. Meanwhile news are
-//! not even shown to them, unless the service says that they cannot wait; a source that would then lose something is pulled at once.
+//! the next news for a moment, [`LONGEST_REST`] at most, and each gets several changes at once. The moment begins when the last of
+//! them was told, so that writers get their share of a slow processor too. Meanwhile news are not even shown to them, unless the
+//! service says that they cannot wait; a source that would then lose something is pulled at once.
 //!
 //! What a stream is taken from may be a state of some time ago, which costs memory for as long as it is held. A receiver of
 //! such a stream that takes nothing for [`STALLED`] loses it.
@@ -34,11 +35,11 @@ const BYTES_PER_TURN: usize = 1 << 20;
 const SEARCHES_PER_TURN: usize = 16;
 /// Streams with news that are worth a rest.
 const MANY: u32 = 100;
-/// From one round of sending news to the next, for each stream that had news: three times what it takes to tell it on a
+/// From the end of one round of sending news to the next, for each stream that had news: twice what it takes to tell it on a
 /// 2 GHz Xeon.
-const REST: Duration = Duration::from_micros(40);
-/// The most of that in all.
-const LONGEST_REST: Duration = Duration::from_millis(40);
+const REST: Duration = Duration::from_micros(30);
+/// The most of that in all. A round that takes longer than its rest does not put off the next any further.
+const LONGEST_REST: Duration = Duration::from_millis(30);
 /// How long a receiver may take nothing of a stream that holds on to something.
 const STALLED: Duration = Duration::from_secs(60);
 
@@ -60,6 +61,8 @@ pub(super) struct Streams<W> {
     /// Have news that can wait until the rest is over.
     collecting: BTreeSet<StreamId>,
     rests_until: Instant,
+    /// While a round goes on: its last stream, and the rest that follows.
+    round: Option<(StreamId, Duration)>,
     timers: BTreeSet<(Instant, StreamId)>,
 }
 
@@ -88,6 +91,7 @@ impl<W> Default for Streams<W> {
             news_wait: false,
             collecting: BTreeSet::new(),
             rests_until: Instant::default(),
+            round: None,
             timers: BTreeSet::new(),
         }
     }
@@ -189,8 +193,12 @@ impl<W> Streams<W> {
             return;
         }
         let told = u32::try_from(self.collecting.len()).unwrap_or(u32::MAX);
+        self.round = None;
         if told >= MANY {
-            self.rests_until = now + (REST * told).min(LONGEST_REST);
+            let rest = (REST * told).min(LONGEST_REST);
+            self.round = self.collecting.last().map(|last| (*last, rest));
+            // At the latest: the last one may be gone before its turn.
+            self.rests_until = now + 2 * rest;
         }
         self.ready.append(&mut self.collecting);
     }
@@ -230,6 +238,9 @@ impl<W> Streams<W> {
                 }
                 self.ready.insert(stream);
                 continue;
+            }
+            if let Some((_, rest)) = self.round.take_if(|(last, _)| *last == stream) {
+                self.rests_until = self.rests_until.min(now + rest);
             }
             if let Some(at) = streaming.wake.take() {
                 self.timers.remove(&(at, stream));

@@ -223,7 +223,7 @@ fn streams_whose_time_comes_at_once_take_turns() {
 
 #[test]
 fn after_many_streams_had_news_the_next_wait_a_moment() {
-    for (streams, rest_ms) in [(99, 0), (100, 4), (1020, 40)] {
+    for (streams, rest_ms) in [(99, 0), (100, 3), (1020, 30)] {
         let mut run = Run::under(1);
         run.machine.service.can_wait = true;
         for number in 1..=streams {
@@ -245,6 +245,25 @@ fn after_many_streams_had_news_the_next_wait_a_moment() {
 }
 
 #[test]
+fn the_rest_begins_when_the_last_was_told_and_ends_though_that_takes_long() {
+    // More than one turn pulls.
+    const STREAMS: u32 = 1500;
+    for (last_told_ms, is_cancelled, ends_ms) in [(10, false, 40), (50, false, 60), (10, true, 60)] {
+        let mut run = Run::new(Limits { streams: STREAMS as usize, ..Limits::default() });
+        run.check(leads(1), "").machine.service.can_wait = true;
+        for number in 1..=STREAMS {
+            run.check(ask(number, Call::Watch, "watch"), "");
+        }
+        run.turn("").turn("").check(Event::StoreMoved, "").turn("");
+        if is_cancelled {
+            run.check(Event::Cancelled(stream(STREAMS)), "");
+        }
+        run.at(last_told_ms).turn("").check(Event::StoreMoved, "").turn("");
+        assert_eq!(run.machine.next_deadline(), Some(at(ends_ms)));
+    }
+}
+
+#[test]
 fn news_that_can_wait_are_shown_when_the_rest_ends() {
     let mut run = Run::under(1);
     (run.machine.service.can_wait, run.machine.service.news_can_wait) = (true, true);
@@ -254,8 +273,8 @@ fn news_that_can_wait_are_shown_when_the_rest_ends() {
     run.turn("").check(Event::StoreMoved, "").turn("");
     run.machine.service.parts.push_back(8);
     run.at(1).check(Event::StoreMoved, "").turn("");
-    assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (100, Some(at(4))));
+    assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (100, Some(at(3))));
     // Though the store does not move again.
-    run.at(4).turn("part s1 of 8");
+    run.at(3).turn("part s1 of 8");
     assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (200, None));
 }
