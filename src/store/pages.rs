@@ -18,21 +18,20 @@ impl<T: Copy + Default> Pages<T> {
         }
     }
 
-    /// Fetches into the processor's cache what [`Self::replace`] reads.
+    /// Fetches into the processor's cache what [`Self::set`] reads.
     pub fn fetch(&self, index: usize) {
         if let Some(Some(page)) = self.0.get(index / PAGE) {
             std::hint::black_box((Arc::strong_count(page), page[index % PAGE]));
         }
     }
 
-    /// Gives back what stood there.
-    pub fn replace(&mut self, index: usize, value: T) -> T {
+    pub fn set(&mut self, index: usize, value: T) {
         let pages = Arc::make_mut(&mut self.0);
         if pages.len() <= index / PAGE {
             pages.resize(index / PAGE + 1, None);
         }
         let page = pages[index / PAGE].get_or_insert_with(|| Arc::new([T::default(); PAGE]));
-        std::mem::replace(&mut Arc::make_mut(page)[index % PAGE], value)
+        Arc::make_mut(page)[index % PAGE] = value;
     }
 }
 
@@ -44,9 +43,9 @@ mod tests {
     fn a_clone_does_not_see_what_is_written_later() {
         let places = [0, PAGE - 1, PAGE, 9 * PAGE];
         let mut pages = Pages::<u8>::default();
-        pages.replace(PAGE, 1);
+        pages.set(PAGE, 1);
         let clone = pages.clone();
-        assert_eq!(places.map(|place| pages.replace(place, 2)), [0, 0, 1, 0]);
+        places.into_iter().for_each(|place| pages.set(place, 2));
         assert_eq!(places.map(|place| (clone.get(place), pages.get(place))), [(0, 2), (0, 2), (1, 2), (0, 2)]);
     }
 }

@@ -5,9 +5,8 @@
 //!
 //! Records are found by hash chains, as deflate finds strings in its window (RFC 1951, section 4): a table leads to the newest
 //! record of each hash, and each record to the one before it. Nothing is ever taken out of a chain: it ends where it leads to a
-//! record that has left.
+//! record that has left. Nearly every id that is looked for is new, and the table's entry says so without a look at a record.
 
-use std::hint::black_box;
 use std::sync::{Arc, LazyLock};
 
 use imbl::OrdMap;
@@ -27,8 +26,8 @@ pub(super) struct Ring {
     /// Each in the [`slot`] of its place.
     records: Pages<Remembered>,
     len: u64,
-    /// For each [`chain`] the place of its newest record. Of one without records any place: it leads to other ids at most.
-    heads: Pages<Place>,
+    /// For each [`chain`].
+    heads: Pages<Head>,
     /// The refusals among the records, by their places: they are few, and larger than what was committed.
     refused: OrdMap<Place, Arc<(Revision, Outcome)>>,
     /// How many records have left: the number of the oldest one here.
@@ -86,14 +85,25 @@ struct Remembered {
 /// The number of a record, as far as 32 bits hold it: of those that are here at a time no two have the same.
 type Place = u32;
 
+/// The lower bits of the place of a chain's newest record, and above them the marks of its ids: a Bloom filter with one bit for each.
+/// Of a chain without records anything: it leads to other ids at most.
+type Head = u32;
+
+/// The bits of a [`Head`] that are of a place. With three more than slots have, one that was left behind seldom seems to be in use.
+const PLACE_BITS: u32 = MAX_REMEMBERED_CHANGES.ilog2() + 3;
+const MARKS: Head = Head::MAX << PLACE_BITS;
+
 /// Twice as many as records, so that most new ids meet none. A megabyte when all are in use.
 const CHAINS: u64 = 2 * MAX_REMEMBERED_CHANGES as u64;
 
+/// An id's chain, and its mark there.
+///
 /// Callers choose ids, and must not be able to put them all into one chain. Chains decide nothing and are never stored, so each
 /// process may have its own.
-fn chain(id: ChangeId) -> usize {
+fn chain(id: ChangeId) -> (usize, Head) {
     static SEED: LazyLock<u64> = LazyLock::new(|| OsEntropy.next_u64());
-    (xxh3_64_with_seed(&id.0.to_le_bytes(), *SEED) % CHAINS) as usize
+    let hash = xxh3_64_with_seed(&id.0.to_le_bytes(), *SEED);
+    ((hash % CHAINS) as usize, 1 << (PLACE_BITS + (hash >> 32) as u32 % MARKS.count_ones()))
 }
 
 const fn slot(place: Place) -> usize {
@@ -130,7 +140,12 @@ impl Ring {
     }
 
     fn find(&self, id: ChangeId) -> Option<(Place, Remembered)> {
-        let (mut place, mut before) = (self.heads.get(chain(id)), self.len);
+        let (chain, mark) = chain(id);
+        let head = self.heads.get(chain);
+        if head & mark == 0 {
+            return None;
+        }
+        let (mut place, mut before) = (self.newest(head), self.len);
         while self.position(place) < before {
             let found = self.records.get(slot(place));
             if found.id() == id {
@@ -143,12 +158,13 @@ impl Ring {
 
     /// Fetches into the processor's cache, side by side, where these ids will be looked for and recorded.
     pub fn fetch(&self, ids: impl Iterator<Item = ChangeId>) {
-        let chains: Vec<_> = ids.map(chain).collect();
+        let chains: Vec<_> = ids.map(|id| chain(id).0).collect();
         chains.iter().for_each(|chain| self.heads.fetch(*chain));
-        for chain in chains {
-            let position = self.position(self.heads.get(chain)).min(self.len);
-            black_box(self.records.get(slot(self.place(position))));
-        }
+    }
+
+    /// The place that a head leads to.
+    const fn newest(&self, head: Head) -> Place {
+        self.place(self.position(head & !MARKS) % (1 << PLACE_BITS))
     }
 
     /// Where in the order a record stands; beyond the end for one that has left.
@@ -187,8 +203,12 @@ impl Ring {
     /// Remembers the outcome of a change that is not remembered yet; forgets the oldest ones that no longer fit.
     pub fn push(&mut self, record: &Record) {
         debug_assert!(self.find(record.id).is_none(), "a change is judged once");
-        let place = self.place(self.len);
-        let remembered = Remembered::new(record, self.heads.replace(chain(record.id), place));
+        let (place, (chain, mark)) = (self.place(self.len), chain(record.id));
+        let head = self.heads.get(chain);
+        let remembered = Remembered::new(record, self.newest(head));
+        // The marks of those that have left go when all have.
+        let kept = if self.position(remembered.older) < self.len { MARKS } else { 0 };
+        self.heads.set(chain, (head & kept) | mark | (place & !MARKS));
         let most = if planted(Fault::ChangeForgottenEarly) { 8 } else { self.limits.records };
         // First, because in a full ring the oldest has the slot.
         while self.len > 0 && (self.len >= most || self.bytes + remembered.bytes() > self.limits.bytes) {
@@ -200,7 +220,7 @@ impl Ring {
         if remembered.committed == 0 {
             self.refused.insert(place, Arc::new((record.at, record.outcome.clone())));
         }
-        self.records.replace(slot(place), remembered);
+        self.records.set(slot(place), remembered);
         self.bytes += remembered.bytes();
         self.len += 1;
     }
@@ -268,20 +288,20 @@ impl Ring {
     #[cfg(test)]
     pub fn rot(&mut self, id: ChangeId) {
         let (place, remembered) = self.find(id).expect("a test rots what is there");
-        self.records.replace(slot(place), Remembered { committed: 1 << 40, ..remembered });
+        self.records.set(slot(place), Remembered { committed: 1 << 40, ..remembered });
     }
 
     /// Makes a commit of the record look like a refusal.
     #[cfg(test)]
     pub fn rot_outcome(&mut self, id: ChangeId) {
         let (place, remembered) = self.find(id).expect("a test rots what is there");
-        self.records.replace(slot(place), Remembered { committed: 0, ..remembered });
+        self.records.set(slot(place), Remembered { committed: 0, ..remembered });
     }
 
     /// Loses what leads to a record.
     #[cfg(test)]
     pub fn rot_place(&mut self, id: ChangeId) {
-        self.heads.replace(chain(id), self.place(self.len));
+        self.heads.set(chain(id).0, MARKS | self.place(self.len));
     }
 
     pub fn len(&self) -> u64 {
@@ -387,11 +407,26 @@ mod tests {
     }
 
     #[test]
+    fn a_chain_whose_records_have_all_left_begins_with_one_mark() {
+        let mut ring = Ring::new(Limits { records: 1, bytes: 1 << 20 });
+        let mut push = |id| {
+            ring.push(&Record { id, at: Revision(1), outcome: Outcome::Refused(Refusal::TermChanged) });
+            ring.heads.get(chain(id).0) & MARKS
+        };
+        let ids = || (0..).map(ChangeId);
+        let other = ids().find(|id| chain(*id).0 >= 8).expect("there are more chains");
+        for id in ids().filter(|id| chain(*id).0 < 8).take(40) {
+            push(other);
+            assert_eq!(push(id), chain(id).1);
+        }
+    }
+
+    #[test]
     fn ids_of_one_chain_are_told_apart_and_nothing_stays_of_what_left() {
-        let ids: Vec<_> = (0..).map(ChangeId).filter(|id| chain(*id) < 8).take(80).collect();
+        let ids: Vec<_> = (0..).map(ChangeId).filter(|id| chain(*id).0 < 8).take(80).collect();
         let mut entropy = SeededEntropy::new(3);
-        // Places begin again at zero after 2^32 records.
-        for forgotten in [0, (1 << 32) - 9] {
+        // Places begin again at zero after 2^32 records, and in heads sooner.
+        for forgotten in [0, (1 << PLACE_BITS) - 9, (1 << 32) - 9] {
             for limits in [Limits { records: 40, bytes: 1 << 20 }, Limits { records: 1000, bytes: 600 }] {
                 let mut ring = Ring::resume(limits, forgotten, Horizons::default());
                 let (mut expected, mut revision) = (VecDeque::<Record>::new(), 1);
