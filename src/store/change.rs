@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::state::{State, Stored};
-use super::table::Taken;
-use super::watch::{Event, EventBatch};
+use super::table::{New, Taken};
+use super::watch::{Event, EventBatch, Events};
 use crate::sys::faults::{Fault, planted};
 use crate::sys::time;
 use crate::types::api::Action;
@@ -13,7 +13,7 @@ use crate::types::limits::MAX_LABEL_BYTES;
 use crate::types::object::Meta;
 use crate::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
 
-/// An operation, with what another thread than the writer could do for it beforehand.
+/// An operation, with what could be done for it beforehand: without the store's lock, or on another thread.
 #[derive(Debug)]
 pub struct Prepared(pub(super) Step);
 
@@ -21,14 +21,14 @@ pub struct Prepared(pub(super) Step);
 pub(super) enum Step {
     AsGiven(Operation),
     /// What a create stores, if its change gets the revision that was guessed.
-    Create(Arc<Stored>),
+    Create(New),
 }
 
 impl Prepared {
     /// For a change made at `time` that will probably get this revision. A wrong guess costs time and changes nothing.
     pub fn new(operation: Operation, guess: Revision, time: Timestamp) -> Self {
         match operation {
-            Operation::Create(object) => Self(Step::Create(with_meta(object, created(guess, time)))),
+            Operation::Create(object) => Self(Step::Create(New::of(with_meta(object, created(guess, time))))),
             other => other.into(),
         }
     }
@@ -51,7 +51,8 @@ pub(super) fn execute(
     }
     let revision = state.revision.next();
     let made = if planted(Fault::ClockInApply) { Timestamp(time::monotonic().as_nanos()) } else { time };
-    let mut events = Vec::with_capacity(operations.len());
+    // Nearly always there is one, which needs no list.
+    let (mut earlier, mut last) = (Vec::new(), None);
     // Carried out when nothing can be refused any more: there is no event to take them back by.
     let mut revoked = Vec::new();
     for Prepared(prepared) in operations {
@@ -61,17 +62,22 @@ pub(super) fn execute(
                 continue;
             }
             Step::AsGiven(operation) => step(state, operation, revision, made),
-            Step::Create(stored) if *stored.object.meta() == created(revision, made) => create(state, stored).map(Some),
-            Step::Create(stored) => {
-                let stored = Arc::into_inner(stored).expect("nobody else has seen it");
+            Step::Create(new) if *new.stored.object.meta() == created(revision, made) => create(state, new).map(Some),
+            Step::Create(new) => {
+                let stored = Arc::into_inner(new.stored).expect("nobody else has seen it");
                 step(state, Operation::Create(stored.object), revision, made)
             }
         };
         match done {
-            Ok(event) => events.extend(event),
+            Ok(None) => {}
+            Ok(Some(event)) => {
+                if let Some(before) = last.replace(event) {
+                    earlier.push(before);
+                }
+            }
             Err(refusal) => {
                 if !planted(Fault::RefusedChangeHalfDone) {
-                    undo(state, events);
+                    undo(state, earlier.into_iter().chain(last));
                 }
                 return Err(refusal);
             }
@@ -81,7 +87,7 @@ pub(super) fn execute(
         state.revoke(node, until, made);
     }
     state.revision = revision;
-    Ok(EventBatch::new(revision, events))
+    Ok(EventBatch::new(revision, Events::new(earlier, last)))
 }
 
 /// One operation. Checks everything before it changes anything.
@@ -92,7 +98,7 @@ fn step(
     time: Timestamp,
 ) -> Result<Option<Event>, Refusal> {
     match operation {
-        Operation::Create(object) => create(state, with_meta(object, created(revision, time))).map(Some),
+        Operation::Create(object) => create(state, New::of(with_meta(object, created(revision, time)))).map(Some),
         Operation::Update(object) => update(state, object, revision, time).map(Some),
         Operation::Remove { kind, id, version } => {
             let found = state.get(kind, id).ok_or(Refusal::NotFound { kind, id })?;
@@ -131,15 +137,15 @@ const fn created(revision: Revision, time: Timestamp) -> Meta {
     Meta { version: revision, created_at: time, updated_at: time }
 }
 
-fn create(state: &mut State, stored: Arc<Stored>) -> Result<Event, Refusal> {
-    let (kind, id) = (stored.object.kind(), stored.object.id());
-    check_shape(&stored.object)?;
-    match state.create(stored.clone()) {
+fn create(state: &mut State, new: New) -> Result<Event, Refusal> {
+    let (kind, id) = (new.kind, new.id);
+    check_shape(&new.stored.object)?;
+    match state.create(&new) {
         Err(Taken::Id) => return Err(Refusal::Exists { kind, id }),
         Err(Taken::Name(holder)) => return Err(Refusal::NameConflict { kind, holder }),
         Ok(()) => {}
     }
-    Ok(Event { action: Action::Create, object: stored, old: None })
+    Ok(Event { action: Action::Create, object: new.stored, old: None })
 }
 
 fn update(state: &mut State, object: Object, revision: Revision, time: Timestamp) -> Result<Event, Refusal> {
@@ -176,9 +182,9 @@ fn check_shape(object: &Object) -> Result<(), Refusal> {
     if object.kind().has_unique_names() && object.name_bytes().is_none() {
         return Err(Refusal::Invalid(InvalidChange::NameMissing));
     }
-    let maps = [object.labels(), object.indices()];
-    let bytes: usize = maps.into_iter().flatten().map(|(key, value)| key.len() + value.len()).sum();
-    if bytes > MAX_LABEL_BYTES {
+    let (labels, indices) = (object.labels(), object.indices());
+    let bytes = || labels.iter().chain(indices).map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    if !(labels.is_empty() && indices.is_empty()) && bytes() > MAX_LABEL_BYTES {
         return Err(Refusal::Invalid(InvalidChange::LabelsTooLarge));
     }
     Ok(())
@@ -199,8 +205,8 @@ fn with_meta(mut object: Object, meta: Meta) -> Arc<Stored> {
 }
 
 /// Takes back what the operations before the refused one did, last first.
-fn undo(state: &mut State, events: Vec<Event>) {
-    for event in events.into_iter().rev() {
+fn undo(state: &mut State, events: impl DoubleEndedIterator<Item = Event>) {
+    for event in events.rev() {
         let (kind, id) = (event.object.object.kind(), event.object.object.id());
         let before = match event.action {
             Action::Create => None,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::radix::{EACH, Radix};
+use super::radix::{EACH, Radix, Ways};
 use super::{Objects, Stored};
-use crate::types::ObjectId;
+use crate::types::{Object, ObjectId};
 
 /// Who has which name. A clone shares everything until one side writes.
 #[derive(Clone, Default)]
@@ -25,8 +25,9 @@ pub(super) struct Names {
 ///
 /// The upper 96 bits are the name's first sixteen bytes, six bits for each and none for its case, so that names that begin
 /// alike are neighbours and six bits of a key tell letters apart. The lower 32 are a hash of the whole name in lower case,
-/// odd; zero for a name that is in the bits above as a whole. The last two bytes are added to the hash and not mixed in: names
-/// that are numbered are mostly made in a row, and each finds the leaf of the one before in the processor's cache.
+/// odd; zero for a name that is in the bits above as a whole. Of what follows the sixteen, the last two bytes are added to the
+/// hash and not mixed in: names that are numbered are mostly made in a row, and each finds the leaf of the one before in the
+/// processor's cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NameKey(u128);
 
@@ -42,10 +43,17 @@ impl NameKey {
             return Self::of(first, second, 0);
         }
         // Names that collide on purpose share an entry: a comparison for each of them, and a copy of their ids.
-        let (stem, end) = name.split_at(name.len().saturating_sub(2));
-        let hash = stem.chunks(8).fold(name.len() as u64, |hash, chunk| mix(hash, word(chunk)));
+        let rest = name.get(LETTERS..).unwrap_or_default();
+        let (stem, end) = rest.split_at(rest.len().saturating_sub(2));
+        let hash = mix(mix(name.len() as u64, first), second);
+        let hash = stem.chunks(8).fold(hash, |hash, chunk| mix(hash, word(chunk)));
         let end = (word(end) >> 48) as u32;
         Self::of(first, second, ((mix(hash, 0) >> 32) as u32).wrapping_add(end << 1) | 1)
+    }
+
+    /// Of an object that has a name.
+    pub fn of_object(object: &Object) -> Option<Self> {
+        object.name_bytes().map(Self::new)
     }
 
     /// Whether no other name has this key, but for the case of its letters.
@@ -66,9 +74,9 @@ impl NameKey {
 }
 
 impl Names {
-    /// Where this name stands, for [`Radix::get_all`].
-    pub fn way(&self, name: &[u8]) -> (&Radix<Arc<Stored>>, u128) {
-        (&self.first, NameKey::new(name).0)
+    /// Adds the way to where this key stands.
+    pub fn add_way<'a>(&'a self, key: NameKey, ways: &mut Ways<'a, Arc<Stored>>) {
+        ways.add(&self.first, key.0);
     }
 
     /// Of those whose name has this key the one of the lowest id.
@@ -196,6 +204,7 @@ fn halves(name: &[u8]) -> (u64, u64) {
 
 /// The first eight bytes in lower case, then spaces, as a big-endian number. Without a loop over few bytes, to gather them and
 /// to change their case, each of which took a third of the instructions of finding a name.
+#[inline(always)]
 fn word(bytes: &[u8]) -> u64 {
     const SPACES: u64 = b' ' as u64 * EACH;
     let word = match (bytes.first_chunk(), bytes.first_chunk(), bytes.last_chunk(), bytes) {

@@ -1,7 +1,7 @@
 //! A persistent map whose keys are numbers of 128 bits: ids and names, the two ways to every object.
 //!
 //! A tree of branches, each of which tells its children apart by six bits of the key, and leaves of up to [`ROOM`] entries in
-//! no order. To find an entry takes a count of bits in each branch, and in the leaf a look at one byte of each key: no
+//! no order. To find an entry takes a look into a table in each branch, and in the leaf a look at one byte of each key: no
 //! comparison of keys, and four levels for a million random keys. Others cost a few levels more, and never more than a key has
 //! digits, of which there are 21.
 
@@ -13,10 +13,9 @@ use triomphe::Arc;
 
 /// Entries of a leaf. More make the tree lower, and a write after a clone dearer, which copies the leaf.
 const ROOM: usize = 24;
+const _: () = assert!(ROOM.is_multiple_of(8), "tags are looked at eight at a time");
 /// Entries that two neighbouring leaves may have between them to become one after a removal.
 const FEW: usize = ROOM / 2;
-/// Ways that room is kept for when many are gone side by side.
-const WAYS: usize = 64;
 /// Bits of a key that a branch looks at.
 const DIGIT_BITS: u32 = 6;
 /// Where the last digit begins. Keys that are the same but for the bits after it always have room in one leaf.
@@ -42,20 +41,22 @@ enum Node<V> {
 struct Leaf<V> {
     len: usize,
     /// A byte for each key, in the order of the keys: beside the length, where the processor fetches them together.
-    tags: [u64; ROOM / 8],
+    tags: [u8; ROOM],
     keys: [u128; ROOM],
     values: [Option<V>; ROOM],
 }
 
+/// In this order for [`Ways::go`], which touches its beginning, its middle and its end.
 #[derive(Clone)]
+#[repr(C)]
 struct Branch<V> {
-    /// The lowest key that has its place here: all above the digit is the same in every key below.
-    lowest: u128,
+    children: Vec<Node<V>>,
     /// Where in a key the digit begins, counted from the lowest bit.
     shift: u32,
-    /// The first digit of each child, as a set: a child has the digits from its first to the next one's. Zero is in it.
-    firsts: u64,
-    children: Vec<Node<V>>,
+    /// For each digit the place of its child. A child has a run of digits, and the runs are in the children's order.
+    places: [u8; 1 << DIGIT_BITS],
+    /// The lowest key that has its place here: all above the digit is the same in every key below.
+    lowest: u128,
 }
 
 impl<V> Default for Radix<V> {
@@ -127,50 +128,70 @@ impl<V: Clone> Radix<V> {
         self.range(0..=u128::MAX)
     }
 
-    /// What is there of these keys, each in the map beside it. Goes all the ways side by side, so that their
-    /// waits for memory overlap, and so brings into the processor's cache what a later `get` or `insert` of these keys will
-    /// read.
-    pub fn get_all<'a>(ways: impl Iterator<Item = (&'a Self, u128)>) -> Vec<&'a V>
-    where
-        V: 'a,
-    {
-        let mut nodes = Vec::with_capacity(WAYS);
-        nodes.extend(ways.filter_map(|(map, key)| Some((map.root.as_ref()?, key))));
-        let (mut branches, mut leaves) = (Vec::with_capacity(nodes.len()), Vec::with_capacity(nodes.len()));
-        // Each wait has a short loop of its own, in which nothing is decided by what comes: the processor looks only so far
-        // ahead, and not past a wrong guess.
-        while !nodes.is_empty() {
-            for (node, key) in nodes.drain(..) {
-                match node {
-                    Node::Branch(branch) => branches.push((branch, key)),
-                    Node::Leaf(leaf) => leaves.push((leaf, key)),
-                }
-            }
-            for (branch, _) in &branches {
-                black_box((Arc::strong_count(branch), branch.shift, branch.children.len()));
-            }
-            nodes.extend(branches.drain(..).map(|(branch, key)| (&branch.children[branch.child(key)], key)));
-            for (node, _) in &nodes {
-                black_box(std::mem::discriminant(*node));
-            }
-        }
-        for (leaf, _) in &leaves {
-            black_box((Arc::strong_count(leaf), leaf.tags));
-        }
-        for (leaf, _) in &leaves {
-            // The place that an insertion will take.
-            let free = leaf.len.min(ROOM - 1);
-            black_box((leaf.keys[free], leaf.values[free].is_some()));
-        }
-        leaves.iter().filter_map(|(leaf, key)| leaf.values[leaf.find(*key)?].as_ref()).collect()
-    }
-
     /// The entries whose keys are in the range, in order.
     pub fn range(&self, keys: RangeInclusive<u128>) -> Range<'_, V> {
         let root = self.root.as_ref().filter(|_| !keys.is_empty());
         let mut range = Range { above: Vec::new(), leaf: Vec::new(), keys };
         root.into_iter().for_each(|root| range.enter(root));
         range
+    }
+}
+
+/// Ways to keys, each in a map of its own choice, that are gone side by side so that their waits for memory overlap.
+pub(super) struct Ways<'a, V> {
+    /// Those that have not come to their leaves.
+    going: Vec<(&'a Node<V>, u128)>,
+    leaves: Vec<(&'a Arc<Leaf<V>>, u128)>,
+}
+
+impl<'a, V: Clone> Ways<'a, V> {
+    pub fn with_capacity(ways: usize) -> Self {
+        Self { going: Vec::with_capacity(ways), leaves: Vec::with_capacity(ways) }
+    }
+
+    pub fn add(&mut self, map: &'a Radix<V>, key: u128) {
+        if let Some(root) = &map.root {
+            self.going.push((root, key));
+        }
+    }
+
+    /// Brings into the processor's cache what a `get` or `insert` of these keys will read.
+    pub fn go(&mut self) {
+        // Each wait has a short loop of its own, in which nothing is decided by what comes: the processor looks only so far
+        // ahead, and not past a wrong guess.
+        while !self.going.is_empty() {
+            for (node, _) in &self.going {
+                black_box(match node {
+                    Node::Branch(branch) => {
+                        Arc::strong_count(branch) as u8 ^ branch.places[16] ^ (branch.lowest >> 120) as u8
+                    }
+                    Node::Leaf(leaf) => Arc::strong_count(leaf) as u8 ^ leaf.tags[ROOM - 1],
+                });
+            }
+            self.going.retain_mut(|(node, key)| match *node {
+                Node::Branch(branch) => {
+                    *node = &branch.children[branch.child(*key)];
+                    true
+                }
+                Node::Leaf(leaf) => {
+                    self.leaves.push((leaf, *key));
+                    false
+                }
+            });
+            for (node, _) in &self.going {
+                black_box(std::mem::discriminant(*node));
+            }
+        }
+        for (leaf, _) in &self.leaves {
+            // The place that an insertion will take.
+            let free = leaf.len.min(ROOM - 1);
+            black_box((leaf.keys[free] as u64, leaf.values[free].is_some()));
+        }
+    }
+
+    /// What is there of the keys whose ways were gone.
+    pub fn found(&self) -> Vec<&'a V> {
+        self.leaves.iter().filter_map(|(leaf, key)| leaf.values[leaf.find(*key)?].as_ref()).collect()
     }
 }
 
@@ -333,8 +354,7 @@ enum Place {
 impl<V> Branch<V> {
     /// The child that has the key, if any has.
     fn child(&self, key: u128) -> usize {
-        let not_after = u64::MAX >> (63 - digit(key, self.shift));
-        (self.firsts & not_after).count_ones() as usize - 1
+        self.places[digit(key, self.shift) as usize].into()
     }
 
     fn place(&self, key: u128) -> Place {
@@ -351,11 +371,12 @@ impl<V: Clone> Branch<V> {
     /// A branch for two children that have keys like this one above the digit. The second has the digits from `from` on.
     fn of_two(like: u128, shift: u32, children: Vec<Node<V>>, from: u32) -> Node<V> {
         let lowest = like >> shift >> DIGIT_BITS << DIGIT_BITS << shift;
-        Node::Branch(Arc::new(Self { lowest, shift, firsts: 1 | 1 << from, children }))
+        let places = std::array::from_fn(|digit| u8::from(digit >= from as usize));
+        Node::Branch(Arc::new(Self { lowest, shift, places, children }))
     }
 
     fn add(&mut self, place: usize, first: u32, node: Node<V>) {
-        self.firsts |= 1 << first;
+        self.places[first as usize..].iter_mut().for_each(|place| *place += 1);
         self.children.insert(place, node);
     }
 
@@ -418,25 +439,21 @@ impl<V: Clone> Branch<V> {
     /// Its neighbour gets its digits: the one before, or of the first the one after.
     fn drop_child(&mut self, place: usize) {
         self.children.remove(place);
-        let mut others = self.firsts;
-        for _ in 0..place.max(1) {
-            others &= others - 1;
-        }
-        // Of the firsts that are left here the lowest goes; there is none when the only child goes.
-        self.firsts &= !(others & others.wrapping_neg());
+        let moved = place.max(1) as u8;
+        self.places.iter_mut().for_each(|place| *place -= u8::from(*place >= moved));
     }
 }
 
 impl<V: Clone> Leaf<V> {
     const fn new() -> Self {
-        Self { len: 0, tags: [0; ROOM / 8], keys: [0; ROOM], values: [const { None }; ROOM] }
+        Self { len: 0, tags: [0; ROOM], keys: [0; ROOM], values: [const { None }; ROOM] }
     }
 
     fn find(&self, key: u128) -> Option<usize> {
         let wanted = EACH * u64::from(tag(key));
-        for (word, tags) in self.tags.iter().enumerate() {
+        for (word, tags) in self.tags.as_chunks().0.iter().enumerate() {
             // The bytes that are zero now have their upper bit here, and at times one after such a byte.
-            let differ = tags ^ wanted;
+            let differ = u64::from_le_bytes(*tags) ^ wanted;
             let mut alike = differ.wrapping_sub(EACH) & !differ & (0x80 * EACH);
             while alike != 0 {
                 let place = word * 8 + alike.trailing_zeros() as usize / 8;
@@ -456,8 +473,7 @@ impl<V: Clone> Leaf<V> {
     }
 
     fn put(&mut self, place: usize, key: u128, value: Option<V>) {
-        let (word, bit) = (place / 8, place % 8 * 8);
-        self.tags[word] = self.tags[word] & !(0xff << bit) | u64::from(tag(key)) << bit;
+        self.tags[place] = tag(key);
         self.keys[place] = key;
         self.values[place] = value;
     }
@@ -480,8 +496,13 @@ impl<V: Clone> Leaf<V> {
         digits.iter_mut().zip(&self.keys[..self.len]).for_each(|(it, key)| *it = digit(*key, shift) as u8);
         // Counted and not sorted: there is no branch in it to guess wrong.
         let below = |from: u8| digits.iter().map(|digit| u8::from(*digit < from)).sum::<u8>();
-        let cuts = digits[..self.len].iter().map(|from| (below(*from), *from)).filter(|(below, _)| *below > 0);
-        let (_, from) = cuts.map(|(below, from)| (usize::from(below).abs_diff(self.len / 2), from)).min()?;
+        // The highest digit with at most half of the keys below it, bit by bit. Before and behind it is no cut only if all have it.
+        let median = (0..DIGIT_BITS).rev().fold(0, |from, bit| {
+            if usize::from(below(from | 1 << bit)) <= self.len / 2 { from | 1 << bit } else { from }
+        });
+        let cuts = [median, median + 1].map(|from| (usize::from(below(from)), from));
+        let cuts = cuts.into_iter().filter(|(below, _)| (1..self.len).contains(below));
+        let (_, from) = cuts.min_by_key(|(below, _)| below.abs_diff(self.len / 2))?;
         let mut second = Self::new();
         for (place, digit) in digits.into_iter().enumerate().take(std::mem::take(&mut self.len)) {
             let (key, value) = (self.keys[place], self.values[place].take());
@@ -525,9 +546,11 @@ mod tests {
                 leaf.len
             }
             Node::Branch(branch) => {
-                let Branch { lowest, shift, firsts, children } = &**branch;
-                assert!(children.len() > 1 && children.len() == firsts.count_ones() as usize && firsts & 1 == 1);
-                let firsts: Vec<u128> = (0..64).filter(|digit| firsts >> digit & 1 == 1).collect();
+                let Branch { lowest, shift, places, children } = &**branch;
+                assert!(children.len() > 1 && places.is_sorted() && usize::from(places[63]) + 1 == children.len());
+                let first =
+                    |child| places.iter().position(|place| usize::from(*place) == child).expect("it has a digit");
+                let firsts: Vec<u128> = (0..children.len()).map(|child| first(child) as u128).collect();
                 let base = lowest >> shift;
                 assert!(base % 64 == 0 && base << shift == *lowest && shift + DIGIT_BITS <= shift_above);
                 let check = |(number, child): (usize, _)| {

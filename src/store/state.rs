@@ -9,9 +9,10 @@ use serde::Serialize;
 use super::change::{Prepared, Step};
 use super::hash;
 use super::membership::Membership;
-use super::radix::Radix;
+use super::names::NameKey;
+use super::radix::Ways;
 use super::ring::{Limits, Record, Ring};
-use super::table::{Search, Table, Taken};
+use super::table::{New, Search, Table, Taken};
 use super::watch::EventBatch;
 use crate::codec::digest128;
 use crate::sys::faults::{Fault, planted};
@@ -352,28 +353,37 @@ impl State {
     pub fn fetch<'a>(
         &self,
         ids: impl Iterator<Item = ChangeId>,
-        operations: impl Iterator<Item = &'a Prepared> + Clone,
+        operations: impl ExactSizeIterator<Item = &'a Prepared>,
     ) {
-        // What another processor has prepared is not in this one's cache either.
-        touch(operations.clone().filter_map(|Prepared(step)| match step {
-            Step::Create(stored) => Some(stored),
-            Step::AsGiven(_) => None,
-        }));
         self.ring.fetch(ids);
-        let ways = operations.flat_map(|Prepared(step)| {
-            let of = |object: &'a Object| (object.kind(), object.id(), object.name_bytes());
+        let (mut ways, mut created) = (Ways::with_capacity(2 * operations.len()), Vec::with_capacity(operations.len()));
+        let mut meets_old = false;
+        for Prepared(step) in operations {
             let (kind, id, name) = match step {
-                Step::Create(stored) => of(&stored.object),
-                Step::AsGiven(Operation::Create(object) | Operation::Update(object)) => of(object),
+                Step::Create(new) => {
+                    created.push(&new.stored);
+                    (new.kind, new.id, new.name)
+                }
+                Step::AsGiven(Operation::Create(object) | Operation::Update(object)) => {
+                    (object.kind(), object.id(), NameKey::of_object(object))
+                }
                 Step::AsGiven(Operation::Remove { kind, id, .. } | Operation::Require { kind, id, .. }) => {
                     (*kind, *id, None)
                 }
-                Step::AsGiven(_) => return None,
+                Step::AsGiven(_) => continue,
             };
             let table = self.table(kind);
-            (table.len() > CACHED).then(|| table.ways(id, name))
-        });
-        touch(Radix::get_all(ways.flatten()).iter().copied());
+            if table.len() > CACHED {
+                table.add_ways(id, name, &mut ways);
+                meets_old |= matches!(step, Step::AsGiven(_));
+            }
+        }
+        // In a replay another processor has prepared them.
+        touch(&created);
+        ways.go();
+        if meets_old {
+            touch(&ways.found());
+        }
     }
 
     /// Judges a change against this state and carries it out if it passes, all of it or nothing. `term` is its entry's.
@@ -426,10 +436,10 @@ impl State {
     }
 
     /// Puts in an object unless its id or its name is taken.
-    pub(super) fn create(&mut self, stored: Arc<Stored>) -> Result<(), Taken> {
-        let (kind, hash) = (stored.object.kind(), stored.hash);
+    pub(super) fn create(&mut self, new: &New) -> Result<(), Taken> {
+        let (kind, hash) = (new.kind, new.stored.hash);
         let unique = kind.has_unique_names() && !planted(Fault::NameUnchecked);
-        self.tables[kind as usize].create(stored, unique)?;
+        self.tables[kind as usize].create(new, unique)?;
         self.objects_hash = self.objects_hash.wrapping_add(hash);
         Ok(())
     }
@@ -505,8 +515,8 @@ impl State {
 }
 
 /// Fetches objects and their names into the processor's cache, side by side.
-fn touch<'a>(objects: impl Iterator<Item = &'a Arc<Stored>> + Clone) {
-    for stored in objects.clone() {
+fn touch(objects: &[&Arc<Stored>]) {
+    for stored in objects {
         // Its first line and its last.
         black_box((Arc::strong_count(stored), stored.bytes));
     }

@@ -8,9 +8,9 @@ use imbl::{OrdMap, OrdSet};
 use super::Stored;
 use super::by_age::{ByAge, Place};
 use super::names::{NameKey, Names};
-use super::radix::Radix;
+use super::radix::{Radix, Ways};
 use crate::sys::faults::{Fault, planted};
-use crate::types::{Object, ObjectId};
+use crate::types::{Kind, Object, ObjectId};
 
 mod load;
 mod relation;
@@ -36,6 +36,22 @@ pub(super) struct Table {
     relations: Relations,
 }
 
+/// An object that is to be created, and beside it what finds its places: whoever looks for those does not wait for the object.
+#[derive(Debug)]
+pub(super) struct New {
+    pub stored: Arc<Stored>,
+    pub kind: Kind,
+    pub id: ObjectId,
+    pub name: Option<NameKey>,
+}
+
+impl New {
+    pub fn of(stored: Arc<Stored>) -> Self {
+        let object = &stored.object;
+        Self { kind: object.kind(), id: object.id(), name: NameKey::of_object(object), stored }
+    }
+}
+
 /// Why an object was not put in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
@@ -50,13 +66,12 @@ impl Table {
         self.objects.get(id.0)
     }
 
-    /// Where an object stands by its id and by its name, for [`Radix::get_all`].
-    pub fn ways<'a>(
-        &'a self,
-        id: ObjectId,
-        name: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&'a Objects, u128)> + use<'a> {
-        [Some((&self.objects, id.0)), name.map(|name| self.names.way(name))].into_iter().flatten()
+    /// Adds the ways to where an object stands by its id and by its name.
+    pub fn add_ways<'a>(&'a self, id: ObjectId, name: Option<NameKey>, ways: &mut Ways<'a, Arc<Stored>>) {
+        ways.add(&self.objects, id.0);
+        if let Some(key) = name {
+            self.names.add_way(key, ways);
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Stored>> {
@@ -77,7 +92,7 @@ impl Table {
     pub fn spoil(&mut self, id: ObjectId, stored: Arc<Stored>) {
         let old = self.objects.insert(id.0, stored.clone());
         // Both trees lead to one object, which is what rots.
-        if let Some(key) = old.as_ref().and_then(|old| old.object.name_bytes()).map(NameKey::new) {
+        if let Some(key) = old.and_then(|old| NameKey::of_object(&old.object)) {
             self.names.renew(key, &stored);
         }
     }
@@ -91,14 +106,14 @@ impl Table {
     }
 
     /// Puts in an object unless its id is taken or, where `unique`, its name.
-    pub fn create(&mut self, stored: Arc<Stored>, unique: bool) -> Result<(), Taken> {
+    pub fn create(&mut self, new: &New, unique: bool) -> Result<(), Taken> {
         // One way down each of the trees, and back where something is taken, which is rare.
-        let (id, bytes) = (stored.object.id(), u64::from(stored.bytes));
+        let &New { ref stored, id, name, .. } = new;
         if let Some(before) = self.objects.insert(id.0, stored.clone()) {
             self.objects.insert(id.0, before);
             return Err(Taken::Id);
         }
-        if let Some(key) = stored.object.name_bytes().map(NameKey::new)
+        if let Some(key) = name
             && let Err(stored) = self.names.claim(key, stored.clone())
         {
             // It may be another name with this key.
@@ -109,7 +124,7 @@ impl Table {
             self.names.add(key, stored);
         }
         self.reindex(id, None, Some(&stored.object));
-        self.bytes += bytes;
+        self.bytes += u64::from(stored.bytes);
         Ok(())
     }
 
@@ -139,8 +154,8 @@ impl Table {
     }
 
     fn swap_custom(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
-        let before = old.map(Object::indices);
-        let after = new.map(Object::indices);
+        let before = old.map(Object::indices).filter(|indices| !indices.is_empty());
+        let after = new.map(Object::indices).filter(|indices| !indices.is_empty());
         if before == after {
             return;
         }
@@ -159,7 +174,7 @@ impl Table {
     }
 
     fn swap_name(&mut self, id: ObjectId, old: Option<&Arc<Stored>>, new: Option<&Arc<Stored>>) {
-        let name_of = |stored: &Arc<Stored>| stored.object.name_bytes().map(NameKey::new);
+        let name_of = |stored: &Arc<Stored>| NameKey::of_object(&stored.object);
         let keeps_it = |old: &Arc<Stored>, new: &Arc<Stored>| old.object.name_bytes() == new.object.name_bytes();
         match (old, new) {
             (Some(old), Some(new)) if keeps_it(old, new) => {
@@ -255,7 +270,7 @@ pub(super) mod tests {
         let mut table = Table::default();
         // Of all of these the first 80 bits and the time are the same, and they have settled.
         for id in 0..200 {
-            table.create(of_kind(id, if id.is_multiple_of(2) { "even" } else { "odd" }, 7), true).unwrap();
+            table.create(&New::of(of_kind(id, if id.is_multiple_of(2) { "even" } else { "odd" }, 7)), true).unwrap();
         }
         let of = |rest: u128| (0..200).filter(|id| id % 2 == rest).collect::<Vec<u128>>();
         assert_eq!((find(&table, "even"), find(&table, "odd")), (of(0), of(1)));
@@ -293,12 +308,12 @@ pub(super) mod tests {
         let objects = [stored(1, &other), stored(2, &one), stored(3, &one.to_ascii_uppercase()), stored(4, "else")];
         let (mut built, mut loaded) = (Table::default(), loaded(objects.clone()));
         for number in [2, 0, 3, 1] {
-            built.create(objects[number].clone(), false).unwrap();
+            built.create(&New::of(objects[number].clone()), false).unwrap();
         }
         for table in [&mut built, &mut loaded] {
             let (bytes, taken) = (table.bytes(), stored(9, &one.to_ascii_uppercase()));
-            assert_eq!(table.create(taken, true), Err(Taken::Name(ObjectId(2))));
-            assert_eq!(table.create(stored(2, "new"), true), Err(Taken::Id));
+            assert_eq!(table.create(&New::of(taken), true), Err(Taken::Name(ObjectId(2))));
+            assert_eq!(table.create(&New::of(stored(2, "new")), true), Err(Taken::Id));
             assert_eq!((table.bytes(), table.len(), table.named(b"new").count()), (bytes, 4, 0));
             assert_eq!((ids(table.named(one.as_bytes())), ids(table.named(other.as_bytes()))), (vec![2, 3], vec![1]));
             assert_eq!(ids(table.find(&[Selector::NamePrefix(one[..17].to_owned())], usize::MAX).into_iter()), [2, 3]);

@@ -18,6 +18,9 @@ pub(super) struct Relations {
 impl Relations {
     /// Takes the old object out and puts the new one in, leaving alone what both have.
     pub fn swap(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
+        if !new.or(old).is_some_and(Relation::may_have) {
+            return;
+        }
         let (before, after) = (Relation::of(old), Relation::of(new));
         for relation in before.iter().filter(|relation| !after.contains(relation)) {
             if let Some(ids) = self.states.get_mut(relation) {
@@ -65,12 +68,16 @@ impl Relation {
         matches!(self, Self::Role(_) | Self::Membership(_) | Self::DesiredState(_) | Self::TaskState(_))
     }
 
-    /// What `object` is found by; may repeat. Resources, the many and small, have none and cost no allocation here.
+    /// Resources, the many and small, have none.
+    const fn may_have(object: &Object) -> bool {
+        !matches!(object, Object::Resource(_))
+    }
+
+    /// What `object` is found by; may repeat.
     pub fn of(object: Option<&Object>) -> Vec<Self> {
-        let Some(object) = object else { return Vec::new() };
+        let Some(object) = object.filter(|object| Self::may_have(object)) else { return Vec::new() };
         let mut relations = Vec::new();
         match object {
-            Object::Resource(_) => return relations,
             Object::Node(node) => {
                 relations.extend([Self::Role(node.spec.desired_role), Self::Membership(node.spec.membership)]);
             }

@@ -188,7 +188,7 @@ mod tests {
         for id in 0..4000 {
             // 100 of one kind, 300 of another, and 3600 of a third.
             let kind = ["one", "two", "two", "two"].get(id as usize % 400 / 10).unwrap_or(&"many");
-            table.create(of_kind(id * 7 % 4000, kind), true).unwrap();
+            table.create(&super::super::New::of(of_kind(id * 7 % 4000, kind)), true).unwrap();
         }
         let kind = |kind: &str| Selector::Kind(kind.to_owned());
         let prefix = |prefix: &str| Selector::IdPrefix(prefix.to_owned());

@@ -48,12 +48,20 @@ pub enum Events {
     Others(Box<[Event]>),
 }
 
-impl From<Vec<Event>> for Events {
-    fn from(events: Vec<Event>) -> Self {
-        match <[Event; 1]>::try_from(events) {
-            Ok(one) => Self::One(one),
-            Err(others) => Self::Others(others.into()),
+impl Events {
+    /// These, and after them the last one.
+    pub(super) fn new(mut events: Vec<Event>, last: Option<Event>) -> Self {
+        match last {
+            Some(only) if events.is_empty() => return Self::One([only]),
+            last => events.extend(last),
         }
+        if planted(Fault::EventsOutOfOrder) {
+            events.reverse();
+        }
+        if planted(Fault::EventsMissing) {
+            events.truncate(1);
+        }
+        Self::Others(events.into())
     }
 }
 
@@ -70,19 +78,13 @@ impl std::ops::Deref for Events {
 
 impl EventBatch {
     /// The events of the change that made `revision`.
-    pub fn new(revision: Revision, mut events: Vec<Event>) -> Self {
-        if planted(Fault::EventsOutOfOrder) {
-            events.reverse();
-        }
-        if planted(Fault::EventsMissing) {
-            events.truncate(1);
-        }
+    pub fn new(revision: Revision, events: Events) -> Self {
         let of_event = |event: &Event| {
             let old = event.old.as_ref().map_or(0, |old| u64::from(old.bytes));
             EVENT_OVERHEAD_BYTES + 2 * u64::from(event.object.bytes) + old
         };
         let bytes = EVENT_OVERHEAD_BYTES + events.iter().map(of_event).sum::<u64>();
-        Self { revision, events: events.into(), encoded: OnceLock::new(), bytes }
+        Self { revision, events, encoded: OnceLock::new(), bytes }
     }
 }
 
