@@ -87,10 +87,21 @@ impl PackedResource {
         labels: BTreeMap<String, String>,
         indices: BTreeMap<String, String>,
     ) -> Self {
+        Self::of_bytes(id, meta, [name.as_bytes(), kind.as_bytes(), payload], labels, indices)
+    }
+
+    /// Name and kind are UTF-8.
+    fn of_bytes(
+        id: ObjectId,
+        meta: Meta,
+        [name, kind, payload]: [&[u8]; 3],
+        labels: BTreeMap<String, String>,
+        indices: BTreeMap<String, String>,
+    ) -> Self {
         const LENGTH: &str = "it came in a frame of at most 4 MiB";
         let Ok([name_length @ .., 0]) = u32::try_from(name.len()).map(u32::to_le_bytes) else { panic!("{LENGTH}") };
         let text = Text {
-            bytes: [name.as_bytes(), kind.as_bytes(), payload].concat().into(),
+            bytes: [name, kind, payload].concat().into(),
             kind_length: u32::try_from(kind.len()).expect(LENGTH),
             name_length,
             tag: Tag::Text,
@@ -254,8 +265,8 @@ struct Read<'a> {
     meta: Meta,
     #[serde(borrow)]
     annotations: ReadAnnotations<'a>,
-    #[serde(borrow)]
-    kind: Cow<'a, str>,
+    #[serde(borrow, deserialize_with = "read_text")]
+    kind: Cow<'a, [u8]>,
     #[serde(borrow, deserialize_with = "readable::borrow")]
     payload: Cow<'a, [u8]>,
 }
@@ -263,17 +274,29 @@ struct Read<'a> {
 #[derive(Deserialize)]
 #[serde(rename = "Annotations")]
 struct ReadAnnotations<'a> {
-    #[serde(borrow)]
-    name: Cow<'a, str>,
+    #[serde(borrow, deserialize_with = "read_text")]
+    name: Cow<'a, [u8]>,
     labels: BTreeMap<String, String>,
     indices: BTreeMap<String, String>,
+}
+
+/// The bytes of what [`WrittenText`] wrote. That they are ASCII is seen in a fifth of the time that it takes to make a `str`.
+fn read_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'de, [u8]>, D::Error> {
+    if deserializer.is_human_readable() {
+        return String::deserialize(deserializer).map(|text| Cow::Owned(text.into_bytes()));
+    }
+    let bytes = readable::borrow(deserializer)?;
+    if !bytes.is_ascii() {
+        std::str::from_utf8(&bytes).map_err(serde::de::Error::custom)?;
+    }
+    Ok(bytes)
 }
 
 impl<'de> Deserialize<'de> for PackedResource {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Read { id, meta, annotations, kind, payload } = Read::deserialize(deserializer)?;
         let ReadAnnotations { name, labels, indices } = annotations;
-        Ok(Self::new(id, meta, (&name, &kind, &payload), labels, indices))
+        Ok(Self::of_bytes(id, meta, [&name, &kind, &payload], labels, indices))
     }
 }
 
@@ -322,6 +345,17 @@ mod tests {
                 let read: PackedResource = bincode::deserialize_from(&*encoded).unwrap();
                 assert_eq!(read, packed, "borrowing is a choice");
             }
+        }
+    }
+
+    #[test]
+    fn a_name_or_kind_that_is_not_text_is_not_read() {
+        let mut resource = Resource { kind: "dish".to_owned(), ..Resource::default() };
+        resource.annotations.name = "soup".to_owned();
+        let encoded = bincode::serialize(&PackedResource::from(resource)).unwrap();
+        for letter in *b"ph" {
+            let spoilt: Vec<_> = encoded.iter().map(|byte| if *byte == letter { 0xff } else { *byte }).collect();
+            assert!(bincode::deserialize::<PackedResource>(&spoilt).is_err());
         }
     }
 
