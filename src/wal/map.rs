@@ -28,18 +28,37 @@ impl Map {
 
     /// Copies the file's bytes from `offset` on; an error past its end.
     pub(super) fn copy(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        // SAFETY: `bytes` is borrowed mutably, and as long as it says.
+        unsafe { self.copy_to(offset, bytes.as_mut_ptr(), bytes.len()) }
+    }
+
+    /// [`Self::copy`] into memory that need not be filled with zeros first.
+    pub(super) fn to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(len);
+        // SAFETY: there is room for `len` bytes, and all of them are written before they count.
+        unsafe {
+            self.copy_to(offset, bytes.as_mut_ptr(), len)?;
+            bytes.set_len(len);
+        }
+        Ok(bytes)
+    }
+
+    /// # Safety
+    ///
+    /// `len` bytes may be written at `target`.
+    unsafe fn copy_to(&self, offset: u64, target: *mut u8, len: usize) -> io::Result<()> {
         let start = usize::try_from(offset)
             .ok()
-            .filter(|start| start.checked_add(bytes.len()).is_some_and(|end| end <= self.raw.len()));
+            .filter(|start| start.checked_add(len).is_some_and(|end| end <= self.raw.len()));
         let start = start.ok_or(io::ErrorKind::UnexpectedEof)?;
-        // SAFETY: `start + bytes.len()` lies within the map, checked above, and the map lives as long as `self`. The
-        // target is borrowed mutably and cannot lie in the map, of which no reference is ever made. The file is not
+        // SAFETY: `start + len` lies within the map, checked above, and the map lives as long as `self`. The
+        // target may be written and so cannot lie in the map, of which no reference is ever made. The file is not
         // shortened while it is mapped: only this folder opens segments, under the data directory's lock, and it only
         // removes them, which leaves mapped pages alone. The log's writer changes the file through its descriptor
         // only above the mark that readers keep below (a direct write repeats the bytes before it in its first page, unchanged);
         // the copy of a byte that changes nevertheless (recovery alone reads past the mark, and nobody writes then) would give
         // either value, and checksums judge every byte.
-        unsafe { std::ptr::copy_nonoverlapping(self.raw.as_ptr().add(start), bytes.as_mut_ptr(), bytes.len()) };
+        unsafe { std::ptr::copy_nonoverlapping(self.raw.as_ptr().add(start), target, len) };
         Ok(())
     }
 
@@ -170,7 +189,12 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &[7; 1000], 0).unwrap();
         let map = Map::new(&file, 1).unwrap();
-        let check = |offset, len| map.copy(offset, &mut vec![0; len]).is_ok();
+        let check = |offset, len| {
+            let mut bytes = vec![0; len];
+            let copied = map.copy(offset, &mut bytes).ok().map(|()| bytes);
+            assert_eq!(map.to_vec(offset, len).ok(), copied);
+            copied == Some(vec![7; len])
+        };
         assert!(check(0, 1000) && check(999, 1) && check(1000, 0));
         assert!(!check(0, 1001) && !check(1000, 1) && !check(u64::MAX, 2) && !check(1001, 0));
     }

@@ -86,11 +86,25 @@ impl Segment {
 
     /// Copies bytes of the segment. They must not be written at the same time.
     pub(super) fn copy(&self, offset: u64, bytes: &mut [u8]) -> Result<(), WalError> {
-        match &self.map {
-            Some(map) if !self.is_replayed.load(Relaxed) => map.copy(offset, bytes),
-            _ => self.file.read_at(offset, bytes),
+        match self.map() {
+            Some(map) => map.copy(offset, bytes),
+            None => self.file.read_at(offset, bytes),
         }
         .map_err(|error| WalError::of_read(&self.name, &self.path, offset, error))
+    }
+
+    /// [`Self::copy`] into memory of its own.
+    fn to_vec(&self, offset: u64, len: usize) -> Result<Vec<u8>, WalError> {
+        if let Some(map) = self.map() {
+            return map.to_vec(offset, len).map_err(|error| WalError::of_read(&self.name, &self.path, offset, error));
+        }
+        let mut bytes = vec![0; len];
+        self.copy(offset, &mut bytes).map(|()| bytes)
+    }
+
+    /// The map, as long as it is read through.
+    fn map(&self) -> Option<&Map> {
+        self.map.as_ref().filter(|_| !self.is_replayed.load(Relaxed))
     }
 
     /// Copies what the disk delivers of these bytes, never through the map. In place of the rest stands [`FILLER`], neither
@@ -128,7 +142,7 @@ impl Segment {
 
     /// Lets go of the memory that reading has mapped in; the page cache keeps the contents as long as it likes.
     pub(super) fn release(&self) {
-        if let Some(map) = self.map.as_ref().filter(|_| !self.is_replayed.load(Relaxed)) {
+        if let Some(map) = self.map() {
             map.release();
         }
     }
@@ -166,11 +180,10 @@ impl Segment {
             return Err(self.damaged(offset, "the batch is longer than the rest of the segment"));
         }
         let len = usize::try_from(end - offset).map_err(io::Error::other).doing("read", &self.path)? - BATCH_HEADER;
-        let mut payload = vec![0; len];
-        match self.copy(offset + BATCH_HEADER as u64, &mut payload) {
+        match self.to_vec(offset + BATCH_HEADER as u64, len) {
             // The readable part ends where the batch begins.
             Err(WalError::Damaged { what, .. }) => Err(self.damaged(offset, what)),
-            copied => copied.map(|()| payload),
+            copied => copied,
         }
     }
 
