@@ -13,7 +13,7 @@ use crate::sys::memory;
 use crate::types::api::Action;
 use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::log::{Command, StateHash};
-use crate::types::{Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Revision, Role, Term};
+use crate::types::{Change, Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Revision, Role, Term};
 
 /// Applies entries to the store. There is one per node: it is the only writer.
 #[derive(Debug)]
@@ -41,61 +41,80 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// The entries that follow those of the last call, for [`Applier::apply_decoded`].
-    pub fn decode(&mut self, entries: Vec<Entry>) -> Result<Decoded, ApplyError> {
-        let (mut commands, excess) = (Commands::with_capacity(entries.len()), self.excess.load(Relaxed));
-        for entry in &entries {
-            match read(entry)? {
-                (Some(Command::Change(change)), operations) => {
-                    self.counted += 1;
-                    let (guess, time) = (Revision(self.counted.wrapping_sub(excess)), change.time);
-                    let prepared = operations.into_iter().map(|operation| Prepared::new(operation, guess, time));
-                    commands.push(Some(Command::Change(change)), prepared);
-                }
-                (other, _) => commands.push(other, std::iter::empty()),
-            }
+    /// Puts the entries that follow those of the last call into `decoded`, which is new or was applied. After an error it holds
+    /// some of them.
+    pub fn decode(&mut self, entries: &[Entry], decoded: &mut Decoded) -> Result<(), ApplyError> {
+        let excess = self.excess.load(Relaxed);
+        for entry in entries {
+            self.counted += u64::from(decoded.commands.push(entry, Revision(self.counted.wrapping_sub(excess)))?);
         }
-        Ok(Decoded { entries, commands, counted: self.counted, excess: self.excess.clone() })
+        (decoded.counted, decoded.excess) = (self.counted, self.excess.clone());
+        Ok(())
     }
 }
 
-/// Entries with their commands.
-#[derive(Debug)]
+/// What a [`Decoder`] made of entries, for [`Applier::apply_decoded`].
+#[derive(Debug, Default)]
 pub struct Decoded {
-    entries: Vec<Entry>,
     commands: Commands,
     /// The [`Decoder`]'s.
     counted: u64,
     excess: Arc<AtomicU64>,
 }
 
+/// An entry that was read, without the operations of its change.
+#[derive(Debug)]
+struct Head {
+    position: Position,
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    /// A leader's first entry.
+    Nothing,
+    Command(Command),
+    Member {
+        change: MemberChange,
+        /// Raft reads its own account of the change and the store this one: whether they say the same.
+        agrees: bool,
+    },
+}
+
+impl Head {
+    const fn change(&self) -> Option<&Change> {
+        if let Content::Command(Command::Change(change)) = &self.content { Some(change) } else { None }
+    }
+}
+
 /// The commands of entries that were read and are not applied yet, in order.
 #[derive(Debug, Default)]
 struct Commands {
-    /// Changes without their operations, and how many each has.
-    heads: VecDeque<(Option<Command>, usize)>,
+    /// With the number of their operations.
+    heads: VecDeque<(Head, usize)>,
     /// In one list. If each change kept its own, glibc would cut new objects out of the many freed ones, and the remainders fit
     /// nothing: 40 bytes lost for each resource.
     operations: VecDeque<Prepared>,
 }
 
 impl Commands {
-    /// Most changes write one object and require another.
-    fn with_capacity(entries: usize) -> Self {
-        Self { heads: VecDeque::with_capacity(entries), operations: VecDeque::with_capacity(2 * entries) }
-    }
-
-    fn push(&mut self, command: Option<Command>, operations: impl ExactSizeIterator<Item = Prepared>) {
-        self.heads.push_back((command, operations.len()));
-        self.operations.extend(operations);
+    /// Adds an entry that will probably find the store at this revision; tells whether it is a change, and so may take the next.
+    fn push(&mut self, entry: &Entry, revision: Revision) -> Result<bool, ApplyError> {
+        let (head, operations) = read(entry)?;
+        let (count, is_change) = (operations.len(), head.change().is_some());
+        if let Some(change) = head.change() {
+            let guess = Revision(revision.0.wrapping_add(1));
+            for operation in operations {
+                self.operations.push_back(Prepared::new(operation, guess, change.time));
+            }
+        }
+        self.heads.push_back((head, count));
+        Ok(is_change)
     }
 
     /// Fetches into the processor's cache what the first so many will touch.
     fn fetch(&self, count: usize, state: &State) {
-        let ids = self.heads.range(..count).filter_map(|(command, _)| match command {
-            Some(Command::Change(change)) => Some(change.id),
-            _ => None,
-        });
+        let ids = self.heads.range(..count).filter_map(|(head, _)| Some(head.change()?.id));
         let operations: usize = self.heads.range(..count).map(|(_, operations)| operations).sum();
         state.fetch(ids, self.operations.range(..operations));
     }
@@ -176,8 +195,8 @@ impl Applier {
     ///
     /// When the entry is not the next one: raft and the store disagree on where they are.
     pub fn apply(&mut self, entry: &Entry) -> Result<Effect, ApplyError> {
-        let (command, operations) = read(entry)?;
-        self.carry_out(entry, command, operations.into_iter().map(Prepared::from))
+        let (head, operations) = read(entry)?;
+        Ok(self.carry_out(head, operations.into_iter().map(Prepared::from)))
     }
 
     /// [`Self::apply`] for many that follow each other, each of which `each` is called for. What several of them will touch is
@@ -192,14 +211,13 @@ impl Applier {
         let (mut entries, mut commands) = (entries.into_iter(), std::mem::take(&mut self.ahead));
         let mut together = Vec::with_capacity(most.min(entries.size_hint().0));
         loop {
-            let mut bytes = 0;
+            let (mut bytes, mut revision) = (0, self.store.revision());
             while together.len() < most
                 && bytes < AHEAD_BYTES
                 && let Some(entry) = entries.next()
             {
                 bytes += entry.data.len();
-                let (command, operations) = read(entry)?;
-                commands.push(command, operations.into_iter().map(Prepared::from));
+                revision.0 += u64::from(commands.push(entry, revision)?);
                 together.push(entry);
             }
             if together.is_empty() {
@@ -207,7 +225,10 @@ impl Applier {
                 self.ahead = commands;
                 return Ok(());
             }
-            self.carry_out_together(together.drain(..), &mut commands, &mut each)?;
+            let mut applied = together.drain(..);
+            self.carry_out_together(applied.len(), &mut commands, |effect| {
+                each(applied.next().expect("each has one effect"), effect);
+            });
         }
     }
 
@@ -216,50 +237,34 @@ impl Applier {
         Decoder { counted: self.store.revision().0, excess: Arc::default() }
     }
 
-    /// [`Self::apply_all`] for what another thread has decoded. What is left of it is best dropped there.
-    pub fn apply_decoded(&mut self, decoded: &mut Decoded) -> Result<(), ApplyError> {
-        for entries in decoded.entries.chunks(AHEAD) {
-            self.carry_out_together(entries.iter(), &mut decoded.commands, |_, _| {})?;
+    /// [`Self::apply_all`] for what another thread has decoded. Leaves it empty, with its room.
+    pub fn apply_decoded(&mut self, decoded: &mut Decoded) {
+        while !decoded.commands.heads.is_empty() {
+            self.carry_out_together(decoded.commands.heads.len().min(AHEAD), &mut decoded.commands, drop);
         }
         decoded.excess.store(decoded.counted.wrapping_sub(self.store.revision().0), Relaxed);
-        Ok(())
     }
 
-    /// Applies a few entries, whose commands are the first of `commands`.
-    fn carry_out_together<'a>(
-        &mut self,
-        entries: impl ExactSizeIterator<Item = &'a Entry>,
-        commands: &mut Commands,
-        mut each: impl FnMut(&'a Entry, Effect),
-    ) -> Result<(), ApplyError> {
-        if entries.len() > 1 {
-            self.store.view(|state| commands.fetch(entries.len(), state));
+    /// Applies the first so many of `commands`, which are few.
+    fn carry_out_together(&mut self, count: usize, commands: &mut Commands, mut each: impl FnMut(Effect)) {
+        if count > 1 {
+            self.store.view(|state| commands.fetch(count, state));
         }
-        for entry in entries {
-            let (command, count) = commands.heads.pop_front().expect("every entry was read");
-            each(entry, self.carry_out(entry, command, commands.operations.drain(..count))?);
+        for (head, operations) in commands.heads.drain(..count) {
+            each(self.carry_out(head, commands.operations.drain(..operations)));
         }
-        Ok(())
     }
 
     /// Applies an entry that was [`read`].
-    fn carry_out(
-        &mut self,
-        entry: &Entry,
-        command: Option<Command>,
-        operations: impl ExactSizeIterator<Item = Prepared>,
-    ) -> Result<Effect, ApplyError> {
-        let position = Position { term: Term(entry.term), index: Index(entry.index) };
-        match (entry.entry_type, command) {
-            (EntryType::EntryNormal, Some(command)) => Ok(self.apply_command(position, command, operations)),
-            (EntryType::EntryNormal, None) => Ok(self.write(position, |state| {
+    fn carry_out(&mut self, head: Head, operations: impl ExactSizeIterator<Item = Prepared>) -> Effect {
+        let Head { position, content } = head;
+        match content {
+            Content::Command(command) => self.apply_command(position, command, operations),
+            Content::Member { change, agrees } => self.apply_member_change(position, change, agrees),
+            Content::Nothing => self.write(position, |state| {
                 state.advance(position);
                 (Effect::None, None)
-            })),
-            (EntryType::EntryConfChange, _) => self.apply_member_change(position, &entry.data),
-            (EntryType::EntryConfChangeV2, _) => {
-                Err(ApplyError::NotUnderstood { index: position.index, what: "a joint membership change" })
-            }
+            }),
         }
     }
 
@@ -293,18 +298,10 @@ impl Applier {
         if position.index >= self.watched_from { self.store.write(write) } else { self.store.write_unwatched(write) }
     }
 
-    fn apply_member_change(&self, position: Position, payload: &[u8]) -> Result<Effect, ApplyError> {
-        let index = position.index;
-        let mut outer = ConfChange::default();
-        if outer.merge_from_bytes(payload).is_err() {
-            return Err(ApplyError::Undecodable { index, source: DecodeError::Malformed });
-        }
-        let change: MemberChange = envelope::decode(&outer.context, MAX_FRAME_BYTES)
-            .map_err(|source| ApplyError::Undecodable { index, source })?;
-        Ok(self.write(position, |state| {
+    fn apply_member_change(&self, position: Position, change: MemberChange, agrees: bool) -> Effect {
+        self.write(position, |state| {
             state.advance(position);
-            // Raft reads the outer account and the store the inner one: they must say the same.
-            if !agree(&outer, &change) {
+            if !agrees {
                 return (Effect::Member { change, accepted: false }, None);
             }
             let leaves = match change {
@@ -314,26 +311,37 @@ impl Applier {
             let accepted = state.apply_member_change(&change);
             let events = leaves.filter(|_| accepted).and_then(|node| state.mark_leaving(node, position));
             (Effect::Member { change, accepted }, events)
-        }))
+        })
     }
 }
 
-/// The command of an entry, which a leader's first entry and membership changes do not have; and apart from it its operations.
-fn read(entry: &Entry) -> Result<(Option<Command>, Vec<Operation>), ApplyError> {
-    if entry.entry_type != EntryType::EntryNormal || entry.data.is_empty() {
-        return Ok((None, Vec::new()));
-    }
-    let index = Index(entry.index);
-    let mut command = super::decode(&entry.data).map_err(|source| ApplyError::Undecodable { index, source })?;
-    let operations = match &mut command {
-        Command::Change(change) => std::mem::take(&mut change.operations),
+/// What an entry says, and apart from it the operations of its change.
+fn read(entry: &Entry) -> Result<(Head, Vec<Operation>), ApplyError> {
+    let position = Position { term: Term(entry.term), index: Index(entry.index) };
+    let undecodable = |source| ApplyError::Undecodable { index: position.index, source };
+    let mut content = match entry.entry_type {
+        EntryType::EntryNormal if entry.data.is_empty() => Content::Nothing,
+        EntryType::EntryNormal => Content::Command(super::decode(&entry.data).map_err(undecodable)?),
+        EntryType::EntryConfChange => read_member_change(&entry.data).map_err(undecodable)?,
+        EntryType::EntryConfChangeV2 => {
+            return Err(ApplyError::NotUnderstood { index: position.index, what: "a joint membership change" });
+        }
+    };
+    let operations = match &mut content {
+        Content::Command(Command::Change(change)) => std::mem::take(&mut change.operations),
         _ => Vec::new(),
     };
     if operations.iter().any(|operation| matches!(operation, Operation::Create(_))) {
         // Of what is written over as much is given back.
         memory::grown(entry.data.len());
     }
-    Ok((Some(command), operations))
+    Ok((Head { position, content }, operations))
+}
+
+fn read_member_change(payload: &[u8]) -> Result<Content, DecodeError> {
+    let outer = ConfChange::parse_from_bytes(payload).map_err(|_| DecodeError::Malformed)?;
+    let change = envelope::decode(&outer.context, MAX_FRAME_BYTES)?;
+    Ok(Content::Member { agrees: agree(&outer, &change), change })
 }
 
 /// The node that an event took away something from.
@@ -364,7 +372,7 @@ fn agree(outer: &ConfChange, change: &MemberChange) -> bool {
 pub(super) mod tests {
     use super::*;
     use crate::types::object::{Config, MembershipState, Node};
-    use crate::types::{Change, ChangeId, Kind, Lineage, NodeId, ObjectId, RaftId, Refusal, Revision, Timestamp};
+    use crate::types::{ChangeId, Kind, Lineage, NodeId, ObjectId, RaftId, Refusal, Revision, Timestamp};
 
     pub fn applier() -> Applier {
         Applier::new(Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 1 << 20)))
@@ -437,7 +445,9 @@ pub(super) mod tests {
         assert!(together.store().view(State::is_out_of_cache));
         together.apply_all(entries[200..210].iter().chain([&entry(212, vec![0xff])]), |_, _| {}).unwrap_err();
         together.apply_all(&entries[200..400], |_, effect| effects.push(effect)).unwrap();
-        together.apply_decoded(&mut together.decoder().decode(entries[400..].to_vec()).unwrap()).unwrap();
+        let mut decoded = Decoded::default();
+        together.decoder().decode(&entries[400..], &mut decoded).unwrap();
+        together.apply_decoded(&mut decoded);
         assert_eq!(effects, expected[..400]);
         assert_eq!(together.store().view(State::hash), singly.store().view(State::hash));
     }
@@ -449,9 +459,10 @@ pub(super) mod tests {
             (2..).zip(["a", "b", "A", "c", "d", "e"]).map(|(index, name)| create(index, name)).collect();
         let (mut singly, mut replayed) = (applier(), applier());
         entries.iter().for_each(|entry| drop(singly.apply(entry).unwrap()));
-        let mut decoder = replayed.decoder();
+        let (mut decoder, mut decoded) = (replayed.decoder(), Decoded::default());
         for part in entries.chunks(4) {
-            replayed.apply_decoded(&mut decoder.decode(part.to_vec()).unwrap()).unwrap();
+            decoder.decode(part, &mut decoded).unwrap();
+            replayed.apply_decoded(&mut decoded);
             assert_eq!(decoder.counted - decoder.excess.load(Relaxed), replayed.store().revision().0);
         }
         assert_eq!(replayed.store().view(State::hash), singly.store().view(State::recompute_hash));

@@ -55,6 +55,7 @@
 //! | numbered names as neighbours in the index | kept: a start with a million of them 7 % sooner in four pairs, less than they differ; nothing sure in a swarm |
 //! | the operations of what is read ahead in one list; half of a leaf that splits joined to the leaf before, which also makes loading in two rounds needless | kept: 3.8 and 2.1 MB less with 100,000 resources, by a walk through the allocator's pieces; the same rate in fourteen pairs |
 //! | a radix tree of ids for each state of nodes and tasks, where one B-tree held all relations | kept: creating a node 16 % less, the median of seven pairs (`cargo bench --bench store`) |
+//! | what creates will store made and hashed before the store is locked, as in a replay; a name's key computed once; a table in each branch where bits were counted; a Bloom filter in the head of each chain of remembered changes; no list for one event | kept, measured together: 128 clients 7.7 % (± 2.5) and 3.1 % (± 1.9) more creates, in 24 and 40 pairs of runs in turn |
 //!
 //! Starting with a million changes behind the last snapshot, each a new resource of 256 bytes, is mostly this work (the README has
 //! the times). What shortens it:
@@ -62,15 +63,17 @@
 //! - No digests of remembered changes that leave again, and no events that the watch ring would have no room for.
 //! - The map for objects and names. Before it, what was created waited in hash maps and went into `imbl`'s trees in order when the
 //!   log had ended; without that, and with the map, a start takes 3.26 s where it took 3.47 (means of three, in turn).
-//! - A thread that reads, opens and decodes ahead, and frees what it allocated: 2.2 s where 2.9 to 3.2 stand
-//!   without it. An earlier attempt at one had given nothing, and transparent huge pages give 5 % at most.
+//! - A thread that decodes ahead: 2.2 s where 2.9 to 3.2 stand without it.
 //! - That thread also makes and hashes what creates will store, under the revisions that it guesses ([`Decoder`]): a tenth less in
-//!   three pairs, and both threads are about equally busy.
-//! - That thread also opens the log, which so is read and unsealed once (`raft`, recover); and a key whose leaf has room is put
+//!   three pairs.
+//! - The log is replayed while it is opened, and so read and unsealed once (`raft`, recover); and a key whose leaf has room is put
 //!   there by a loop that asks one branch whether it belongs. From the disk 3.37 s before, 3.03 with the first, 2.76 with both
 //!   (medians of five in turn on a 2 GHz Xeon).
-//! - Not done: huge pages for the trees (`GLIBC_TUNABLES=glibc.malloc.hugetlb=1`) gave a seventh there, but only the environment
-//!   can ask for them.
+//! - A third thread that reads and unseals, so that two processors idle for 0.4 s where they did for 0.7; no entry comes to the one that
+//!   applies; buffers go round; and the last row above. 13 % (± 1.4) together, with both builds running by turns of 150 ms, which
+//!   takes the host's moods out. Queues of 4 or 24, parts of 32 KiB, and 64 or 128 entries fetched ahead make no difference.
+//! - Not done: huge pages (`GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.top_pad=67108864`) give a tenth more, but only the
+//!   environment or unsafe code can ask for them.
 //!
 //! Not here: whether an entry is committed (`raft`); what a change may do (`store`); recovery, which feeds the same
 //! entries to the same [`Applier`] before its thread runs.

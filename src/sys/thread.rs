@@ -1,5 +1,6 @@
 //! Threads as values: named, joined with a deadline, and fatal when they panic.
 
+use std::mem::replace;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
@@ -48,36 +49,36 @@ pub fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> std
     })
 }
 
-/// Calls `each` for every item that `make` hands over, up to its first error, and gives what both came to. `make` runs a few items
-/// ahead on another thread, if one can be had, and learns by `false` that no more are taken. It also drops them: memory is given
-/// back fastest where it was taken.
-pub fn pipe<T: Send, R: Send, E>(
+/// Items of a [`pipe`] that wait: enough for either side to go on while the other waits for its processor. Their memory is free
+/// afterwards, but seldom given back to the kernel.
+const PIPE_ITEMS: usize = 8;
+
+/// Calls `each` for every item that `make` hands over, until it says `false`. Gives what `make` came to, and whether `each` never
+/// said so. `make` runs a few items ahead on another thread, if one can be had, and learns by `false` that no more are taken. In the
+/// place of an item that it hands over it finds a new one, or one as `each` left it, to use its room again.
+pub fn pipe<T: Send + Default, R: Send>(
     name: &str,
-    mut make: impl FnMut(&mut dyn FnMut(T) -> bool) -> R + Send,
-    mut each: impl FnMut(&mut T) -> Result<(), E>,
-) -> (R, Result<(), E>) {
-    /// Enough for either to go on while the other waits for the disk, or for its processor.
-    const AHEAD: usize = 24;
+    mut make: impl FnMut(&mut dyn FnMut(&mut T) -> bool) -> R + Send,
+    mut each: impl FnMut(&mut T) -> bool,
+) -> (R, bool) {
     let piped = std::thread::scope(|scope| {
-        let ((made, waiting), (used, spent), make) = (bounded(AHEAD), bounded(AHEAD + 2), &mut make);
-        let make = move || make(&mut |item| made.send(item).map(|()| spent.try_iter().for_each(drop)).is_ok());
+        let ((made, waiting), (used, spent), make) = (bounded(PIPE_ITEMS), bounded(PIPE_ITEMS + 2), &mut make);
+        let make = move || make(&mut |item| made.send(replace(item, spent.try_recv().unwrap_or_default())).is_ok());
         let maker = std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, make).ok()?;
-        let taken = waiting.iter().try_for_each(|mut item| {
-            each(&mut item)?;
+        let taken = waiting.iter().all(|mut item| {
+            let taken = each(&mut item);
             // The last few find nobody there any more.
             let _ = used.try_send(item);
-            Ok(())
+            taken
         });
         drop(waiting);
         Some((maker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), taken))
     });
     piped.unwrap_or_else(|| {
-        let mut taken = Ok(());
-        let made = make(&mut |mut item| {
-            if taken.is_ok() {
-                taken = each(&mut item);
-            }
-            taken.is_ok()
+        let mut taken = true;
+        let made = make(&mut |item| {
+            taken = taken && each(item);
+            taken
         });
         (made, taken)
     })
@@ -123,16 +124,29 @@ mod tests {
             let mut taken = 0;
             let results = pipe(
                 "test",
-                |give| (0..count).all(give),
+                |give| (0..count).all(|mut item| give(&mut item)),
                 |item| {
                     assert_eq!(*item, taken);
                     taken += 1;
-                    if *item == not_taken { Err("not taken") } else { Ok(()) }
+                    *item != not_taken
                 },
             );
             (results, taken)
         };
-        assert_eq!(check(100, 100), ((true, Ok(())), 100));
-        assert_eq!(check(u64::MAX, 50), ((false, Err("not taken")), 51));
+        assert_eq!(check(100, 100), ((true, true), 100));
+        assert_eq!(check(u64::MAX, 50), ((false, false), 51));
+    }
+
+    #[test]
+    fn a_pipe_gives_used_items_back_so_that_few_are_made() {
+        let make = |give: &mut dyn FnMut(&mut u64) -> bool| {
+            let mut uses = 0;
+            (0..1000).filter(|_| give(&mut uses) && uses == 0).count()
+        };
+        let (new, _) = pipe("test", make, |uses| {
+            *uses += 1;
+            true
+        });
+        assert!(new <= PIPE_ITEMS + 2, "{new}");
     }
 }

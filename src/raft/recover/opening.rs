@@ -10,7 +10,7 @@ use std::sync::Arc;
 use ::raft::eraftpb::Entry;
 
 use super::Snapshots;
-use crate::apply::Applier;
+use crate::apply::{Applier, Decoded};
 use crate::store::{State, Store};
 use crate::sys::thread;
 use crate::types::{Index, Position, Term};
@@ -36,17 +36,26 @@ pub(super) fn open(
     let snapshot = state.applied();
     let mut applier = Applier::new(Arc::new(Store::new(state, ring_bytes)));
     let (mut decoder, mut committed) = (applier.decoder(), Committed::after(snapshot));
-    let (opened, applied) = applier.replay(wal::committed_at_least(disk.as_ref(), dir), |applier| {
-        let read = |give: &mut dyn FnMut(_) -> bool| {
-            let mut decode = |entries| decoder.decode(entries).is_ok_and(&mut *give);
-            let opened = Wal::open_reading(disk.clone(), dir, keys, options, |it| committed.take(it, &mut decode));
-            committed.hand_over(&mut decode);
-            opened
-        };
-        thread::pipe("replay", read, |decoded| applier.apply_decoded(decoded))
+    // Three stages, none of which takes half of the time: two processors are both busy, whichever is dearest here.
+    let mut read = |mut give: &mut dyn FnMut(&mut Vec<Entry>) -> bool| {
+        let opened = Wal::open_reading(disk.clone(), dir, keys, options, |it| committed.take(it, &mut give));
+        committed.hand_over(&mut give);
+        opened
+    };
+    let decode = |give: &mut dyn FnMut(&mut Decoded) -> bool| {
+        let mut decoded = Decoded::default();
+        thread::pipe("replay-read", &mut read, |entries| {
+            decoder.decode(entries, &mut decoded).is_ok() && give(&mut decoded)
+        })
+    };
+    let ((opened, is_decoded), _) = applier.replay(wal::committed_at_least(disk.as_ref(), dir), |applier| {
+        thread::pipe("replay-decode", decode, |decoded| {
+            applier.apply_decoded(decoded);
+            true
+        })
     });
     let (wal, recovered) = opened?;
-    let is_won = applied.is_ok()
+    let is_won = is_decoded
         && !committed.is_lost
         && recovered.snapshot.as_ref().is_some_and(|recorded| recorded.position == snapshot)
         && applier.store().view(State::applied).index <= recovered.hard_state.commit.max(snapshot.index);
@@ -79,7 +88,7 @@ impl Committed {
     }
 
     /// Takes the next record. `give` gets entries when there are enough, and says whether it could use them.
-    fn take(&mut self, record: Record, give: &mut impl FnMut(Vec<Entry>) -> bool) {
+    fn take(&mut self, record: Record, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
         match record {
             _ if self.is_lost => {}
             Record::Entry(entry) if entry.index == self.last.index.0 + 1 + self.waiting.len() as u64 => {
@@ -103,7 +112,7 @@ impl Committed {
         self.waiting.retain(|entry| entry.index < from.0);
     }
 
-    fn commit(&mut self, entry: Entry, give: &mut impl FnMut(Vec<Entry>) -> bool) {
+    fn commit(&mut self, entry: Entry, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
         // The snapshot is not of this log then, and the store would take it for a broken invariant.
         self.is_lost |= Term(entry.term) < self.last.term;
         self.last = Position { term: Term(entry.term), index: Index(entry.index) };
@@ -114,10 +123,9 @@ impl Committed {
         }
     }
 
-    fn hand_over(&mut self, give: &mut impl FnMut(Vec<Entry>) -> bool) {
-        let next = Vec::with_capacity(self.ready.capacity());
-        let entries = std::mem::replace(&mut self.ready, next);
-        self.is_lost = self.is_lost || !give(entries);
+    fn hand_over(&mut self, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
+        self.is_lost = self.is_lost || !give(&mut self.ready);
+        self.ready.clear();
         self.bytes = 0;
     }
 }
