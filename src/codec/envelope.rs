@@ -4,6 +4,7 @@
 //! bytes. An enum that gets another variant at its end has not changed so: what was written before is read as before.
 
 use bincode::Options;
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -12,16 +13,29 @@ use super::DecodeError;
 /// The version that every envelope is written with today.
 pub const VERSION: u8 = 1;
 
+/// Enough for most requests, answers and objects.
+const USUAL_BYTES: usize = 512;
+
 fn options() -> impl Options {
     bincode::DefaultOptions::new().with_fixint_encoding().with_little_endian()
 }
 
 /// Encodes `value` under [`VERSION`].
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    // Enough for most requests, answers and objects, so that the buffer need not grow.
-    let mut bytes = Vec::with_capacity(512);
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
     encode_into(value, &mut bytes);
     bytes
+}
+
+/// [`encode`] for what is sent. Most of it takes one allocation, where `Bytes` of a vector with room to spare take two.
+pub fn encode_to_send<T: Serialize>(value: &T) -> Bytes {
+    let mut bytes = [VERSION; USUAL_BYTES];
+    let mut room = &mut bytes[1..];
+    if options().serialize_into(&mut room, value).is_err() {
+        return encode(value).into();
+    }
+    let length = USUAL_BYTES - room.len();
+    Bytes::copy_from_slice(&bytes[..length])
 }
 
 /// Appends `value` under [`VERSION`] to `bytes`.
@@ -50,6 +64,13 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, Deco
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_sent_is_encoded_alike_whatever_its_length() {
+        for value in (0..2 * USUAL_BYTES).map(|length| ("x".repeat(length), 7_u32)) {
+            assert_eq!(encode_to_send(&value), encode(&value));
+        }
+    }
 
     #[test]
     fn hostile_bytes_are_errors() {

@@ -358,7 +358,7 @@ const fn is_between_managers(call: Call) -> bool {
 
 /// Encodes an answer.
 pub fn encode(answer: &Answer) -> Bytes {
-    envelope::encode(answer).into()
+    envelope::encode_to_send(answer)
 }
 
 fn decode<T: serde::de::DeserializeOwned>(request: &Incoming) -> Result<T, Status> {

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
+use crate::codec::envelope;
 use crate::net::requests::Step;
 use crate::store::{State, Store, Stored};
-use crate::types::api::{Answer, ChangeReport, Filter, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
+use crate::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
 use crate::types::error::{Code, Status};
 use crate::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
 
@@ -31,10 +34,7 @@ pub(super) fn decide(store: &Store, asked: &Query, confirmed: bool, context: &Co
     if !local && !asked.stale && !confirmed {
         return Step::Barrier;
     }
-    match answer(store, &asked.what, context) {
-        Ok(answer) => Step::Answer(encode(&answer)),
-        Err(status) => Step::Refuse(status),
-    }
+    answer(store, &asked.what, context).map_or_else(Step::Refuse, Step::Answer)
 }
 
 /// This manager has no state yet.
@@ -45,16 +45,17 @@ pub(super) fn not_joined() -> Status {
 
 /// One thing is found under the lock: that takes less than cloning the state, and a clone makes the writer copy its way to
 /// what it changes next. A page of a list is made from a clone, so that the writer does not wait for it.
-fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Answer, Status> {
+fn answer(store: &Store, what: &QueryKind, context: &Context) -> Result<Bytes, Status> {
     match what {
         QueryKind::Inspect(kind, reference) => {
-            store.view(|state| find(state, *kind, reference)).map(|stored| show(&stored))
+            let stored = store.view(|state| find(state, *kind, reference))?;
+            Ok(envelope::encode_to_send(&ObjectAnswer(&redact::shown(&stored.object))))
         }
         QueryKind::Token(_) | QueryKind::Change(..) | QueryKind::UnlockKey => {
-            store.view(|state| query(state, what, context))
+            store.view(|state| query(state, what, context)).map(|answer| encode(&answer))
         }
         QueryKind::Status | QueryKind::Members | QueryKind::Raft | QueryKind::List(..) | QueryKind::RootCa => {
-            query(&store.snapshot(), what, context)
+            query(&store.snapshot(), what, context).map(|answer| encode(&answer))
         }
     }
 }

@@ -3,6 +3,8 @@
 //! Secrets, tokens and the cluster are written as whitelists: the copies name every field, so that a field added to them does not
 //! compile until somebody has decided here whether people may see it.
 
+use std::borrow::Cow;
+
 use crate::types::Object;
 use crate::types::object::{
     CaSettings, Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation, Runtime, Secret, SecretSpec, Sensitive,
@@ -11,7 +13,12 @@ use crate::types::object::{
 
 /// A copy of `object` without anything that must stay inside the managers.
 pub fn redact(object: &Object) -> Object {
-    match object {
+    shown(object).into_owned()
+}
+
+/// [`redact`] without a copy of what has nothing to hide.
+pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
+    Cow::Owned(match object {
         Object::Secret(secret) => redact_secret(secret).into(),
         Object::Cluster(cluster) => Object::Cluster(Box::new(redact_cluster(cluster))),
         Object::Service(service) => {
@@ -33,8 +40,8 @@ pub fn redact(object: &Object) -> Object {
         | Object::Config(_)
         | Object::Extension(_)
         | Object::Resource(_)
-        | Object::Volume(_) => object.clone(),
-    }
+        | Object::Volume(_) => return Cow::Borrowed(object),
+    })
 }
 
 /// Whether the swarm made the object for itself: such objects are in no list and no watch.

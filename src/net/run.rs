@@ -162,7 +162,7 @@ const READING: Duration = Duration::from_millis(50);
 /// Completions taken in one turn.
 const COMPLETIONS: usize = 8192;
 /// Commands of one event that room is kept for.
-const COMMANDS_KEPT: usize = 16;
+const COMMANDS_KEPT: usize = 256;
 
 /// Wakes the loop, once for many.
 #[derive(Debug)]

@@ -58,6 +58,7 @@
 //! | while the log grows fast, no snapshot before it is twice the objects: a state that grows gets one at the end, not one at every tripling | kept: snapshots were 7 % of the machine while 150,000 resources were made, and with 600,000 a start takes 1.7 s from the log and from a snapshot alike |
 //! | the same at any rate | a follower that missed those catches up in 4.6 s instead of 2.5, and a damaged log has no snapshot to fall back on: thrown out |
 //! | the sockets of 64 local callers read before the first of their requests is looked at, so that no system call comes between those | 128 writers and 128 readers within 2 and 3 %, in thirty pairs: thrown out |
+//! | an object that hides nothing encoded for a reader without a copy; an answer in one allocation; room kept for the answers of a whole round | kept: 128 readers 7.7 % (± 2.7) more, in forty pairs |
 //! | the tail of a lone write, by a trace of the scheduler | p99 0.7 to 1.0 ms on a quiet host, 1.0 to 1.8 about when the next segment is filled (`wal`). Slower writes come in bursts that hold up any thread, also while both processors idle: nothing changed |
 //!
 //! Not here: disk (`wal`), sockets (`net`), what an entry means (`apply`).

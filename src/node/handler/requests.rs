@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Effects of one event that room is kept for.
-const EFFECTS_KEPT: usize = 16;
+/// Effects of one event that room is kept for: a round of reads ends with an answer for each caller.
+const EFFECTS_KEPT: usize = 256;
 
 impl NodeHandler {
     /// A request from a socket, this node's own or another's.

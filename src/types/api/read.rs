@@ -153,6 +153,16 @@ pub enum Answer {
     },
 }
 
+/// Is written as [`Answer::Object`] is, of an object that need not be copied for it.
+#[derive(Debug)]
+pub(crate) struct ObjectAnswer<'a>(pub &'a Object);
+
+impl Serialize for ObjectAnswer<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_variant("Answer", 6, "Object", self.0)
+    }
+}
+
 /// What became of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeReport {
