@@ -46,7 +46,7 @@
 //! | zeros written little by little; in one go they halved the rate of three managers on one disk for 150 ms in every segment | kept: the same mean rate, p99 8.0 ms instead of 9.7 |
 //! | a trace of what the zeros cost | 128 clients write 3 % less while a segment is filled, which is half of the time: not worth a format without them |
 //! | every other segment checked and unsealed by a second thread when the log is opened | 500 MB in 0.56 s instead of 0.70 to 0.98; gave way to a replay during the opening, see `apply` |
-//! | a batch copied out of the map into memory that was not zeroed first | kept: the thread that reads a log spent 550 samples on the copy where it spent 840 on both |
+//! | a batch copied out of the map into memory that was not zeroed first | kept: 3.0 and 4.6 % of a start in two profiles, where zeros and copy took 3.7 in one; so nothing sure |
 //! | no disk at all (tmpfs), to see what is left to gain here | 128 clients 14 % more, in twelve pairs |
 //!
 //! # Invariants

@@ -280,7 +280,7 @@ struct ReadAnnotations<'a> {
     indices: BTreeMap<String, String>,
 }
 
-/// The bytes of what [`WrittenText`] wrote. That they are ASCII is seen in a fifth of the time that it takes to make a `str`.
+/// The bytes of what [`WrittenText`] wrote. That they are ASCII is seen sooner than a `str` is made of them.
 fn read_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'de, [u8]>, D::Error> {
     if deserializer.is_human_readable() {
         return String::deserialize(deserializer).map(|text| Cow::Owned(text.into_bytes()));
