@@ -33,8 +33,8 @@ use crate::sys::metrics::{Histogram, Metrics};
 use crate::sys::queue::Sender;
 use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::api::{
-    Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, ResolveAddress, SetAddressRequest,
-    SnapshotRequest,
+    Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, Query, ResolveAddress,
+    SetAddressRequest, SnapshotRequest,
 };
 use crate::types::{
     Caller, ClusterId, Code, Index, Lineage, Member, NodeId, Position, RaftId, Revision, Role, Standing, Status,
@@ -58,7 +58,7 @@ use snapshots::Fetching;
 const SETTLING: Duration = Duration::from_millis(1500);
 /// The node's own calls have tokens from here on; the requests machine's are below.
 const OWN: u64 = 1 << 63;
-/// What raft and links say is read again for a request after this.
+/// What raft and links say is read again for a request after this, and for every one that asks for just that.
 const FRESH: Duration = Duration::from_millis(20);
 /// A manager that turned this node away and has not been heard of since is not news for longer.
 const REFUSAL_LASTS: Duration = Duration::from_secs(60);

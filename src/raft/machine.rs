@@ -695,6 +695,17 @@ impl Machine {
             disk: self.disk.clone(),
         }
     }
+
+    /// Brings the log indexes of an earlier [`Self::report`] up to date, which takes no allocation.
+    pub fn update_indexes(&self, report: &mut Report) {
+        let (raft, log) = (&self.node.raft, self.node.store());
+        (report.commit, report.applied) = (Index(raft.raft_log.committed), self.applied);
+        (report.first, report.last) = (log.first(), Index(log.last_index().unwrap_or(0)));
+        (report.snapshot, report.log_bytes) = (log.snapshot_mark().position.index, self.log_bytes);
+        for shown in &mut report.progress {
+            shown.matched = raft.prs().get(shown.raft_id.0).map_or(shown.matched, |progress| Index(progress.matched));
+        }
+    }
 }
 
 /// Names the entry before an append's first one. raft-rs puts entries into an append for the same member that still waits

@@ -216,7 +216,7 @@ impl Handle {
         self.internal(Input::Event(event));
     }
 
-    /// The report as of the last tick or change of leadership.
+    /// The report: its log indexes as of the last turn, the rest as of the last tick or change of leadership.
     pub fn report(&self) -> Report {
         lock(&self.shared.report).clone()
     }
@@ -458,8 +458,11 @@ impl Raft {
             let announced = effects.leadership.is_some() || effects.peers.is_some();
             *lock(&self.inbox.shared.durable) = self.machine.durable();
             *lock(&self.inbox.shared.mark) = self.machine.last_mark();
+            // Before anybody hears of this turn: who was told of an entry finds it in the report.
             if ticked || announced {
                 self.publish(now);
+            } else {
+                self.machine.update_indexes(&mut lock(&self.inbox.shared.report));
             }
             self.carry_out(effects);
             self.turn_events.add(events as u64);

@@ -1,6 +1,24 @@
 //! Reading and writing through any manager.
 
+use std::time::Duration;
+
+use skep::types::api::{Answer, QueryKind, Write};
+
 use super::swarm::Swarm;
+
+#[test]
+fn a_managers_report_has_every_write_that_it_has_acknowledged() {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    let swarm = Swarm::of(1);
+    let (mut client, mut before) = (swarm.managers[0].client(), 0);
+    for number in 0..50 {
+        let write = Write::CreateConfig { name: format!("c{number}"), labels: Default::default(), data: vec![1] };
+        client.write(write, PATIENCE).unwrap();
+        let Answer::Raft(report) = client.query(QueryKind::Raft, true, PATIENCE).unwrap() else { panic!("no report") };
+        assert!(report.last >= report.commit && report.commit.0 > before, "after {before}: {report:?}");
+        before = report.commit.0;
+    }
+}
 
 #[test]
 fn what_is_written_through_one_follower_is_read_through_another() {

@@ -70,11 +70,6 @@ fn a_leader_that_is_cut_off_one_way_stops_and_comes_back_as_a_follower() {
     ]);
 }
 
-fn number(manager: &Manager, key: &str) -> u64 {
-    let report = manager.json(&["raft", "status"]);
-    report[key].as_u64().unwrap_or_else(|| panic!("{key}: {report}"))
-}
-
 /// Configs that take about a MiB, which no compression makes less.
 #[track_caller]
 fn write_noise(manager: &Manager, name: &str) {
@@ -107,23 +102,21 @@ fn is_undisturbed(swarm: &Swarm, network: &Network, round: u32) -> bool {
     let leader = swarm.leader();
     let away = swarm.followers()[0];
     let others: Vec<usize> = (0..3).filter(|&place| place != away).collect();
-    let (manager, behind) = (&swarm.managers[leader], number(&swarm.managers[away], "last"));
-    let term = number(&swarm.managers[away], "term");
+    let term = swarm.managers[away].raft_number("term");
     network.split(&[away], &others);
-    write_noise(manager, &format!("noise-{round}"));
-    eventually("the others drop what it lacks", || (number(manager, "first") > behind + 1).then_some(()));
+    swarm.managers[leader].outrun(|leader| write_noise(leader, &format!("noise-{round}")));
     // It has missed its leader for some election timeouts by then, and asked in vain whether it may stand.
     let away = &swarm.managers[away];
     eventually("it misses the leader", || {
         let status = away.status()?;
         (status["state"] == "no leader" && status["reachable"] == 1).then_some(())
     });
-    assert_eq!(number(away, "term"), term, "it raised its term alone");
+    assert_eq!(away.raft_number("term"), term, "it raised its term alone");
     let said = away.log_length();
     network.heal();
     eventually("it catches up", || away.log_since(said).contains("fetched a snapshot").then_some(()));
     swarm.converge();
-    swarm.leader() == leader && number(away, "term") == term
+    swarm.leader() == leader && away.raft_number("term") == term
 }
 
 #[test]
@@ -133,12 +126,8 @@ fn a_snapshot_is_fetched_over_connections_that_end_again_and_again() {
     swarm.converge();
     let leader = swarm.leader();
     let away = swarm.followers()[0];
-    let behind = number(&swarm.managers[away], "last");
     swarm.managers[away].kill();
-    write_noise(&swarm.managers[leader], "noise");
-    eventually("the others drop what it lacks", || {
-        (number(&swarm.managers[leader], "first") > behind + 1).then_some(())
-    });
+    swarm.managers[leader].outrun(|leader| write_noise(leader, "noise"));
     let before = swarm.managers[away].log_length();
     for place in (0..3).filter(|&place| place != away) {
         network.cut_after(place, away, 300 << 10);

@@ -277,13 +277,12 @@ fn a_torn_last_write_that_nobody_relies_on_is_cut_off_and_kept_aside() {
     for &place in &others {
         swarm.managers[place].signal(Signal::STOP);
     }
-    let last = |manager: &Manager| manager.json(&["raft", "status"])["last"].as_u64().unwrap();
-    let before = last(&swarm.managers[leader]);
+    let before = swarm.managers[leader].raft_number("last");
     let arguments = ["config", "create", "unheard", "-", "--timeout", "300ms"];
     let ended = swarm.managers[leader].skep_with_input(&[7; 5000], &arguments);
     assert_eq!(ended.code, Some(6), "{ended:?}");
     assert!(ended.stderr.contains("--change-id "), "{ended:?}");
-    eventually("it is in the log", || (last(&swarm.managers[leader]) > before).then_some(()));
+    eventually("it is in the log", || (swarm.managers[leader].raft_number("last") > before).then_some(()));
     swarm.managers[leader].kill();
     tear(&swarm.managers[leader]);
     for &place in &others {

@@ -1,10 +1,6 @@
 //! Snapshots: written, compacted behind, sent to those who need them.
 
-use super::swarm::{Manager, Swarm, eventually};
-
-fn raft(manager: &Manager) -> serde_json::Value {
-    manager.json(&["raft", "status"])
-}
+use super::swarm::{Manager, Swarm};
 
 fn number(value: &serde_json::Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_else(|| panic!("{key}: {value}"))
@@ -22,19 +18,15 @@ fn write_kib(manager: &Manager, name: &str, kib: usize) {
 fn the_log_is_compacted_and_managers_that_lack_its_beginning_get_a_snapshot() {
     let mut swarm = Swarm::of(3);
     swarm.managers[0].skep(&["cluster", "update", "--snapshot-bytes", "64KiB", "--keep-bytes", "64KiB"]).ok();
-    let first = number(&raft(&swarm.managers[0]), "snapshot");
+    let first = swarm.managers[0].raft_number("snapshot");
 
     // One is away while the others go on.
     let away = swarm.followers()[0];
     swarm.converge();
-    let behind = number(&raft(&swarm.managers[away]), "last");
     swarm.managers[away].kill();
     let leader = swarm.leader();
-    write_kib(&swarm.managers[leader], "away", 1536);
-    eventually("a snapshot is written and the log before it dropped", || {
-        let report = raft(&swarm.managers[leader]);
-        (number(&report, "snapshot") > first && number(&report, "first") > behind + 1).then_some(())
-    });
+    swarm.managers[leader].outrun(|leader| write_kib(leader, "away", 1536));
+    assert!(swarm.managers[leader].raft_number("snapshot") > first);
     let before = swarm.managers[away].log_length();
     swarm.managers[away].start();
     swarm.votes(away);

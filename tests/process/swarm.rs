@@ -321,6 +321,23 @@ impl Manager {
         self.skep(&[arguments, &["--json"]].concat()).json()
     }
 
+    /// A number of `skep raft status`.
+    #[track_caller]
+    pub fn raft_number(&self, key: &str) -> u64 {
+        let report = self.json(&["raft", "status"]);
+        report[key].as_u64().unwrap_or_else(|| panic!("{key}: {report}"))
+    }
+
+    /// Lets `write` write until this leader has dropped entries that a follower, which is dead or cut off by now, cannot have.
+    ///
+    /// How far that follower was before it went says too little: a leader also writes by itself.
+    #[track_caller]
+    pub fn outrun(&self, write: impl FnOnce(&Self)) {
+        let lacked = self.raft_number("last") + 1;
+        write(self);
+        eventually("the leader drops what the follower lacks", || (self.raft_number("first") > lacked).then_some(()));
+    }
+
     /// A config with this name, made through this manager; its id.
     #[track_caller]
     pub fn create_config(&self, name: &str, data: &[u8]) -> String {

@@ -20,6 +20,10 @@ impl NodeHandler {
             }
             return;
         }
+        if request.call == Call::Query && Query::is_for_report(&request.body) {
+            // It must not say less than the caller knows from an earlier answer.
+            self.refreshed = None;
+        }
         if self.leadership.leader.is_none() && self.refreshed.is_none_or(|at| now.since(at) >= FRESH) {
             // Who is refused is told how long there has been no leader.
             self.announce(now, out);
