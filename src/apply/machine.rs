@@ -1,19 +1,15 @@
 //! One committed entry at a time, in log order, into the store.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use protobuf::Message as _;
-use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use raft::eraftpb::Entry;
 
-use crate::codec::{DecodeError, envelope};
+use super::read::{Commands, Content, Decoded, Decoder, Head, read};
+use crate::codec::DecodeError;
 use crate::store::{Event, EventBatch, Prepared, State, Store};
-use crate::sys::memory;
 use crate::types::api::Action;
-use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::log::{Command, StateHash};
-use crate::types::{Change, Index, MemberChange, NodeId, Object, Operation, Outcome, Position, Revision, Role, Term};
+use crate::types::{Index, MemberChange, NodeId, Object, Outcome, Position, Role};
 
 /// Applies entries to the store. There is one per node: it is the only writer.
 #[derive(Debug)]
@@ -30,95 +26,6 @@ pub struct Applier {
 const AHEAD: usize = 32;
 /// The most bytes of them, but for the last one's.
 const AHEAD_BYTES: usize = 256 << 10;
-
-/// Reads the entries of a replay on another thread, and does there what it can of the applier's work.
-#[derive(Debug)]
-pub struct Decoder {
-    /// The revision after what was read, if every change took one.
-    counted: u64,
-    /// By how much that was too high when the applier looked last.
-    excess: Arc<AtomicU64>,
-}
-
-impl Decoder {
-    /// Puts the entries that follow those of the last call into `decoded`, which is new or was applied. After an error it holds
-    /// some of them.
-    pub fn decode(&mut self, entries: &[Entry], decoded: &mut Decoded) -> Result<(), ApplyError> {
-        let excess = self.excess.load(Relaxed);
-        for entry in entries {
-            self.counted += u64::from(decoded.commands.push(entry, Revision(self.counted.wrapping_sub(excess)))?);
-        }
-        (decoded.counted, decoded.excess) = (self.counted, self.excess.clone());
-        Ok(())
-    }
-}
-
-/// What a [`Decoder`] made of entries, for [`Applier::apply_decoded`].
-#[derive(Debug, Default)]
-pub struct Decoded {
-    commands: Commands,
-    /// The [`Decoder`]'s.
-    counted: u64,
-    excess: Arc<AtomicU64>,
-}
-
-/// An entry that was read, without the operations of its change.
-#[derive(Debug)]
-struct Head {
-    position: Position,
-    content: Content,
-}
-
-#[derive(Debug)]
-enum Content {
-    /// A leader's first entry.
-    Nothing,
-    Command(Command),
-    Member {
-        change: MemberChange,
-        /// Raft reads its own account of the change and the store this one: whether they say the same.
-        agrees: bool,
-    },
-}
-
-impl Head {
-    const fn change(&self) -> Option<&Change> {
-        if let Content::Command(Command::Change(change)) = &self.content { Some(change) } else { None }
-    }
-}
-
-/// The commands of entries that were read and are not applied yet, in order.
-#[derive(Debug, Default)]
-struct Commands {
-    /// With the number of their operations.
-    heads: VecDeque<(Head, usize)>,
-    /// In one list. If each change kept its own, glibc would cut new objects out of the many freed ones, and the remainders fit
-    /// nothing: 40 bytes lost for each resource.
-    operations: VecDeque<Prepared>,
-}
-
-impl Commands {
-    /// Adds an entry that will probably find the store at this revision; tells whether it is a change, and so may take the next.
-    fn push(&mut self, entry: &Entry, revision: Revision) -> Result<bool, ApplyError> {
-        let (head, operations) = read(entry)?;
-        let (count, is_change) = (operations.len(), head.change().is_some());
-        if let Some(change) = head.change() {
-            let guess = Revision(revision.0.wrapping_add(1));
-            for operation in operations {
-                self.operations.push_back(Prepared::new(operation, guess, change.time));
-            }
-        }
-        self.heads.push_back((head, count));
-        Ok(is_change)
-    }
-
-    /// Fetches into the processor's cache what the first so many will touch.
-    fn fetch(&self, count: usize, state: &State) {
-        let ids = self.heads.range(..count).filter_map(|(head, _)| Some(head.change()?.id));
-        let operations: usize = self.heads.range(..count).map(|(_, operations)| operations).sum();
-        state.fetch(ids, self.operations.range(..operations));
-    }
-}
 
 /// What an entry did.
 #[derive(Clone, Debug, PartialEq)]
@@ -234,15 +141,15 @@ impl Applier {
 
     /// For the entries after the last one applied.
     pub fn decoder(&self) -> Decoder {
-        Decoder { counted: self.store.revision().0, excess: Arc::default() }
+        Decoder::after(self.store.revision())
     }
 
     /// [`Self::apply_all`] for what another thread has decoded. Leaves it empty, with its room.
     pub fn apply_decoded(&mut self, decoded: &mut Decoded) {
-        while !decoded.commands.heads.is_empty() {
-            self.carry_out_together(decoded.commands.heads.len().min(AHEAD), &mut decoded.commands, drop);
+        while let count @ 1.. = decoded.commands.heads.len().min(AHEAD) {
+            self.carry_out_together(count, &mut decoded.commands, drop);
         }
-        decoded.excess.store(decoded.counted.wrapping_sub(self.store.revision().0), Relaxed);
+        decoded.led_to(self.store.revision());
     }
 
     /// Applies the first so many of `commands`, which are few.
@@ -315,35 +222,6 @@ impl Applier {
     }
 }
 
-/// What an entry says, and apart from it the operations of its change.
-fn read(entry: &Entry) -> Result<(Head, Vec<Operation>), ApplyError> {
-    let position = Position { term: Term(entry.term), index: Index(entry.index) };
-    let undecodable = |source| ApplyError::Undecodable { index: position.index, source };
-    let mut content = match entry.entry_type {
-        EntryType::EntryNormal if entry.data.is_empty() => Content::Nothing,
-        EntryType::EntryNormal => Content::Command(super::decode(&entry.data).map_err(undecodable)?),
-        EntryType::EntryConfChange => read_member_change(&entry.data).map_err(undecodable)?,
-        EntryType::EntryConfChangeV2 => {
-            return Err(ApplyError::NotUnderstood { index: position.index, what: "a joint membership change" });
-        }
-    };
-    let operations = match &mut content {
-        Content::Command(Command::Change(change)) => std::mem::take(&mut change.operations),
-        _ => Vec::new(),
-    };
-    if operations.iter().any(|operation| matches!(operation, Operation::Create(_))) {
-        // Of what is written over as much is given back.
-        memory::grown(entry.data.len());
-    }
-    Ok((Head { position, content }, operations))
-}
-
-fn read_member_change(payload: &[u8]) -> Result<Content, DecodeError> {
-    let outer = ConfChange::parse_from_bytes(payload).map_err(|_| DecodeError::Malformed)?;
-    let change = envelope::decode(&outer.context, MAX_FRAME_BYTES)?;
-    Ok(Content::Member { agrees: agree(&outer, &change), change })
-}
-
 /// The node that an event took away something from.
 fn gone(event: &Event) -> Option<NodeId> {
     let Object::Node(node) = &event.object.object else { return None };
@@ -357,22 +235,16 @@ fn gone(event: &Event) -> Option<NodeId> {
     is_gone.then_some(node.id)
 }
 
-/// Whether raft's own account of a membership change says what ours says.
-fn agree(outer: &ConfChange, change: &MemberChange) -> bool {
-    let (kind, raft_id) = match change {
-        MemberChange::AddLearner { raft_id, .. } => (ConfChangeType::AddLearnerNode, raft_id),
-        MemberChange::Promote { raft_id } => (ConfChangeType::AddNode, raft_id),
-        MemberChange::Remove { raft_id } | MemberChange::Leave { raft_id } => (ConfChangeType::RemoveNode, raft_id),
-    };
-    outer.change_type == kind && outer.node_id == raft_id.0
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub(super) mod tests {
+    use protobuf::Message as _;
+    use raft::eraftpb::{ConfChange, ConfChangeType, EntryType};
+
     use super::*;
+    use crate::codec::envelope;
     use crate::types::object::{Config, MembershipState, Node};
-    use crate::types::{ChangeId, Kind, Lineage, NodeId, ObjectId, RaftId, Refusal, Revision, Timestamp};
+    use crate::types::{Change, ChangeId, Kind, Lineage, ObjectId, Operation, RaftId, Refusal, Revision, Timestamp};
 
     pub fn applier() -> Applier {
         Applier::new(Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 1 << 20)))
@@ -450,22 +322,6 @@ pub(super) mod tests {
         together.apply_decoded(&mut decoded);
         assert_eq!(effects, expected[..400]);
         assert_eq!(together.store().view(State::hash), singly.store().view(State::hash));
-    }
-
-    #[test]
-    fn a_refusal_spoils_the_guesses_of_a_decoder_for_a_while_and_nothing_else() {
-        // The third is refused.
-        let entries: Vec<_> =
-            (2..).zip(["a", "b", "A", "c", "d", "e"]).map(|(index, name)| create(index, name)).collect();
-        let (mut singly, mut replayed) = (applier(), applier());
-        entries.iter().for_each(|entry| drop(singly.apply(entry).unwrap()));
-        let (mut decoder, mut decoded) = (replayed.decoder(), Decoded::default());
-        for part in entries.chunks(4) {
-            decoder.decode(part, &mut decoded).unwrap();
-            replayed.apply_decoded(&mut decoded);
-            assert_eq!(decoder.counted - decoder.excess.load(Relaxed), replayed.store().revision().0);
-        }
-        assert_eq!(replayed.store().view(State::hash), singly.store().view(State::recompute_hash));
     }
 
     #[test]

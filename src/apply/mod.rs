@@ -79,9 +79,11 @@
 //! entries to the same [`Applier`] before its thread runs.
 
 mod machine;
+mod read;
 mod run;
 
-pub use machine::{Applier, ApplyError, Decoded, Decoder, Effect};
+pub use machine::{Applier, ApplyError, Effect};
+pub use read::{Decoded, Decoder};
 pub use run::{Handle, Progress, Request, Work, spawn};
 
 use crate::codec::{DecodeError, envelope};

@@ -1,0 +1,182 @@
+//! Log entries read into commands, ahead of their turn and perhaps on another thread. Nothing here changes a store.
+//!
+//! What a create will store carries the revision that its change takes, which is known only once the changes before it are judged.
+//! It is made here under the guess that none of them is refused; where that was wrong, the store makes it again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+
+use super::ApplyError;
+use crate::codec::{DecodeError, envelope};
+use crate::store::{Prepared, State};
+use crate::sys::memory;
+use crate::types::limits::MAX_FRAME_BYTES;
+use crate::types::log::Command;
+use crate::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
+
+/// Reads the entries of a replay on another thread, and does there what it can of the applier's work.
+#[derive(Debug)]
+pub struct Decoder {
+    /// The revision after what was read, if every change took one.
+    counted: u64,
+    /// By how much that was too high when the applier looked last.
+    excess: Arc<AtomicU64>,
+}
+
+impl Decoder {
+    /// For the entries that follow a state of this revision.
+    pub(super) fn after(revision: Revision) -> Self {
+        Self { counted: revision.0, excess: Arc::default() }
+    }
+
+    /// Puts the entries that follow those of the last call into `decoded`, which is new or was applied. After an error it holds
+    /// some of them.
+    pub fn decode(&mut self, entries: &[Entry], decoded: &mut Decoded) -> Result<(), ApplyError> {
+        let excess = self.excess.load(Relaxed);
+        for entry in entries {
+            self.counted += u64::from(decoded.commands.push(entry, Revision(self.counted.wrapping_sub(excess)))?);
+        }
+        (decoded.counted, decoded.excess) = (self.counted, self.excess.clone());
+        Ok(())
+    }
+}
+
+/// What a [`Decoder`] made of entries, for [`Applier::apply_decoded`](super::Applier::apply_decoded).
+#[derive(Debug, Default)]
+pub struct Decoded {
+    pub(super) commands: Commands,
+    /// The [`Decoder`]'s.
+    counted: u64,
+    excess: Arc<AtomicU64>,
+}
+
+impl Decoded {
+    /// All of it is applied, and the store has this revision: the decoder corrects its guesses by that.
+    pub(super) fn led_to(&self, revision: Revision) {
+        self.excess.store(self.counted.wrapping_sub(revision.0), Relaxed);
+    }
+}
+
+/// An entry that was read, without the operations of its change.
+#[derive(Debug)]
+pub(super) struct Head {
+    pub(super) position: Position,
+    pub(super) content: Content,
+}
+
+#[derive(Debug)]
+pub(super) enum Content {
+    /// A leader's first entry.
+    Nothing,
+    Command(Command),
+    Member {
+        change: MemberChange,
+        /// Raft reads its own account of the change and the store this one: whether they say the same.
+        agrees: bool,
+    },
+}
+
+impl Head {
+    const fn change(&self) -> Option<&Change> {
+        if let Content::Command(Command::Change(change)) = &self.content { Some(change) } else { None }
+    }
+}
+
+/// The commands of entries that were read and are not applied yet, in order.
+#[derive(Debug, Default)]
+pub(super) struct Commands {
+    /// With the number of their operations.
+    pub(super) heads: VecDeque<(Head, usize)>,
+    /// In one list. If each change kept its own, glibc would cut new objects out of the many freed ones, and the remainders fit
+    /// nothing: 40 bytes lost for each resource.
+    pub(super) operations: VecDeque<Prepared>,
+}
+
+impl Commands {
+    /// Adds an entry that will probably find the store at this revision; tells whether it is a change, and so may take the next.
+    pub(super) fn push(&mut self, entry: &Entry, revision: Revision) -> Result<bool, ApplyError> {
+        let (head, operations) = read(entry)?;
+        let (count, is_change) = (operations.len(), head.change().is_some());
+        if let Some(change) = head.change() {
+            let guess = Revision(revision.0.wrapping_add(1));
+            for operation in operations {
+                self.operations.push_back(Prepared::new(operation, guess, change.time));
+            }
+        }
+        self.heads.push_back((head, count));
+        Ok(is_change)
+    }
+
+    /// Fetches into the processor's cache what the first so many will touch.
+    pub(super) fn fetch(&self, count: usize, state: &State) {
+        let ids = self.heads.range(..count).filter_map(|(head, _)| Some(head.change()?.id));
+        let operations: usize = self.heads.range(..count).map(|(_, operations)| operations).sum();
+        state.fetch(ids, self.operations.range(..operations));
+    }
+}
+
+/// What an entry says, and apart from it the operations of its change.
+pub(super) fn read(entry: &Entry) -> Result<(Head, Vec<Operation>), ApplyError> {
+    let position = Position { term: Term(entry.term), index: Index(entry.index) };
+    let undecodable = |source| ApplyError::Undecodable { index: position.index, source };
+    let mut content = match entry.entry_type {
+        EntryType::EntryNormal if entry.data.is_empty() => Content::Nothing,
+        EntryType::EntryNormal => Content::Command(super::decode(&entry.data).map_err(undecodable)?),
+        EntryType::EntryConfChange => read_member_change(&entry.data).map_err(undecodable)?,
+        EntryType::EntryConfChangeV2 => {
+            return Err(ApplyError::NotUnderstood { index: position.index, what: "a joint membership change" });
+        }
+    };
+    let operations = match &mut content {
+        Content::Command(Command::Change(change)) => std::mem::take(&mut change.operations),
+        _ => Vec::new(),
+    };
+    if operations.iter().any(|operation| matches!(operation, Operation::Create(_))) {
+        // Of what is written over as much is given back.
+        memory::grown(entry.data.len());
+    }
+    Ok((Head { position, content }, operations))
+}
+
+fn read_member_change(payload: &[u8]) -> Result<Content, DecodeError> {
+    let outer = ConfChange::parse_from_bytes(payload).map_err(|_| DecodeError::Malformed)?;
+    let change = envelope::decode(&outer.context, MAX_FRAME_BYTES)?;
+    Ok(Content::Member { agrees: agree(&outer, &change), change })
+}
+
+/// Whether raft's own account of a membership change says what ours says.
+fn agree(outer: &ConfChange, change: &MemberChange) -> bool {
+    let (kind, raft_id) = match change {
+        MemberChange::AddLearner { raft_id, .. } => (ConfChangeType::AddLearnerNode, raft_id),
+        MemberChange::Promote { raft_id } => (ConfChangeType::AddNode, raft_id),
+        MemberChange::Remove { raft_id } | MemberChange::Leave { raft_id } => (ConfChangeType::RemoveNode, raft_id),
+    };
+    outer.change_type == kind && outer.node_id == raft_id.0
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::super::machine::tests::{applier, create};
+    use super::*;
+
+    #[test]
+    fn a_refusal_spoils_the_guesses_of_a_decoder_for_a_while_and_nothing_else() {
+        // The third is refused.
+        let entries: Vec<_> =
+            (2..).zip(["a", "b", "A", "c", "d", "e"]).map(|(index, name)| create(index, name)).collect();
+        let (mut singly, mut replayed) = (applier(), applier());
+        entries.iter().for_each(|entry| drop(singly.apply(entry).unwrap()));
+        let (mut decoder, mut decoded) = (replayed.decoder(), Decoded::default());
+        for part in entries.chunks(4) {
+            decoder.decode(part, &mut decoded).unwrap();
+            replayed.apply_decoded(&mut decoded);
+            assert_eq!(decoder.counted - decoder.excess.load(Relaxed), replayed.store().revision().0);
+        }
+        assert_eq!(replayed.store().view(State::hash), singly.store().view(State::recompute_hash));
+    }
+}
