@@ -375,10 +375,13 @@ impl Running {
                     turn.installed = true;
                 }
                 ApplyJob::Entries(entries) => {
-                    for (entry, token) in entries {
-                        let mut judged = None;
-                        let roles = self.applier.store().view(|state| state.cluster().map(|_| state.clone()));
-                        match self.applier.apply(&entry)? {
+                    let (store, mut tokens) = (self.applier.store().clone(), entries.iter().map(|(_, token)| *token));
+                    let with_roles = |state: &State| state.cluster().map(|_| state.clone());
+                    let mut roles = store.view(with_roles);
+                    // As a manager does it, with what creates will store made ahead.
+                    self.applier.apply_all(entries.iter().map(|(entry, _)| entry), |entry, effect| {
+                        let (mut judged, token) = (None, tokens.next().flatten());
+                        match effect {
                             Effect::Outcome(outcome) => {
                                 judged = Some(outcome.clone());
                                 turn.outcomes.extend(token.map(|token| (token, outcome)));
@@ -389,12 +392,11 @@ impl Running {
                             Effect::Mark(mark) => turn.applied.mark = Some(mark),
                             Effect::None | Effect::Address => {}
                         }
-                        if let Some(before) = roles {
-                            self.applier.store().view(|after| check_step(&before, after, id));
+                        if let Some(before) = std::mem::replace(&mut roles, store.view(with_roles)) {
+                            store.view(|after| check_step(&before, after, id));
                         }
-                        let hash = self.applier.store().view(State::hash);
-                        turn.log.push((entry, hash, judged));
-                    }
+                        turn.log.push((entry.clone(), store.view(State::hash), judged));
+                    })?;
                 }
             }
         }
