@@ -74,14 +74,20 @@ pub fn pipe<T: Send + Default, R: Send>(
         drop(waiting);
         Some((maker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), taken))
     });
-    piped.unwrap_or_else(|| {
-        let mut taken = true;
-        let made = make(&mut |item| {
-            taken = taken && each(item);
-            taken
-        });
-        (made, taken)
-    })
+    piped.unwrap_or_else(|| unpiped(make, each))
+}
+
+/// [`pipe`] on one thread.
+fn unpiped<T, R>(
+    mut make: impl FnMut(&mut dyn FnMut(&mut T) -> bool) -> R,
+    mut each: impl FnMut(&mut T) -> bool,
+) -> (R, bool) {
+    let mut taken = true;
+    let made = make(&mut |item| {
+        taken = taken && each(item);
+        taken
+    });
+    (made, taken)
 }
 
 /// Ends the process: what this node would do next could not be trusted.
@@ -120,21 +126,21 @@ mod tests {
 
     #[test]
     fn a_pipe_keeps_the_order_and_tells_the_maker_when_no_more_is_taken() {
-        let check = |count: u64, not_taken: u64| {
-            let mut taken = 0;
-            let results = pipe(
-                "test",
-                |give| (0..count).all(|mut item| give(&mut item)),
-                |item| {
+        for has_thread in [true, false] {
+            let check = |count: u64, not_taken: u64| {
+                let mut taken = 0;
+                let make = |give: &mut dyn FnMut(&mut u64) -> bool| (0..count).all(|mut item| give(&mut item));
+                let each = |item: &mut u64| {
                     assert_eq!(*item, taken);
                     taken += 1;
                     *item != not_taken
-                },
-            );
-            (results, taken)
-        };
-        assert_eq!(check(100, 100), ((true, true), 100));
-        assert_eq!(check(u64::MAX, 50), ((false, false), 51));
+                };
+                let results = if has_thread { pipe("test", make, each) } else { unpiped(make, each) };
+                (results, taken)
+            };
+            assert_eq!(check(100, 100), ((true, true), 100));
+            assert_eq!(check(u64::MAX, 50), ((false, false), 51));
+        }
     }
 
     #[test]
