@@ -162,3 +162,35 @@ fn change(state: &State, id: ChangeId, after: Revision) -> ChangeReport {
         Some(Outcome::Forgotten) | None => ChangeReport::Forgotten,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::envelope::encode;
+    use crate::types::Object;
+    use crate::types::object::Config;
+
+    #[test]
+    fn the_first_bytes_of_a_query_tell_reports_and_lists_from_the_rest() {
+        for (what, is_report, is_list) in [
+            (QueryKind::Status, true, false),
+            (QueryKind::Members, true, false),
+            (QueryKind::Raft, true, false),
+            (QueryKind::List(Kind::Node, Filter::default(), None), false, true),
+            (QueryKind::Inspect(Kind::Node, "one".into()), false, false),
+            (QueryKind::UnlockKey, false, false),
+        ] {
+            for stale in [false, true] {
+                let bytes = encode(&Query { stale, what: what.clone() });
+                assert_eq!(Query::is_for_report(&bytes), is_report, "{what:?}");
+                assert_eq!(Query::list_is_stale(&bytes), is_list.then_some(stale), "{what:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_borrowed_object_is_written_as_the_answer_that_owns_it() {
+        let object = Object::from(Config::default());
+        assert_eq!(encode(&ObjectAnswer(&object)), encode(&Answer::Object(Box::new(object))));
+    }
+}

@@ -458,7 +458,7 @@ impl Raft {
             let announced = effects.leadership.is_some() || effects.peers.is_some();
             *lock(&self.inbox.shared.durable) = self.machine.durable();
             *lock(&self.inbox.shared.mark) = self.machine.last_mark();
-            // Before anybody hears of this turn: who was told of an entry finds it in the report.
+            // Before anything of this turn leaves: no entry is sent or applied that the report lacks.
             if ticked || announced {
                 self.publish(now);
             } else {

@@ -21,7 +21,7 @@ impl NodeHandler {
             return;
         }
         if request.call == Call::Query && Query::is_for_report(&request.body) {
-            // It must not say less than the caller knows from an earlier answer.
+            // A script that has just written asks the leader how far the log is.
             self.refreshed = None;
         }
         if self.leadership.leader.is_none() && self.refreshed.is_none_or(|at| now.since(at) >= FRESH) {
