@@ -417,8 +417,12 @@ fn no_secret_is_in_anything_that_a_run_prints_logs_serves_or_writes_down() {
         let folders = [manager.dir.clone(), manager.dir.join("raft"), manager.dir.join("pki")];
         for entry in folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap()).flatten() {
             if entry.file_type().unwrap().is_file() && entry.file_name() != "node.key" {
+                let mut bytes = match std::fs::read(entry.path()) {
+                    // The manager runs, and removes what an old key has sealed.
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                    read => read.unwrap(),
+                };
                 // No secret holds a zero byte, and a segment is full of them.
-                let mut bytes = std::fs::read(entry.path()).unwrap();
                 bytes.retain(|byte| *byte != 0);
                 said.push((entry.path().display().to_string(), bytes));
             }

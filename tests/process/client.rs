@@ -7,7 +7,7 @@ use skep::types::api::{Answer, QueryKind, Write};
 use super::swarm::Swarm;
 
 #[test]
-fn a_managers_report_has_every_write_that_it_has_acknowledged() {
+fn a_leaders_report_has_every_write_that_it_has_acknowledged() {
     const PATIENCE: Duration = Duration::from_secs(30);
     let swarm = Swarm::of(1);
     let (mut client, mut before) = (swarm.managers[0].client(), 0);
@@ -102,6 +102,7 @@ fn a_manager_cut_off_from_the_others_answers_stale_reads_and_refuses_the_rest_at
             swarm.managers[place].start();
         }
     }
+    swarm.votes(survivor);
     let names = swarm.managers[survivor].json(&["config", "ls", "--timeout", "30s"]);
     assert_eq!(names.as_array().unwrap().len(), 1, "{names}");
 }

@@ -97,7 +97,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
     eventually("it hands over", || {
         swarm.managers[0].log_since(before).contains("handing leadership over").then_some(())
     });
-    assert_ne!(swarm.leader(), 0);
+    eventually("another one leads", || (swarm.leader() != 0).then_some(()));
     writers.wait_for(200);
     // Not even a crash on the full disk loses what it has.
     swarm.managers[0].kill();

@@ -104,7 +104,11 @@ fn is_undisturbed(swarm: &Swarm, network: &Network, round: u32) -> bool {
     let others: Vec<usize> = (0..3).filter(|&place| place != away).collect();
     let term = swarm.managers[away].raft_number("term");
     network.split(&[away], &others);
-    swarm.managers[leader].outrun(|leader| write_noise(leader, &format!("noise-{round}")));
+    swarm.managers[leader].outrun(|leader| {
+        write_noise(leader, &format!("noise-{round}"));
+        // By itself the next one is due only after twice the size of the last.
+        leader.skep(&["raft", "snapshot"]).ok();
+    });
     // It has missed its leader for some election timeouts by then, and asked in vain whether it may stand.
     let away = &swarm.managers[away];
     eventually("it misses the leader", || {

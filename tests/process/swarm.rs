@@ -403,6 +403,8 @@ impl Swarm {
         for _ in 0..count {
             swarm.join(|_| {});
         }
+        // So that any of them can be asked what it knows itself.
+        swarm.converge();
         swarm
     }
 
@@ -457,7 +459,7 @@ impl Swarm {
         path.display().to_string()
     }
 
-    /// Waits until a manager leads or follows, and has what was committed when this was called.
+    /// Waits until a manager leads, or follows a leader that it knows. It may still be behind: see [`Self::converge`].
     #[track_caller]
     pub fn votes(&self, place: usize) {
         let manager = &self.managers[place];
@@ -504,15 +506,21 @@ impl Swarm {
     /// Waits until all that run have applied the same log, and compares their stores object by object.
     #[track_caller]
     pub fn converge(&self) -> Vec<Object> {
-        eventually("the managers have applied the same", || {
+        let common_place = || {
             let applied: Option<Vec<(Value, Value)>> = self
                 .running()
                 .map(|manager| manager.status().map(|status| (status["applied"].clone(), status["revision"].clone())))
                 .collect();
-            let applied = applied?;
-            applied.iter().all(|each| *each == applied[0]).then_some(())
+            applied.filter(|applied| applied.iter().all(|each| *each == applied[0]))
+        };
+        let stores = eventually("the managers have applied the same", || {
+            let before = common_place()?;
+            let stores: Vec<_> = self.running().map(|manager| (&manager.name, manager.everything())).collect();
+            // Managers also write by themselves: a difference counts only if nothing came in between.
+            let are_equal = stores.iter().all(|(_, store)| *store == stores[0].1);
+            (are_equal || common_place()? == before).then_some(stores)
         });
-        let mut stores = self.running().map(|manager| (manager.name.clone(), manager.everything()));
+        let mut stores = stores.into_iter();
         let (first, store) = stores.next().expect("a manager runs");
         for (name, other) in stores {
             let differs = store.iter().zip(&other).find(|(one, other)| one != other);
