@@ -14,7 +14,7 @@ use super::locksmith::Needed;
 use super::manager::{Manager, Running};
 use super::open::{Opened, lineage, open_log, segment_bytes};
 use super::outlet::{Completion, Post};
-use super::pace::Pace;
+use super::pace::{Pace, Writing};
 use super::sockets::Sockets;
 use super::start::{describe, internal};
 use super::stop::{StopCell, Stopped};
@@ -188,7 +188,7 @@ impl<'a> Starter<'a> {
             self.raft.clone(),
             &self.metrics,
             dir.path().join("peers.json"),
-            Pace::of_writing(self.file.profile),
+            Writing::of(self.file.profile),
         )
         .map_err(internal)?;
         let (transfer, transfer_thread) = snapshots::spawn_transfer(

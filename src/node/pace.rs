@@ -2,18 +2,22 @@
 //!
 //! A transfer is bounded by its receiver's credit already, but on a small board even that much takes the disk, the
 //! processor and the line from heartbeats and from the log. Writing one's own snapshot takes the disk from the log
-//! everywhere, and is in no hurry. A token bucket; it reads no clock.
+//! everywhere, and is seldom in a hurry ([`Writing`]). A token bucket; it reads no clock.
 
 use std::time::Duration;
 
 use crate::sys::time::Instant;
+use crate::types::api::RaftReport;
 use crate::types::object::Profile;
+use crate::types::{Index, MemberRole};
 
 const MIB: u64 = 1 << 20;
 /// What may be sent at once after a pause, as a part of a second.
 const BURST: u64 = 20;
 /// Sending begins again once so much may be sent: a wake-up for every byte would cost more than it saves.
 const QUANTUM: u64 = 256 << 10;
+/// Nobody writes, if the log has not grown for so long and all of it is committed.
+const QUIET: Duration = Duration::from_millis(100);
 
 /// A bucket that fills by the clock and is emptied by what is sent.
 #[derive(Debug)]
@@ -33,8 +37,8 @@ impl Pace {
         })
     }
 
-    /// The pace at which a manager writes a snapshot of its own.
-    pub const fn of_writing(profile: Profile) -> Self {
+    /// The pace at which a manager writes a snapshot of its own beside its other work.
+    const fn of_writing(profile: Profile) -> Self {
         Self::new(match profile {
             Profile::Lan | Profile::Wan => 64 * MIB,
             Profile::Sdcard => 8 * MIB,
@@ -84,9 +88,80 @@ impl Pace {
     }
 }
 
+/// Chooses the pace for each chunk of a manager's own snapshot.
+///
+/// A new member takes no snapshot that was made before it came, so it waits until the leader has written one. That goes as fast as
+/// it may be sent, but only while nobody writes: with a million objects the wait is 2 s instead of 6, and the p99 of writes would
+/// be two to six times what it was.
+#[derive(Debug)]
+pub struct Writing {
+    leisure: Pace,
+    hurry: Pace,
+    /// Where the log ends, and since when that is known.
+    last: (Index, Instant),
+}
+
+impl Writing {
+    /// A profile's paces.
+    pub fn of(profile: Profile) -> Self {
+        Self { leisure: Pace::of_writing(profile), hurry: Pace::of(profile), last: Default::default() }
+    }
+
+    /// The pace for the next chunk, by what raft says now.
+    pub fn pace(&mut self, now: Instant, report: &RaftReport) -> &mut Pace {
+        // A log also stands still while all writers wait for a slow disk.
+        if report.last != self.last.0 || report.commit < report.last {
+            self.last = (report.last, now);
+        }
+        if now.since(self.last.1) >= QUIET && has_newcomer(report) { &mut self.hurry } else { &mut self.leisure }
+    }
+}
+
+/// Whether this manager leads, and a learner that it reaches has nothing yet.
+fn has_newcomer(report: &RaftReport) -> bool {
+    let has_nothing = |id| report.progress.iter().any(|progress| progress.raft_id == id && progress.matched.0 == 0);
+    let mut learners = report.members.iter().filter(|member| member.role == MemberRole::Learner);
+    learners.any(|learner| has_nothing(learner.raft_id) && report.reachable.contains(&learner.node_id))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::api::Progress;
+    use crate::types::{Member, NodeId, RaftId};
+
+    #[test]
+    fn a_snapshot_is_hurried_only_for_a_newcomer_and_while_nobody_writes() {
+        let (raft_id, node_id) = (RaftId(2), NodeId(2));
+        let awaited = RaftReport {
+            last: Index(9),
+            commit: Index(9),
+            members: vec![Member { raft_id, node_id, addr: "b:1".into(), role: MemberRole::Learner }],
+            progress: vec![Progress {
+                raft_id,
+                matched: Index(0),
+                state: "probe".into(),
+                heard_ms: Default::default(),
+            }],
+            reachable: vec![node_id],
+            ..super::super::assemble::empty_report()
+        };
+        let is_hurried = |pause: Duration, change: fn(&mut RaftReport)| {
+            let (mut writing, mut report) = (Writing::of(Profile::Lan), awaited.clone());
+            let now = Instant::from_nanos(1_000_000_000);
+            writing.pace(now, &report);
+            change(&mut report);
+            writing.pace(now + pause, &report).bytes_per_s == Pace::of(Profile::Lan).bytes_per_s
+        };
+        assert!(is_hurried(QUIET, |_| {}));
+        assert!(!is_hurried(QUIET / 2, |_| {}));
+        assert!(!is_hurried(QUIET, |report| (report.last, report.commit) = (Index(10), Index(10))));
+        assert!(!is_hurried(QUIET, |report| report.commit = Index(8)));
+        assert!(!is_hurried(QUIET, |report| report.reachable.clear()));
+        assert!(!is_hurried(QUIET, |report| report.progress.clear()));
+        assert!(!is_hurried(QUIET, |report| report.progress[0].matched = Index(3)));
+        assert!(!is_hurried(QUIET, |report| report.members[0].role = MemberRole::Voter));
+    }
 
     /// Sends as fast as it may for so long; bytes sent, and how often the sender woke.
     fn send_for(mut pace: Pace, seconds: u64) -> (u64, u64) {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::outlet::Completion;
-use super::pace::Pace;
+use super::pace::{Pace, Writing};
 use crate::net::handler::StreamId;
 use crate::net::run::NetHandle;
 use crate::raft::recover::Snapshots;
@@ -91,7 +91,7 @@ pub fn spawn_writer(
     raft: Handle,
     metrics: &Metrics,
     peers_file: PathBuf,
-    mut pace: Pace,
+    mut paces: Writing,
 ) -> io::Result<(Sender<Job>, Thread)> {
     let (sender, inbox) = bounded(4, metrics.queue("snapshot"));
     let seconds = metrics.histogram("skep_snapshot_seconds");
@@ -127,6 +127,7 @@ pub fn spawn_writer(
             let begin = monotonic();
             let wait = |bytes: usize| {
                 let mut now = monotonic();
+                let pace = paces.pace(now, &raft.report());
                 while !pace.has_room(now, bytes as u64) {
                     std::thread::sleep(pace.ready_at(now).since(now));
                     now = monotonic();
