@@ -58,48 +58,68 @@
 //!
 //! # Layers
 //!
-//! A folder may name only folders above it in this table; `tests/layers.rs` reads it and fails on an upward import.
+//! The folders stand in seven groups. A folder may name only folders above it in this table; `tests/layers.rs` reads the
+//! table and fails on an upward import. A group is a directory and not a module: `src/consensus/raft` is `skep::raft`, so
+//! that paths and log targets do not depend on the grouping.
 //!
 //! | folder | charter |
 //! |---|---|
-//! | `sys` | the only door to time, randomness, threads, queues, metrics, and files that a simulated disk must see |
-//! | `types` | the nouns: ids, revisions, the eleven object kinds, changes, requests, limits; plain serde data |
-//! | `codec` | bytes: frames, versioned envelopes with size limits, Raft messages |
-//! | `pki` | keys, certificates, tokens, sealing: pure functions of bytes, time and entropy |
-//! | `wal` | the log and snapshot files; knows index and term, not contents |
-//! | `store` | tables, indexes, read snapshots, transactions, watch |
-//! | `apply` | committed entries to store; deterministic, exactly once, the one writer |
-//! | `term` | the services of a leader: what each is told and may ask for |
-//! | `backup` | the file that holds a whole swarm: written as a stream, sealed, checked |
-//! | `raft` | agreement: tikv/raft-rs wrapped in a machine; membership, proposals, reads, snapshots |
-//! | `net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
-//! | `client` | a blocking caller for the command line, for joining, and for embedders |
-//! | `control` | the service behind the command line: validation, changes, queries, redaction |
-//! | `ca` | the service that hands out the root certificate and signs nodes' requests |
-//! | `roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
-//! | `dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
-//! | `agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
+//! | `base/sys` | the only door to time, randomness, threads, queues, metrics, and files that a simulated disk must see |
+//! | `base/types` | the nouns: ids, revisions, the eleven object kinds, changes, requests, limits; plain serde data |
+//! | `base/codec` | bytes: frames, versioned envelopes with size limits, Raft messages |
+//! | `base/pki` | keys, certificates, tokens, sealing: pure functions of bytes, time and entropy |
+//! | `consensus/wal` | the log and snapshot files; knows index and term, not contents |
+//! | `consensus/store` | tables, indexes, read snapshots, transactions, watch |
+//! | `consensus/apply` | committed entries to store; deterministic, exactly once, the one writer |
+//! | `consensus/backup` | the file that holds a whole swarm: written as a stream, sealed, checked |
+//! | `consensus/raft` | agreement: tikv/raft-rs wrapped in a machine; membership, proposals, reads, snapshots |
+//! | `transport/net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
+//! | `transport/client` | a blocking caller for the command line, for joining, and for embedders |
+//! | `manager/term` | the services of a leader: what each is told and may ask for |
+//! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |
+//! | `manager/ca` | the service that hands out the root certificate and signs nodes' requests |
+//! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
+//! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
+//! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `node` | wires all of it: start, leader term, shutdown order |
-//! | `cli` | what a person types and reads |
+//! | `front/cli` | what a person types and reads |
 
+#[path = "worker/agent/mod.rs"]
 pub mod agent;
+#[path = "consensus/apply/mod.rs"]
 pub mod apply;
+#[path = "consensus/backup/mod.rs"]
 pub mod backup;
+#[path = "manager/ca/mod.rs"]
 pub mod ca;
+#[path = "front/cli/mod.rs"]
 pub mod cli;
+#[path = "transport/client/mod.rs"]
 pub mod client;
+#[path = "base/codec/mod.rs"]
 pub mod codec;
+#[path = "manager/control/mod.rs"]
 pub mod control;
+#[path = "manager/dispatcher/mod.rs"]
 pub mod dispatcher;
+#[path = "transport/net/mod.rs"]
 pub mod net;
 pub mod node;
+#[path = "base/pki/mod.rs"]
 pub mod pki;
+#[path = "consensus/raft/mod.rs"]
 pub mod raft;
+#[path = "manager/roles/mod.rs"]
 pub mod roles;
+#[path = "consensus/store/mod.rs"]
 pub mod store;
+#[path = "base/sys/mod.rs"]
 pub mod sys;
+#[path = "manager/term/mod.rs"]
 pub mod term;
+#[path = "base/types/mod.rs"]
 pub mod types;
+#[path = "consensus/wal/mod.rs"]
 pub mod wal;
 
 pub use node::{Config, Node, StartError};

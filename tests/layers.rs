@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders in the order of the table: rows of the form ``//! | `name` | charter |``.
+/// Folders in the order of the table: rows of the form ``//! | `group/name` | charter |``.
 fn table(lib: &str) -> Vec<String> {
     lib.lines()
         .filter_map(|line| line.strip_prefix("//! | `")?.split_once("` |"))
@@ -69,12 +69,24 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// The module that a folder of the table is.
+fn module(folder: &str) -> &str {
+    folder.rsplit('/').next().unwrap()
+}
+
+/// The directories in `dir`.
+fn folders(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
+    let dirs = entries.filter(|entry| entry.file_type().unwrap().is_dir());
+    dirs.map(|entry| entry.file_name().into_string().unwrap()).collect()
+}
+
 /// Uses of a folder that is not above the user, as `file: name`.
 fn upward(folder: &str, table: &[String], code: &str) -> Vec<String> {
     let own = table.iter().position(|name| name == folder).unwrap();
     named(code)
         .into_iter()
-        .filter(|name| match table.iter().position(|folder| folder == name) {
+        .filter(|name| match table.iter().position(|folder| module(folder) == name) {
             Some(place) => place > own,
             // Nothing but the folders stands at the top, so that a name which is none hides a dependency.
             None => true,
@@ -105,12 +117,14 @@ fn no_folder_names_one_below_it() {
 fn the_table_lists_every_folder_and_nothing_else() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut listed = table(&fs::read_to_string(src.join("lib.rs")).unwrap());
-    let mut there: Vec<String> = fs::read_dir(&src)
-        .unwrap()
-        .map(|entry| entry.unwrap())
-        .filter(|entry| entry.file_type().unwrap().is_dir())
-        .map(|entry| entry.file_name().into_string().unwrap())
-        .collect();
+    let mut there = Vec::new();
+    for group in folders(&src) {
+        if src.join(&group).join("mod.rs").exists() {
+            there.push(group);
+        } else {
+            there.extend(folders(&src.join(&group)).iter().map(|folder| format!("{group}/{folder}")));
+        }
+    }
     listed.sort();
     there.sort();
     assert_eq!(listed, there);
@@ -118,8 +132,9 @@ fn the_table_lists_every_folder_and_nothing_else() {
 
 #[test]
 fn an_upward_import_is_found_however_it_is_written() {
-    let table: Vec<String> = ["sys", "types", "net"].map(str::to_owned).to_vec();
-    let check = |code: &str, expected: &[&str]| assert_eq!(upward("types", &table, &without_comments(code)), expected);
+    let table: Vec<String> = ["base/sys", "base/types", "transport/net"].map(str::to_owned).to_vec();
+    let check =
+        |code: &str, expected: &[&str]| assert_eq!(upward("base/types", &table, &without_comments(code)), expected);
     check("use crate::sys::time;", &[]);
     check("use crate::types::{Kind, Object};", &[]);
     check("use crate::net::run;", &["net"]);

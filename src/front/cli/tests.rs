@@ -38,7 +38,7 @@ fn the_help_of_every_command_is_as_written_down() {
     }
     let text = kept.join("\n") + "\n";
     if std::env::var_os("SKEP_BLESS").is_some() {
-        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/cli/help.txt"), &text).unwrap();
+        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/front/cli/help.txt"), &text).unwrap();
     }
     assert!(text == include_str!("help.txt"), "the help changed; if that is right, run the tests with SKEP_BLESS=1");
 }

@@ -197,6 +197,6 @@ fn a_backup_keeps_its_golden_bytes() {
         assert_eq!(check(&golden, passphrase).unwrap().hash(), state(10).hash());
     }
     // Of the time when the state hash was another one.
-    let earlier = include_bytes!("../../tests/golden/backup-earlier");
+    let earlier = include_bytes!("../../../tests/golden/backup-earlier");
     assert_eq!(check(earlier, None).unwrap().hash(), state(10).hash());
 }
