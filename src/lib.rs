@@ -81,6 +81,8 @@
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
+//! | `worker/executor` | the `Executor` trait: what runs tasks on a node |
+//! | `worker/shim` | the parent process of tasks, which outlives the daemon; and the executor for the image `host` |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/cli` | what a person types and reads |
 
@@ -102,6 +104,8 @@ pub mod codec;
 pub mod control;
 #[path = "manager/dispatcher/mod.rs"]
 pub mod dispatcher;
+#[path = "worker/executor/mod.rs"]
+pub mod executor;
 #[path = "transport/net/mod.rs"]
 pub mod net;
 pub mod node;
@@ -111,6 +115,8 @@ pub mod pki;
 pub mod raft;
 #[path = "manager/roles/mod.rs"]
 pub mod roles;
+#[path = "worker/shim/mod.rs"]
+pub mod shim;
 #[path = "consensus/store/mod.rs"]
 pub mod store;
 #[path = "base/sys/mod.rs"]
@@ -122,4 +128,4 @@ pub mod types;
 #[path = "consensus/wal/mod.rs"]
 pub mod wal;
 
-pub use node::{Config, Node, StartError};
+pub use node::{Config, Node, Options, StartError};

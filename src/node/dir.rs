@@ -150,7 +150,9 @@ impl NodeFile {
 
 /// What stands in a new state directory besides ours without meaning that it is somebody else's.
 /// Some of it a node writes that ends, when somebody has moved the rest away already.
-const HARMLESS: [&str; 6] = ["lost+found", "LOCK", "skep.sock", ".node.json.new", "stopped.json", ".stopped.json.new"];
+/// The shim makes its folder before the daemon starts, where it has a unit of its own.
+const HARMLESS: [&str; 7] =
+    ["shim", "lost+found", "LOCK", "skep.sock", ".node.json.new", "stopped.json", ".stopped.json.new"];
 /// After a file could not be read or written.
 const MEND: &str =
     "look at the disk (`df`, `dmesg`) and at who may read and write there, and give the same command again";

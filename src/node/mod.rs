@@ -55,6 +55,7 @@ mod locked;
 mod locksmith;
 mod manager;
 mod open;
+mod options;
 mod outlet;
 mod outlived;
 mod pace;
@@ -79,6 +80,7 @@ use std::time::Duration;
 
 pub use dir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
 pub use locked::is_locked;
+pub use options::Options;
 pub use stop::Stopped;
 
 use self::supervisor::{Engine, Shared};
@@ -205,14 +207,28 @@ impl Node {
     /// A directory whose keys are locked is refused, unless [`Config::unlock_key`] opens it. Where a person has to let the node
     /// in, this fails after half a minute; the next start goes on with the same request.
     pub fn start(config: Config) -> Result<Self, StartError> {
-        start::start(config, None)
+        Self::start_with(config, Options::default())
+    }
+
+    /// As [`Self::start`], for a node that runs tasks.
+    pub fn start_with(config: Config, options: Options) -> Result<Self, StartError> {
+        start::start(config, options, None)
     }
 
     /// As [`Self::start`], but a locked directory is waited for: its control socket answers that it is locked, and takes
     /// the unlock key. `while_waiting` is called with what is waited for as soon as that begins, or a wait for whoever lets the
     /// node in, and then every few seconds.
     pub fn start_unlocked_by_others(config: Config, while_waiting: &mut dyn FnMut(&str)) -> Result<Self, StartError> {
-        start::start(config, Some(while_waiting))
+        Self::start_waiting(config, Options::default(), while_waiting)
+    }
+
+    /// [`Self::start_unlocked_by_others`] for a node that runs tasks.
+    pub(crate) fn start_waiting(
+        config: Config,
+        options: Options,
+        while_waiting: &mut dyn FnMut(&str),
+    ) -> Result<Self, StartError> {
+        start::start(config, options, Some(while_waiting))
     }
 
     /// This node's identity.

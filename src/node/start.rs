@@ -9,7 +9,7 @@ use super::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segm
 use super::sockets::{self, Sockets};
 use super::supervisor::{self, Engine, House};
 use super::worker::{self, Worker};
-use super::{Config, Node, StartError, StartFailure, found, join, locked};
+use super::{Config, Node, Options, StartError, StartFailure, found, join, locked};
 use crate::agent::Own;
 use crate::pki::{self, UnlockKey};
 use crate::sys::metrics::Metrics;
@@ -20,7 +20,11 @@ use crate::types::{ClusterId, NodeId, Role, Timestamp};
 /// Starts a node as `config` says. While its keys are locked and nobody has given the unlock key, or nobody has let it in yet,
 /// `while_waiting` is called with what is waited for, at once and then every few seconds; without it a locked directory is
 /// refused.
-pub fn start(mut config: Config, mut while_waiting: Option<&mut dyn FnMut(&str)>) -> Result<Node, StartError> {
+pub fn start(
+    mut config: Config,
+    options: Options,
+    mut while_waiting: Option<&mut dyn FnMut(&str)>,
+) -> Result<Node, StartError> {
     // The program around the node may go to another directory.
     for path in [Some(&mut config.data_dir), config.socket.as_mut()].into_iter().flatten() {
         *path = std::path::absolute(&*path).map_err(internal)?;
@@ -116,6 +120,7 @@ pub fn start(mut config: Config, mut while_waiting: Option<&mut dyn FnMut(&str)>
     let listen = sockets.listen.take();
     let house = House {
         config,
+        options,
         dir: Arc::new(dir),
         sockets,
         metrics: Metrics::default(),

@@ -86,6 +86,7 @@ impl Shared {
 #[derive(Debug)]
 pub struct House {
     pub config: Config,
+    pub options: super::Options,
     pub dir: Arc<DataDir>,
     pub sockets: Sockets,
     pub metrics: Metrics,

@@ -10,8 +10,10 @@ use serde::de::DeserializeOwned;
 
 use super::DecodeError;
 
-/// The version that every envelope is written with today.
+/// The version of everything that is stored in the state, and of the calls of feature level 2.
 pub const VERSION: u8 = 1;
+/// The version of the log entries and calls of feature level 3: `types::workload`.
+const VERSION_2: u8 = 2;
 
 /// Enough for most requests, answers and objects.
 const USUAL_BYTES: usize = 512;
@@ -47,10 +49,36 @@ pub fn encode_into<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
 
 /// Decodes what [`encode`] wrote. `limit` bounds the memory a hostile length can claim.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, DecodeError> {
+    decode_version(bytes, VERSION, limit)
+}
+
+/// Encodes `value` under version 2.
+pub(crate) fn encode_v2<T: Serialize>(value: &T) -> Vec<u8> {
+    let mut bytes = encode(value);
+    bytes[0] = VERSION_2;
+    bytes
+}
+
+/// Whether `bytes` are an envelope of version 2.
+pub(crate) fn is_v2(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&VERSION_2)
+}
+
+/// Decodes what [`encode_v2`] wrote.
+pub(crate) fn decode_v2<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    decode_version(bytes, VERSION_2, bytes.len())
+}
+
+/// The length of the envelope of `value`.
+pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
+    1 + options().serialized_size(value).expect("our types have no unsized sequences") as usize
+}
+
+fn decode_version<T: DeserializeOwned>(bytes: &[u8], known: u8, limit: usize) -> Result<T, DecodeError> {
     let (&version, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
-    if version != VERSION {
-        return Err(if version > VERSION {
-            DecodeError::Newer { found: version, known: VERSION }
+    if version != known {
+        return Err(if version > known {
+            DecodeError::Newer { found: version, known }
         } else {
             DecodeError::Unknown("envelope version")
         });

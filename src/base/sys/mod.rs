@@ -21,3 +21,4 @@ pub mod queue;
 pub mod stage;
 pub mod thread;
 pub mod time;
+pub(crate) mod wake;

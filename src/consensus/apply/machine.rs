@@ -102,8 +102,9 @@ impl Applier {
     ///
     /// When the entry is not the next one: raft and the store disagree on where they are.
     pub fn apply(&mut self, entry: &Entry) -> Result<Effect, ApplyError> {
-        let (head, operations) = read(entry)?;
-        Ok(self.carry_out(head, operations.into_iter().map(Prepared::from)))
+        let (head, operations, of_tasks) = read(entry)?;
+        let operations = operations.into_iter().map(Prepared::from).chain(of_tasks.into_iter().map(Prepared::task));
+        Ok(self.carry_out(head, operations.collect::<Vec<_>>().into_iter()))
     }
 
     /// [`Self::apply`] for many that follow each other, each of which `each` is called for. What several of them will touch is
@@ -410,7 +411,7 @@ pub(super) mod tests {
     #[test]
     fn an_entry_that_is_not_understood_is_an_error_and_changes_nothing() {
         let mut newer = create(2, "one");
-        newer.data = [&[envelope::VERSION + 1][..], &newer.data[1..]].concat().into();
+        newer.data = [&[envelope::VERSION + 2][..], &newer.data[1..]].concat().into();
         let mut cut = create(2, "one");
         cut.data = cut.data.slice(..cut.data.len() - 1);
         let conf = |payload: &[u8]| Entry { entry_type: EntryType::EntryConfChange, ..entry(2, payload.to_vec()) };

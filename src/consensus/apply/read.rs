@@ -16,6 +16,7 @@ use crate::store::{Prepared, State};
 use crate::sys::memory;
 use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::log::Command;
+use crate::types::workload::change::{TaskChange, TaskOperation};
 use crate::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
 
 /// Reads the entries of a replay on another thread, and does there what it can of the applier's work.
@@ -99,13 +100,14 @@ pub(super) struct Commands {
 impl Commands {
     /// Adds an entry that will probably find the store at this revision; tells whether it is a change, and so may take the next.
     pub(super) fn push(&mut self, entry: &Entry, revision: Revision) -> Result<bool, ApplyError> {
-        let (head, operations) = read(entry)?;
-        let (count, is_change) = (operations.len(), head.change().is_some());
+        let (head, operations, of_tasks) = read(entry)?;
+        let (count, is_change) = (operations.len() + of_tasks.len(), head.change().is_some());
         if let Some(change) = head.change() {
             let guess = Revision(revision.0.wrapping_add(1));
             for operation in operations {
                 self.operations.push_back(Prepared::new(operation, guess, change.time));
             }
+            self.operations.extend(of_tasks.into_iter().map(Prepared::task));
         }
         self.heads.push_back((head, count));
         Ok(is_change)
@@ -120,11 +122,17 @@ impl Commands {
 }
 
 /// What an entry says, and apart from it the operations of its change.
-pub(super) fn read(entry: &Entry) -> Result<(Head, Vec<Operation>), ApplyError> {
+pub(super) fn read(entry: &Entry) -> Result<(Head, Vec<Operation>, Vec<TaskOperation>), ApplyError> {
     let position = Position { term: Term(entry.term), index: Index(entry.index) };
     let undecodable = |source| ApplyError::Undecodable { index: position.index, source };
+    let mut of_tasks = Vec::new();
     let mut content = match entry.entry_type {
         EntryType::EntryNormal if entry.data.is_empty() => Content::Nothing,
+        EntryType::EntryNormal if envelope::is_v2(&entry.data) => {
+            let TaskChange { change, tasks } = envelope::decode_v2(&entry.data).map_err(undecodable)?;
+            of_tasks = tasks;
+            Content::Command(Command::Change(change))
+        }
         EntryType::EntryNormal => Content::Command(super::decode(&entry.data).map_err(undecodable)?),
         EntryType::EntryConfChange => read_member_change(&entry.data).map_err(undecodable)?,
         EntryType::EntryConfChangeV2 => {
@@ -139,7 +147,7 @@ pub(super) fn read(entry: &Entry) -> Result<(Head, Vec<Operation>), ApplyError> 
         // Of what is written over as much is given back.
         memory::grown(entry.data.len());
     }
-    Ok((Head { position, content }, operations))
+    Ok((Head { position, content }, operations, of_tasks))
 }
 
 fn read_member_change(payload: &[u8]) -> Result<Content, DecodeError> {

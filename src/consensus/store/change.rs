@@ -11,6 +11,7 @@ use crate::types::api::Action;
 use crate::types::change::InvalidChange;
 use crate::types::limits::MAX_LABEL_BYTES;
 use crate::types::object::Meta;
+use crate::types::workload::change::{TaskEdit, TaskOperation};
 use crate::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
 
 /// An operation, with what could be done for it beforehand: without the store's lock, or on another thread.
@@ -22,6 +23,7 @@ pub(super) enum Step {
     AsGiven(Operation),
     /// What a create stores, if its change gets the revision that was guessed.
     Create(New),
+    Task(TaskOperation),
 }
 
 impl Prepared {
@@ -31,6 +33,12 @@ impl Prepared {
             Operation::Create(object) => Self(Step::Create(New::of(with_meta(object, created(guess, time))))),
             other => other.into(),
         }
+    }
+}
+
+impl Prepared {
+    pub(crate) const fn task(operation: TaskOperation) -> Self {
+        Self(Step::Task(operation))
     }
 }
 
@@ -61,6 +69,7 @@ pub(super) fn execute(
                 revoked.push((node, until));
                 continue;
             }
+            Step::Task(operation) => edit_task(state, operation, revision, made),
             Step::AsGiven(operation) => step(state, operation, revision, made),
             Step::Create(new) if *new.stored.object.meta() == created(revision, made) => create(state, new).map(Some),
             Step::Create(new) => {
@@ -117,6 +126,20 @@ fn step(
         Operation::UseToken(id) => use_token(state, id, revision, time),
         Operation::Revoke { .. } => Ok(None),
     }
+}
+
+/// Does nothing if the task is gone or further on.
+fn edit_task(
+    state: &mut State,
+    TaskOperation { task: id, edit }: TaskOperation,
+    revision: Revision,
+    time: Timestamp,
+) -> Result<Option<Event>, Refusal> {
+    let Some(task) = state.task(id) else { return Ok(None) };
+    if edit == TaskEdit::Remove {
+        return step(state, Operation::Remove { kind: Kind::Task, id, version: None }, revision, time);
+    }
+    edit.applied_to(task, time).map(|task| update(state, task.into(), revision, time)).transpose()
 }
 
 /// Counts one use of a token that admits at `time`. One without a limit is only looked at.

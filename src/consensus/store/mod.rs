@@ -62,6 +62,7 @@ mod table;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub(crate) mod tests;
+mod typed;
 #[cfg(test)]
 pub(crate) use tests::samples;
 pub mod watch;

@@ -370,7 +370,7 @@ impl State {
                 Step::AsGiven(Operation::Remove { kind, id, .. } | Operation::Require { kind, id, .. }) => {
                     (*kind, *id, None)
                 }
-                Step::AsGiven(_) => continue,
+                Step::AsGiven(_) | Step::Task(_) => continue,
             };
             let table = self.table(kind);
             if table.len() > CACHED {

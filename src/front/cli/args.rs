@@ -93,6 +93,8 @@ impl Cli {
 pub enum Command {
     /// Run a node: it begins a swarm as its first manager, joins one with --join, as what the token is for, or starts again
     Run(RunArgs),
+    /// The parent process of this node's tasks; `skep run` starts it when it is needed
+    Shim(super::shim::ShimArgs),
     /// This manager's state; exits 4 unless it is ready
     Status,
     /// The managers of the swarm
@@ -195,6 +197,8 @@ pub struct RunArgs {
     /// The node's name [default: the host name]
     #[arg(long, value_name = "NODE")]
     pub name: Option<String>,
+    #[command(flatten)]
+    pub executors: super::shim::ExecutorArgs,
     #[command(flatten)]
     pub unlock: UnlockArgs,
     /// How much to log

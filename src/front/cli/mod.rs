@@ -54,6 +54,7 @@ mod raft;
 mod recover;
 mod run;
 mod session;
+mod shim;
 mod snapshot;
 mod status;
 mod tar;
@@ -93,7 +94,8 @@ pub fn main() -> ExitCode {
 fn dispatch(cli: Cli) -> Ended {
     let mut out = Output::new(Box::new(std::io::stdout()), cli.common.json);
     match &cli.command {
-        Command::Run(args) => return run::run(&cli.common, args, daemon::start),
+        Command::Run(args) => return shim::run_node(&cli.common, args),
+        Command::Shim(args) => return shim::run(&cli.common, args),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "skep", &mut script);
@@ -168,6 +170,7 @@ fn ask(session: &mut Session, command: &Command, input: Vec<u8>) -> Ended {
         Command::Raft(command) => raft::raft(session, command),
         Command::Leave(args) => raft::leave(session, args),
         Command::Run(_)
+        | Command::Shim(_)
         | Command::Unlock(_)
         | Command::Completions { .. }
         | Command::Doctor

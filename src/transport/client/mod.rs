@@ -29,7 +29,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::codec::frame::{END, FrameKind};
-use crate::codec::{envelope, request};
+use crate::codec::{DecodeError, envelope, request};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::api::{Answer, Call, FORGOTTEN, Filter, Hello, Query, QueryKind, WatchRequest, Write, WriteRequest};
@@ -40,7 +40,9 @@ mod backup;
 mod connection;
 mod error;
 mod local;
+mod logs;
 mod root;
+mod services;
 mod session;
 mod watch;
 
@@ -48,6 +50,7 @@ pub use backup::Backup;
 pub use connection::Connection;
 pub use error::ClientError;
 pub use local::connect_unix;
+pub use logs::{LogEvent, LogOptions, Logs};
 pub use root::{given_root, own_root};
 pub use session::Session;
 pub use watch::Watch;
@@ -130,10 +133,19 @@ impl Client {
     /// A read, repeated while it may succeed later.
     pub fn query(&mut self, what: QueryKind, stale: bool, timeout: Duration) -> Result<Answer, ClientError> {
         let body = envelope::encode(&Query { stale, what });
+        self.read(timeout, |client, deadline| client.attempt(Call::Query, &body, deadline))
+    }
+
+    /// Repeats `attempt` while it may succeed later.
+    fn read<T>(
+        &mut self,
+        timeout: Duration,
+        mut attempt: impl FnMut(&mut Self, Instant) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         let deadline = monotonic() + timeout;
         let mut pauses = Pauses::default();
         loop {
-            match self.attempt(Call::Query, &body, deadline) {
+            match attempt(self, deadline) {
                 Err(error) if error.may_pass() && pauses.wait(deadline) => {}
                 result => return result,
             }
@@ -196,12 +208,24 @@ impl Client {
 
     /// A write under an id of its own.
     pub fn write(&mut self, write: Write, timeout: Duration) -> Result<Written, ClientError> {
+        let mut request = WriteRequest { change: ChangeId(0), after: Revision(0), write };
+        let encode = |id: WriteId| {
+            (request.change, request.after) = (id.change, id.after);
+            envelope::encode(&request)
+        };
+        self.write_under_new_id(encode, timeout)
+    }
+
+    fn write_under_new_id(
+        &mut self,
+        mut encode: impl FnMut(WriteId) -> Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
         let deadline = monotonic() + timeout;
-        let id = self.write_id();
-        let mut request = WriteRequest { change: id.change, after: id.after, write };
         let mut pauses = Pauses::default();
         loop {
-            match self.send_write(&request, false, deadline) {
+            let id = self.write_id();
+            match self.send_write(id, &encode(id), false, deadline) {
                 // This manager is so far behind that the leader remembers nothing of the revision that it told. The id was
                 // never used: another one, of a revision that the manager has reached by then, is as good.
                 Err(ClientError::Refused(status)) if status.message == FORGOTTEN => {
@@ -212,8 +236,6 @@ impl Client {
                         return Err(ClientError::Refused(status));
                     }
                     self.recent_until = Instant::default();
-                    let id = self.write_id();
-                    (request.change, request.after) = (id.change, id.after);
                 }
                 result => return result,
             }
@@ -223,7 +245,7 @@ impl Client {
     /// The first attempt of a write under this id.
     pub fn write_as(&mut self, id: WriteId, write: Write, timeout: Duration) -> Result<Written, ClientError> {
         let request = WriteRequest { change: id.change, after: id.after, write };
-        self.send_write(&request, false, monotonic() + timeout).map_err(|error| match error {
+        self.send_write(id, &envelope::encode(&request), false, monotonic() + timeout).map_err(|error| match error {
             ClientError::Refused(status) if status.message == FORGOTTEN => ClientError::OutcomeUnknown { id, status },
             error => error,
         })
@@ -233,24 +255,23 @@ impl Client {
     /// answered as the earlier one would have been. A refusal that says nothing of the earlier one leaves it unknown.
     pub fn write_again(&mut self, id: WriteId, write: Write, timeout: Duration) -> Result<Written, ClientError> {
         let request = WriteRequest { change: id.change, after: id.after, write };
-        self.send_write(&request, true, monotonic() + timeout)
+        self.send_write(id, &envelope::encode(&request), true, monotonic() + timeout)
     }
 
     /// A write until it is answered. `in_doubt`: an earlier attempt may have been carried out, and from then on only an answer
     /// about this id will do. [`FORGOTTEN`] comes as a refusal if it was the first answer to the first attempt.
     fn send_write(
         &mut self,
-        request: &WriteRequest,
+        id: WriteId,
+        body: &[u8],
         mut in_doubt: bool,
         deadline: Instant,
     ) -> Result<Written, ClientError> {
-        let id = WriteId { change: request.change, after: request.after };
-        let body = envelope::encode(request);
         let mut pauses = Pauses::default();
         loop {
             let connected = self.connection(deadline).map(|_| ());
             let is_connected = connected.is_ok();
-            let error = match connected.and_then(|()| self.attempt(Call::Write, &body, deadline)) {
+            let error = match connected.and_then(|()| self.attempt(Call::Write, body, deadline)) {
                 Ok(Answer::Written { id, revision }) => {
                     // A write asked about again may be an old one, whose revision says nothing of the present.
                     if revision > self.revision {
@@ -329,12 +350,23 @@ impl Client {
     }
 
     fn attempt(&mut self, call: Call, body: &[u8], deadline: Instant) -> Result<Answer, ClientError> {
+        self.attempt_with(call, body, deadline, |answer| envelope::decode(answer, MAX_FRAME_BYTES))
+    }
+
+    fn attempt_with<T>(
+        &mut self,
+        call: Call,
+        body: &[u8],
+        deadline: Instant,
+        decode: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
+    ) -> Result<T, ClientError> {
         self.connection(deadline)?;
         let mut connection = self.connection.take().expect("it was just made");
         let remaining = deadline.since(monotonic());
         // Zero would mean as long as the manager likes.
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
-        let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), deadline + GRACE);
+        let result = exchange(&mut connection, &request::encode(call, deadline_ms, None, body), deadline + GRACE)
+            .and_then(|answer| decode(&answer).map_err(ClientError::undecodable));
         // After a refusal the connection is as good as before; after anything else it is not known what comes next on it.
         if matches!(result, Ok(_) | Err(ClientError::Refused(_))) {
             self.connection = Some(connection);
@@ -350,7 +382,7 @@ impl Client {
 }
 
 /// Sends a request and waits for its only answer.
-fn exchange(connection: &mut Connection, request: &[u8], deadline: Instant) -> Result<Answer, ClientError> {
+fn exchange(connection: &mut Connection, request: &[u8], deadline: Instant) -> Result<Vec<u8>, ClientError> {
     let stream = connection.open(request, deadline)?;
     loop {
         let (header, body) = connection.receive(Some(deadline)).map_err(ClientError::after_sending)?;
@@ -358,9 +390,7 @@ fn exchange(connection: &mut Connection, request: &[u8], deadline: Instant) -> R
             continue;
         }
         match header.kind {
-            FrameKind::Answer if header.flags & END != 0 => {
-                return envelope::decode(&body, MAX_FRAME_BYTES).map_err(ClientError::undecodable);
-            }
+            FrameKind::Answer if header.flags & END != 0 => return Ok(body),
             FrameKind::Error => return Err(ClientError::refusal(&body)),
             FrameKind::Credit => {}
             _ => return Err(ClientError::garbled("a frame that no answer begins with")),

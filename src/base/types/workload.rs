@@ -1,0 +1,341 @@
+//! Services and tasks as callers see them: summaries, filters, explanations and log lines.
+//!
+//! The stored objects are in [`super::object`]. The types here are computed when they are read.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::object::{ContainerSpec, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec, TaskState};
+use super::{NodeId, ObjectId};
+
+pub(crate) mod capabilities;
+pub(crate) mod change;
+pub(crate) mod wire;
+
+/// The image that means: run the command as a process on the node.
+pub const HOST_IMAGE: &str = "host";
+/// The executor of tasks whose image is [`HOST_IMAGE`].
+pub const PROCESS_EXECUTOR: &str = "process";
+/// The executor of tasks with any other image.
+pub const DOCKER_EXECUTOR: &str = "docker";
+/// The feature level from which a swarm runs services.
+pub const WORKLOAD_LEVEL: u32 = 3;
+/// The most tasks that all services together may ask for.
+pub const MAX_DESIRED_TASKS: u64 = 200_000;
+
+impl TaskSpec {
+    /// The name of the executor that runs it. For [`Runtime::Generic`] this is the runtime's kind.
+    pub fn executor(&self) -> &str {
+        match &self.runtime {
+            Runtime::Container(container) if container.is_host() => PROCESS_EXECUTOR,
+            Runtime::Container(_) | Runtime::Attachment { .. } => DOCKER_EXECUTOR,
+            Runtime::Generic { kind, .. } => kind,
+        }
+    }
+
+    /// What it runs, if that is a process or a container.
+    pub fn container(&self) -> Option<&ContainerSpec> {
+        match &self.runtime {
+            Runtime::Container(container) => Some(container),
+            Runtime::Attachment { .. } | Runtime::Generic { .. } => None,
+        }
+    }
+}
+
+impl ContainerSpec {
+    /// Whether the image is [`HOST_IMAGE`].
+    pub fn is_host(&self) -> bool {
+        matches!(self.image.strip_prefix(HOST_IMAGE), Some("" | ":latest"))
+    }
+
+    /// Whether the spec has a health check of its own.
+    pub fn has_health_check(&self) -> bool {
+        self.healthcheck.as_ref().and_then(|check| check.test.first()).is_some_and(|kind| kind != "NONE")
+    }
+}
+
+impl ServiceMode {
+    /// Whether its tasks are meant to end.
+    pub const fn is_job(self) -> bool {
+        matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
+    }
+
+    /// Whether it has a task for each node.
+    pub const fn is_global(self) -> bool {
+        matches!(self, Self::Global | Self::GlobalJob)
+    }
+
+    /// Docker's name of the mode, such as `replicated-job`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Replicated { .. } => "replicated",
+            Self::Global => "global",
+            Self::ReplicatedJob { .. } => "replicated-job",
+            Self::GlobalJob => "global-job",
+        }
+    }
+}
+
+impl TaskState {
+    /// Docker's word for the state, in lower case.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::New => "new",
+            Self::Pending => "pending",
+            Self::Assigned => "assigned",
+            Self::Accepted => "accepted",
+            Self::Preparing => "preparing",
+            Self::Ready => "ready",
+            Self::Starting => "starting",
+            Self::Running => "running",
+            Self::Complete => "complete",
+            Self::Shutdown => "shutdown",
+            Self::Failed => "failed",
+            Self::Rejected => "rejected",
+            Self::Remove => "remove",
+            Self::Orphaned => "orphaned",
+        }
+    }
+}
+
+impl Task {
+    /// Whether it is a task of a global service or a global job.
+    pub fn is_global(&self) -> bool {
+        // The slots of a replicated job begin at 0, so the tasks of a global job carry a mark.
+        self.slot == 0 && (self.job_iteration.is_none() || self.annotations.labels.contains_key(GLOBAL_JOB_LABEL))
+    }
+
+    /// Its slot as names and templates show it: the number, or in the global modes the id of its node.
+    pub fn slot_name(&self) -> String {
+        match self.node_id {
+            Some(node) if self.is_global() => node.to_string(),
+            _ => self.slot.to_string(),
+        }
+    }
+
+    /// Docker's full name of a task: `SERVICE.SLOT.ID`.
+    pub fn full_name(&self) -> String {
+        format!("{}.{}.{}", self.service_annotations.name, self.slot_name(), self.id)
+    }
+
+    /// Whether it is meant to run, now or after a wait.
+    pub fn is_wanted(&self) -> bool {
+        self.desired_state < TaskState::Shutdown
+    }
+}
+
+/// The task label that marks a task of a global job.
+pub(crate) const GLOBAL_JOB_LABEL: &str = "skep.global";
+
+/// A service with the counts of its tasks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ServiceSummary {
+    /// The service, without registry credentials.
+    pub service: Service,
+    /// Tasks that run and are meant to, on nodes that are not down.
+    pub running: u64,
+    /// Tasks that should run. For a job: the completions that it needs.
+    pub desired: u64,
+    /// Slots of a job that have completed in this iteration.
+    pub completed: u64,
+    /// Slots whose task runs with the current spec.
+    pub up_to_date: u64,
+    /// Whether the tasks are as many as the spec asks for. A job converges when it has ended.
+    pub tasks: Convergence,
+    /// How far the last update or rollback is. `Converged` if there was none.
+    pub update: Convergence,
+}
+
+/// How far a service is from what was asked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Convergence {
+    /// Nothing is left to do.
+    Converged,
+    /// The swarm is working on it.
+    Converging {
+        /// What holds it up, if something does; else empty.
+        obstacle: String,
+    },
+    /// The swarm has given up: an update was paused or rolled back, or a task is not restarted any more.
+    Failed {
+        /// Why.
+        reason: String,
+        /// The task that failed, while the swarm still has it.
+        task: Option<ObjectId>,
+    },
+}
+
+/// A task with the names that people know it by.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskSummary {
+    /// The task, without registry credentials.
+    pub task: Task,
+    /// `SERVICE.SLOT`, or in the global modes `SERVICE.NODE_ID`.
+    pub name: String,
+    /// The name of its node; empty while it has none, or if the node was removed.
+    pub node_name: String,
+    /// Counts the tasks of its slot: a higher number is a later task.
+    pub sequence: u64,
+}
+
+/// Selects tasks. Several values of one field mean any of them; several fields mean all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskFilter {
+    /// Names, ids or id prefixes of services. One that names no service is an error.
+    pub services: Vec<String>,
+    /// Names, ids or id prefixes of nodes. One that names no node is an error.
+    pub nodes: Vec<String>,
+    /// Observed states.
+    pub states: Vec<TaskState>,
+    /// Desired states.
+    pub desired_states: Vec<TaskState>,
+    /// Prefixes of task ids.
+    pub id_prefixes: Vec<String>,
+    /// Prefixes of full task names, ignoring case.
+    pub name_prefixes: Vec<String>,
+    /// Labels of the service that must be there; with a value, have it.
+    pub labels: BTreeMap<String, Option<String>>,
+}
+
+impl TaskFilter {
+    /// The tasks of one service.
+    pub fn of_service(service: impl Into<String>) -> Self {
+        Self { services: vec![service.into()], ..Self::default() }
+    }
+}
+
+/// Why a service or a task is in its state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// One line, such as `web: 3 of 5 tasks run`.
+    pub summary: String,
+    /// What is in the way; empty if nothing is.
+    pub reasons: Vec<Reason>,
+}
+
+/// One cause, and the tasks that it applies to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Reason {
+    /// The names of the first few tasks; empty for a cause that concerns the whole service.
+    pub tasks: Vec<String>,
+    /// How many tasks it applies to.
+    pub count: u64,
+    /// The cause, such as `0 of 5 nodes: 3 lack node.labels.disk==ssd, 2 are drained`.
+    pub text: String,
+}
+
+/// A task that a rebalance replaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskMove {
+    /// The task.
+    pub task: ObjectId,
+    /// Its name, `SERVICE.SLOT`.
+    pub name: String,
+    /// The name of the node that it leaves.
+    pub from: String,
+    /// The name of the node that the scheduler would choose now.
+    pub to: String,
+}
+
+/// Which output of a task a line came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum LogStream {
+    /// Standard output.
+    Stdout,
+    /// Standard error.
+    Stderr,
+}
+
+/// A line of a task's output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogLine {
+    /// When the node read it, in nanoseconds since 1970. Never decreases within a task.
+    pub time_ns: u64,
+    /// Where the task wrote it.
+    pub stream: LogStream,
+    /// The bytes as the task wrote them, without the line break.
+    #[serde(with = "serde_bytes")]
+    pub text: Vec<u8>,
+}
+
+impl LogLine {
+    /// A line without its line break.
+    pub const fn new(time_ns: u64, stream: LogStream, text: Vec<u8>) -> Self {
+        Self { time_ns, stream, text }
+    }
+}
+
+/// Where to read a task's log from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LogPosition {
+    /// The first read: the last `tail` lines (all if `None`) of those at or after `since_ns`.
+    Start {
+        /// How many lines from the end.
+        tail: Option<u64>,
+        /// Nanoseconds since 1970.
+        since_ns: u64,
+    },
+    /// A later read: [`LogPage::next`] of the read before.
+    Resume(u64),
+}
+
+/// A part of a task's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogPage {
+    /// The lines, oldest first.
+    pub lines: Vec<LogLine>,
+    /// Where the next read resumes. Only the executor knows what the number means.
+    pub next: u64,
+    /// Whether more lines can be read at once.
+    pub more: bool,
+}
+
+impl LogPage {
+    /// A page that the next read continues at `next`.
+    pub const fn new(lines: Vec<LogLine>, next: u64, more: bool) -> Self {
+        Self { lines, next, more }
+    }
+}
+
+/// A port that a service publishes on every node, and where its connections go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Route {
+    /// The service.
+    pub service: ObjectId,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The port that clients connect to.
+    pub published_port: u16,
+    /// The version of the PROXY protocol that the tasks expect, 1 or 2.
+    pub proxy_protocol: Option<u8>,
+    /// The tasks that run and are meant to.
+    pub backends: Vec<Backend>,
+}
+
+/// A task that takes connections of a [`Route`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Backend {
+    /// The task.
+    pub task: ObjectId,
+    /// Its node.
+    pub node: NodeId,
+    /// The node's IP address, without brackets, or its host name.
+    pub host: String,
+    /// The port that the task was given on that node.
+    pub port: u16,
+}

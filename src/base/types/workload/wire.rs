@@ -1,0 +1,180 @@
+//! The bodies of envelope version 2. The released request types are frozen, so these travel on the released calls.
+//!
+//! | call | request | answer |
+//! |---|---|---|
+//! | `Write` | [`WorkloadWriteRequest`] | `Answer::Written`, in version 1 |
+//! | `Query` | [`WorkloadQuery`] | [`WorkloadAnswer`] |
+//! | `Session` | [`NodeCall`] | a byte stream of [`Assignment`] records, or an empty answer |
+//! | `Report` | [`StatusBatch`] | an empty answer |
+//!
+//! Variants are append-only: the encoding stores their position.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use crate::types::api::Filter;
+use crate::types::object::{ConfigSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus};
+use crate::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
+
+/// A write, to be retried with the same `change` and `after` until it has a definite answer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WorkloadWriteRequest {
+    pub change: ChangeId,
+    pub after: Revision,
+    pub write: WorkloadWrite,
+}
+
+/// `service` is a name, an id or an unambiguous id prefix. A reference to a secret or config may have the id 0: the
+/// leader then finds it by name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum WorkloadWrite {
+    CreateService(Box<ServiceSpec>),
+    /// Empty registry credentials keep the stored ones. Resumes a paused update, and runs a job again.
+    UpdateService {
+        service: String,
+        spec: Box<ServiceSpec>,
+        if_version: Option<Revision>,
+    },
+    ScaleService {
+        service: String,
+        replicas: u64,
+    },
+    RollbackService {
+        service: String,
+    },
+    RebalanceService {
+        service: String,
+    },
+    RemoveService {
+        service: String,
+        if_version: Option<Revision>,
+    },
+    /// As the version 1 write, with a template driver.
+    CreateSecret(Box<SecretSpec>),
+    /// As the version 1 write, with a template driver.
+    CreateConfig(Box<ConfigSpec>),
+    UpdateCluster {
+        heartbeat_period_ms: Option<u64>,
+        task_history_limit: Option<i64>,
+        if_version: Option<Revision>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum WorkloadQuery {
+    /// A read of the store; linearizable unless `stale`.
+    Read { stale: bool, what: WorkloadRead },
+    /// A read of logs on `node`. A manager that is asked with `relayed` asks no other manager.
+    Logs { node: NodeId, tasks: Vec<(ObjectId, LogPosition)>, relayed: bool },
+}
+
+/// `after` is the id that the page before ended with.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum WorkloadRead {
+    Services {
+        filter: Filter,
+        after: Option<ObjectId>,
+    },
+    Service(String),
+    Tasks {
+        filter: TaskFilter,
+        after: Option<ObjectId>,
+    },
+    /// By id, id prefix, or `SERVICE.SLOT` for the newest task of a slot.
+    Task(String),
+    ExplainService(String),
+    ExplainTask(String),
+    PlanRebalance(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum WorkloadAnswer {
+    Services(Page<ServiceSummary>),
+    Tasks(Page<TaskSummary>),
+    Explanation(Explanation),
+    Moves(Vec<TaskMove>),
+    Logs(LogPages),
+}
+
+/// A part of a list, in order of id.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Page<T> {
+    pub items: Vec<T>,
+    /// The list goes on after this id.
+    pub after: Option<ObjectId>,
+}
+
+/// A page for each task that the node had room for in its answer.
+pub(crate) type LogPages = Vec<(ObjectId, LogPage)>;
+
+/// The most tasks in one read of logs.
+pub(crate) const MAX_LOG_TASKS: usize = 256;
+/// A node's answer to a read of logs ends when its lines have this many bytes.
+pub(crate) const LOG_ANSWER_BYTES: usize = 128 << 10;
+
+/// What a node asks of the manager that it is connected to.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum NodeCall {
+    /// Opens the stream of assignments.
+    Assignments,
+    /// The node is alive.
+    Heartbeat,
+    /// The answer to [`Assignment::ReadLogs`].
+    Logs { request: u64, result: Result<LogPages, Status> },
+}
+
+/// The statuses of a node's own tasks. The node repeats a status until its assignments show it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StatusBatch(pub Vec<(ObjectId, TaskStatus)>);
+
+/// A record in the stream of assignments. Each is an envelope behind its length (u32, little-endian), and may span frames.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Assignment {
+    /// A task of this node is new or has changed.
+    Task(AssignedTask),
+    /// The swarm no longer has this task.
+    TaskRemoved(ObjectId),
+    /// A secret or config. It precedes the first task that needs it.
+    File(AssignedFile),
+    /// No task that has yet to start needs this secret or config.
+    FileReleased(ObjectId),
+    /// The records so far name all tasks and routes of the node at this revision. Sent once in a stream.
+    Synced {
+        lineage: Lineage,
+        revision: Revision,
+    },
+    HeartbeatPeriod {
+        period_ms: u64,
+    },
+    /// All published ports of a service; none if it has none any more.
+    Routes {
+        service: ObjectId,
+        routes: Vec<Route>,
+    },
+    ReadLogs {
+        request: u64,
+        tasks: Vec<(ObjectId, LogPosition)>,
+    },
+}
+
+/// What the store says of a task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AssignedTask {
+    pub id: ObjectId,
+    pub executor: String,
+    pub desired_state: TaskState,
+    pub state: TaskState,
+    /// The time of the stored status. With `state` it tells the node which of its reports has been committed.
+    pub timestamp: Timestamp,
+    /// The whole task, once in a stream, if it has yet to start.
+    pub task: Option<Box<Task>>,
+}
+
+/// The contents of a secret or config.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AssignedFile {
+    pub id: ObjectId,
+    pub data: Sensitive,
+    /// The data is a Go template.
+    pub is_template: bool,
+}

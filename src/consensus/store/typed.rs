@@ -1,0 +1,53 @@
+//! Reads that return the object of a kind instead of an [`Object`].
+
+use super::State;
+use crate::types::object::{Node, Service, Task};
+use crate::types::{Kind, NodeId, Object, ObjectId, Selector};
+
+impl State {
+    pub(crate) fn node(&self, id: NodeId) -> Option<&Node> {
+        self.get(Kind::Node, id.into()).and_then(|stored| node(&stored.object))
+    }
+
+    pub(crate) fn service(&self, id: ObjectId) -> Option<&Service> {
+        self.get(Kind::Service, id).and_then(|stored| service(&stored.object))
+    }
+
+    pub(crate) fn task(&self, id: ObjectId) -> Option<&Task> {
+        self.get(Kind::Task, id).and_then(|stored| task(&stored.object))
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.iter(Kind::Node).filter_map(|stored| node(&stored.object))
+    }
+
+    pub(crate) fn services(&self) -> impl Iterator<Item = &Service> {
+        self.iter(Kind::Service).filter_map(|stored| service(&stored.object))
+    }
+
+    pub(crate) fn all_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.iter(Kind::Task).filter_map(|stored| task(&stored.object))
+    }
+
+    /// The tasks that match, from the indexes, in order of id.
+    pub(crate) fn tasks(&self, selector: Selector) -> impl Iterator<Item = &Task> {
+        self.find(Kind::Task, &[selector]).into_iter().filter_map(|stored| task(&stored.object))
+    }
+
+    /// The level of the formats that the swarm may write; 0 before it has its settings.
+    pub(crate) fn feature_level(&self) -> u32 {
+        self.cluster().map_or(0, |cluster| cluster.feature_level)
+    }
+}
+
+fn node(object: &Object) -> Option<&Node> {
+    if let Object::Node(node) = object { Some(node) } else { None }
+}
+
+fn service(object: &Object) -> Option<&Service> {
+    if let Object::Service(service) = object { Some(service) } else { None }
+}
+
+fn task(object: &Object) -> Option<&Task> {
+    if let Object::Task(task) = object { Some(task) } else { None }
+}

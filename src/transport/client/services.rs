@@ -1,0 +1,212 @@
+//! Services and tasks.
+//!
+//! A `service` argument is a name, an id or an unambiguous id prefix. Writes return when they are committed; the tasks follow
+//! afterwards, and [`Client::wait_for_service`] waits for them.
+
+use std::time::Duration;
+
+use super::{Client, ClientError, Pauses, WriteId, Written};
+use crate::codec::envelope;
+use crate::sys::time::monotonic;
+use crate::types::api::{Call, Filter};
+use crate::types::object::ServiceSpec;
+use crate::types::workload::wire::{
+    Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
+};
+use crate::types::workload::{Convergence, Explanation, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use crate::types::{ObjectId, Revision};
+
+impl Client {
+    /// Creates a service. A reference to a secret or config may have the id 0: the leader then finds it by name.
+    pub fn create_service(&mut self, spec: ServiceSpec, timeout: Duration) -> Result<Written, ClientError> {
+        self.write_workload(WorkloadWrite::CreateService(Box::new(spec)), None, timeout)
+    }
+
+    /// Replaces the spec of a service, if the service still has the version `if_version`. Empty registry credentials keep
+    /// the stored ones. Resumes a paused update, and runs a job again.
+    pub fn update_service(
+        &mut self,
+        service: &str,
+        spec: ServiceSpec,
+        if_version: Option<Revision>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        let write = WorkloadWrite::UpdateService { service: service.to_owned(), spec: Box::new(spec), if_version };
+        self.write_workload(write, None, timeout)
+    }
+
+    /// Sets the replicas of a replicated service, or the completions of a replicated job, which then runs again.
+    pub fn scale_service(&mut self, service: &str, replicas: u64, timeout: Duration) -> Result<Written, ClientError> {
+        self.write_workload(WorkloadWrite::ScaleService { service: service.to_owned(), replicas }, None, timeout)
+    }
+
+    /// Returns a service to its previous spec.
+    pub fn rollback_service(&mut self, service: &str, timeout: Duration) -> Result<Written, ClientError> {
+        self.write_workload(WorkloadWrite::RollbackService { service: service.to_owned() }, None, timeout)
+    }
+
+    /// Replaces the tasks that [`Self::plan_rebalance`] names, in the service's update order.
+    pub fn rebalance_service(&mut self, service: &str, timeout: Duration) -> Result<Written, ClientError> {
+        self.write_workload(WorkloadWrite::RebalanceService { service: service.to_owned() }, None, timeout)
+    }
+
+    /// Removes a service. Its name is free at once, and its tasks stop afterwards.
+    pub fn remove_service(&mut self, service: &str, timeout: Duration) -> Result<Written, ClientError> {
+        let write = WorkloadWrite::RemoveService { service: service.to_owned(), if_version: None };
+        self.write_workload(write, None, timeout)
+    }
+
+    /// One service with its counts. With `stale` this manager answers alone.
+    pub fn service(&mut self, service: &str, stale: bool, timeout: Duration) -> Result<ServiceSummary, ClientError> {
+        match self.read_workload(WorkloadRead::Service(service.to_owned()), stale, timeout)? {
+            WorkloadAnswer::Services(page) => page.items.into_iter().next().ok_or_else(|| self.unexpected()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// The services that match, in order of id. Each page is read at its own revision and within `timeout`.
+    pub fn services(
+        &mut self,
+        filter: &Filter,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Vec<ServiceSummary>, ClientError> {
+        all_pages(|after| {
+            match self.read_workload(WorkloadRead::Services { filter: filter.clone(), after }, stale, timeout)? {
+                WorkloadAnswer::Services(page) => Ok(page),
+                _ => Err(self.unexpected()),
+            }
+        })
+    }
+
+    /// One task: by id, by id prefix, or as `SERVICE.SLOT` the newest task of a slot.
+    pub fn task(&mut self, task: &str, stale: bool, timeout: Duration) -> Result<TaskSummary, ClientError> {
+        match self.read_workload(WorkloadRead::Task(task.to_owned()), stale, timeout)? {
+            WorkloadAnswer::Tasks(page) => page.items.into_iter().next().ok_or_else(|| self.unexpected()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// The tasks that match, in order of id. Each page is read at its own revision and within `timeout`.
+    pub fn tasks(
+        &mut self,
+        filter: &TaskFilter,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Vec<TaskSummary>, ClientError> {
+        self.tasks_as(filter, stale, timeout, |task| task)
+    }
+
+    /// [`Self::tasks`], of each task only what `take` leaves.
+    pub(crate) fn tasks_as<T>(
+        &mut self,
+        filter: &TaskFilter,
+        stale: bool,
+        timeout: Duration,
+        mut take: impl FnMut(TaskSummary) -> T,
+    ) -> Result<Vec<T>, ClientError> {
+        all_pages(|after| {
+            match self.read_workload(WorkloadRead::Tasks { filter: filter.clone(), after }, stale, timeout)? {
+                WorkloadAnswer::Tasks(Page { items, after }) => {
+                    Ok(Page { items: items.into_iter().map(&mut take).collect(), after })
+                }
+                _ => Err(self.unexpected()),
+            }
+        })
+    }
+
+    /// Why the tasks of a service do not run, or why its update waits.
+    pub fn explain_service(
+        &mut self,
+        service: &str,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Explanation, ClientError> {
+        self.explain(WorkloadRead::ExplainService(service.to_owned()), stale, timeout)
+    }
+
+    /// Why a task is in its state.
+    pub fn explain_task(&mut self, task: &str, stale: bool, timeout: Duration) -> Result<Explanation, ClientError> {
+        self.explain(WorkloadRead::ExplainTask(task.to_owned()), stale, timeout)
+    }
+
+    /// The tasks that a rebalance would replace now.
+    pub fn plan_rebalance(
+        &mut self,
+        service: &str,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<Vec<TaskMove>, ClientError> {
+        match self.read_workload(WorkloadRead::PlanRebalance(service.to_owned()), stale, timeout)? {
+            WorkloadAnswer::Moves(moves) => Ok(moves),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Waits until the update and the tasks of a service have converged or failed, or until `timeout` has passed. Returns
+    /// the last summary in each case.
+    pub fn wait_for_service(&mut self, service: &str, timeout: Duration) -> Result<ServiceSummary, ClientError> {
+        let deadline = monotonic() + timeout;
+        let mut pauses = Pauses::default();
+        loop {
+            let summary = self.service(service, false, deadline.since(monotonic()).max(SHORTEST_READ))?;
+            let waits = matches!(
+                (&summary.update, &summary.tasks),
+                (Convergence::Converging { .. }, _) | (Convergence::Converged, Convergence::Converging { .. })
+            );
+            if !waits || !pauses.wait(deadline) {
+                return Ok(summary);
+            }
+        }
+    }
+
+    /// A write under a new id, or with `again` an earlier attempt whose outcome is not known.
+    pub(crate) fn write_workload(
+        &mut self,
+        write: WorkloadWrite,
+        again: Option<WriteId>,
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        let mut request = WorkloadWriteRequest { change: Default::default(), after: Revision(0), write };
+        let mut encode = |id: WriteId| {
+            (request.change, request.after) = (id.change, id.after);
+            envelope::encode_v2(&request)
+        };
+        match again {
+            Some(id) => self.send_write(id, &encode(id), true, monotonic() + timeout),
+            None => self.write_under_new_id(encode, timeout),
+        }
+    }
+
+    fn explain(&mut self, what: WorkloadRead, stale: bool, timeout: Duration) -> Result<Explanation, ClientError> {
+        match self.read_workload(what, stale, timeout)? {
+            WorkloadAnswer::Explanation(explanation) => Ok(explanation),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    fn read_workload(
+        &mut self,
+        what: WorkloadRead,
+        stale: bool,
+        timeout: Duration,
+    ) -> Result<WorkloadAnswer, ClientError> {
+        let body = envelope::encode_v2(&WorkloadQuery::Read { stale, what });
+        self.read(timeout, |client, deadline| client.attempt_with(Call::Query, &body, deadline, envelope::decode_v2))
+    }
+}
+
+fn all_pages<T>(mut read: impl FnMut(Option<ObjectId>) -> Result<Page<T>, ClientError>) -> Result<Vec<T>, ClientError> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let page = read(after)?;
+        all.extend(page.items);
+        after = page.after;
+        if after.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+/// The last read of a wait gets this long, however little of the wait is left.
+const SHORTEST_READ: Duration = Duration::from_secs(1);

@@ -1,0 +1,161 @@
+//! What runs tasks on a node.
+//!
+//! The node's task manager tells an [`Executor`] to start, stop and remove tasks. The executor tells a [`Reporter`] what
+//! became of them. skep brings an executor for processes; an embedding program can add its own with
+//! [`Options`](crate::Options).
+//!
+//! Not here: when a task starts or stops (`tasks`), and the process that is the parent of tasks (`shim`).
+//!
+//! Invariants: no method but [`Executor::logs`] and [`Executor::detach`] blocks; an executor starts a task at most once,
+//! however often it is asked; it keeps the status and the log of a task that ended until it is told to remove the task.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::sys::wake::Wake;
+use crate::types::object::{FileTarget, Sensitive, Task, TaskStatus};
+use crate::types::workload::{LogPage, LogPosition, Route};
+use crate::types::{NodeId, ObjectId};
+
+/// Runs the tasks whose [`TaskSpec::executor`](crate::types::object::TaskSpec::executor) is its name.
+pub trait Executor: Send + Sync {
+    /// `process` for the image `host`, `docker` for other images, or the kind of a generic runtime.
+    fn name(&self) -> &str;
+
+    /// Called once, before anything else. The executor gets no tasks until it calls [`Reporter::recovered`].
+    fn attach(&self, node: &NodeInfo, reporter: Reporter) -> io::Result<()>;
+
+    /// Starts a task. Reports `Running` when it runs and is healthy, `Rejected` if it cannot be started, and later `Complete`
+    /// or `Failed`.
+    fn start(&self, launch: Launch);
+
+    /// Stops a task within its grace period. Reports `Shutdown` once nothing of the task runs.
+    fn stop(&self, task: ObjectId);
+
+    /// Stops a task if it still runs, and then deletes all that is kept of it.
+    fn remove(&self, task: ObjectId);
+
+    /// Reads lines of a task until they have `limit_bytes` bytes, and at least one line if there is one. An unknown task has
+    /// an empty log. Called on a thread that may block.
+    fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
+        let _ = (task, from, limit_bytes);
+        Ok(LogPage::default())
+    }
+
+    /// All ports that the swarm publishes, whenever they change and after each [`Reporter::recovered`]. An executor that
+    /// serves no ports ignores them.
+    fn publish(&self, routes: &[Route]) {
+        let _ = routes;
+    }
+
+    /// The node stops. Called once, last; may block for a second.
+    fn detach(&self, detach: Detach);
+}
+
+/// What becomes of the tasks when a node stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Detach {
+    /// The node may start again, and its tasks should run on meanwhile.
+    KeepTasks,
+    /// The node has left the swarm: its tasks must stop and its ports must close.
+    RemoveTasks,
+}
+
+/// The node that an executor works for.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeInfo {
+    /// Its id.
+    pub id: NodeId,
+    /// Its name.
+    pub hostname: String,
+    /// Its data directory, as an absolute path.
+    pub data_dir: PathBuf,
+    /// The address that it listens on, and serves published ports on. Unspecified means all addresses.
+    pub listen_ip: IpAddr,
+}
+
+/// A task with all that it needs to start.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Launch {
+    /// The task. The templates in its spec are expanded.
+    pub task: Task,
+    /// Its secrets, in the order of the spec, with their templates expanded. They must not reach a disk or a log.
+    pub secrets: Vec<TaskFile>,
+    /// Its configs, in the order of the spec. They may contain secrets.
+    pub configs: Vec<TaskFile>,
+}
+
+/// A secret or config of a task.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TaskFile {
+    /// Its name, owner and mode.
+    pub target: FileTarget,
+    /// Its contents.
+    pub data: Arc<Sensitive>,
+}
+
+/// Takes what an executor observes. No method blocks: a later status of a task replaces an earlier one.
+#[derive(Clone, Debug)]
+pub struct Reporter {
+    reports: Arc<Mutex<Reports>>,
+    wake: Wake,
+}
+
+/// What an executor has reported since the task manager last looked.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    /// `Ok`: the executor is ready, and `statuses` names all its tasks. `Err`: why it is not ready.
+    pub readiness: Option<Result<(), String>>,
+    pub statuses: BTreeMap<ObjectId, TaskStatus>,
+    pub port_errors: Option<BTreeMap<String, String>>,
+}
+
+impl Reporter {
+    pub(crate) fn new(wake: Wake) -> Self {
+        Self { reports: Arc::default(), wake }
+    }
+
+    /// The executor is ready, and these are all the tasks that it has, running or ended. Call it again after each time that
+    /// requests may have been lost: the task manager then repeats those that are still due.
+    pub fn recovered(&self, tasks: impl IntoIterator<Item = (ObjectId, TaskStatus)>) {
+        let statuses = tasks.into_iter().collect();
+        self.update(|reports| (reports.readiness, reports.statuses) = (Some(Ok(())), statuses));
+    }
+
+    /// The executor cannot start tasks, for this reason, until the next [`Self::recovered`]. The scheduler avoids the node,
+    /// and the tasks that run there are left alone.
+    pub fn unavailable(&self, reason: impl Into<String>) {
+        let reason = reason.into();
+        self.update(|reports| reports.readiness = Some(Err(reason)));
+    }
+
+    /// A task has a new status. Its `timestamp` must change whenever anything else in it does, and only then.
+    pub fn status(&self, task: ObjectId, status: TaskStatus) {
+        self.update(|reports| drop(reports.statuses.insert(task, status)));
+    }
+
+    /// All published ports that cannot be served now, such as `80/tcp`, each with the reason.
+    pub fn port_errors(&self, errors: BTreeMap<String, String>) {
+        self.update(|reports| reports.port_errors = Some(errors));
+    }
+
+    pub(crate) fn take(&self) -> Reports {
+        std::mem::take(&mut self.lock())
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Reports)) {
+        change(&mut self.lock());
+        self.wake.wake();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().expect("no code panics while it holds this lock")
+    }
+}
