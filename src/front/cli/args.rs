@@ -10,6 +10,8 @@ use clap::{Arg, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcomma
 use clap_complete::Shell;
 
 use super::parse;
+use super::service::spec::values;
+use super::service::{ServiceCommand, TaskCommand, TaskListArgs};
 use crate::client::WriteId;
 use crate::types::object::{Availability, Kind, Profile, Sensitive};
 use crate::types::{Revision, Role};
@@ -101,6 +103,12 @@ pub enum Command {
     Members,
     /// Print changes as they are committed
     Watch(WatchArgs),
+    /// Services: what the swarm runs
+    #[command(subcommand)]
+    Service(ServiceCommand),
+    /// Tasks: the instances of services
+    #[command(subcommand)]
+    Task(TaskCommand),
     /// Nodes of the swarm
     #[command(subcommand)]
     Node(NodeCommand),
@@ -403,7 +411,7 @@ pub struct LsArgs {
     #[arg(short, long)]
     pub quiet: bool,
     /// name=P, id=P, label=K[=V], or of resources kind=K; P is what the name or id begins with; may be repeated
-    #[arg(long, value_name = "FILTER", value_parser = parse::filter)]
+    #[arg(short, long, value_name = "FILTER", value_parser = parse::filter)]
     pub filter: Vec<parse::FilterTerm>,
 }
 
@@ -444,6 +452,14 @@ pub enum NodeCommand {
     Ls(LsArgs),
     /// Show one node
     Inspect(ObjectArg),
+    /// List the tasks of nodes
+    Ps {
+        /// Names, ids, or unambiguous prefixes of ids [default: this node]
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
+        #[command(flatten)]
+        list: TaskListArgs,
+    },
     /// Let a node in that waits for it, or back in, once and within 24 hours, when its certificate expired long ago
     Approve {
         #[command(flatten)]
@@ -463,8 +479,11 @@ pub enum NodeCommand {
         /// Whether it takes tasks
         #[arg(long, value_name = "AVAILABILITY", group = "changes")]
         availability: Option<AvailabilityArg>,
+        /// With `--availability drain`: return when its tasks have ended, or after --timeout (here 15m by default)
+        #[arg(long, requires = "availability")]
+        wait: bool,
         /// Set a label; may be repeated
-        #[arg(long, value_name = "K=V", value_parser = parse::pair, group = "changes")]
+        #[arg(long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "changes")]
         label: Vec<(String, String)>,
         /// Remove a label; may be repeated
         #[arg(long, value_name = "K", group = "changes")]
@@ -528,6 +547,9 @@ pub enum DataCommand {
         /// A label; may be repeated
         #[arg(long, value_name = "K=V", value_parser = parse::pair)]
         label: Vec<(String, String)>,
+        /// Expand the data as a Go template for each task
+        #[arg(long, value_name = "DRIVER", value_parser = ["golang"])]
+        template_driver: Option<String>,
         #[command(flatten)]
         write: WriteArgs,
     },
@@ -648,6 +670,12 @@ pub enum ClusterCommand {
         /// Whether managers seal their keys on disk, and need the unlock key after a start
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
         autolock: Option<bool>,
+        /// Time between a node's heartbeats, such as 5s; a node that misses six is down
+        #[arg(long, alias = "dispatcher-heartbeat", value_name = "DURATION", value_parser = values::duration_ms, group = "settings")]
+        heartbeat: Option<u64>,
+        /// Tasks kept for each slot; a negative number keeps all
+        #[arg(long, value_name = "N", allow_negative_numbers = true, group = "settings")]
+        task_history_limit: Option<i64>,
         #[command(flatten)]
         version: VersionArg,
         #[command(flatten)]

@@ -14,9 +14,11 @@ use super::output::{Written, clean, tell, tell_first, tree};
 use super::parse;
 use super::session::{Session, read_data, unexpected};
 use super::unlock;
+use crate::client;
 use crate::types::api::{Answer, Autolock, QueryKind, Write};
 use crate::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
-use crate::types::object::{Kind, Sensitive};
+use crate::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
+use crate::types::workload::wire::WorkloadWrite;
 use crate::types::{Object, ObjectId};
 
 /// The bytes of the file, or of standard input, that a command sends; none for a command that sends none. Read before a
@@ -51,6 +53,13 @@ fn cannot_update_resource(object: &str) -> String {
 /// `skep config` and `skep secret`. `data` is what a new one holds.
 pub fn data(session: &mut Session, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
     match command {
+        DataCommand::Create { name, label, template_driver: Some(driver), write, .. } => {
+            let annotations = Annotations { name: name.clone(), labels: pairs(label), ..Annotations::default() };
+            let written = session
+                .write_workload(write, create_template(kind, annotations, driver, data))
+                .map_err(|failure| failure.while_attempting(|| cannot_create(kind.name(), name)))?;
+            show_written(session, written)
+        }
         DataCommand::Create { name, label, write, .. } => {
             let attempted = || cannot_create(kind.name(), name);
             let (name, labels) = (name.clone(), pairs(label));
@@ -73,6 +82,23 @@ pub fn data(session: &mut Session, kind: Kind, command: &DataCommand, data: Vec<
         DataCommand::Ls(args) => ls(session, kind, args),
         DataCommand::Inspect(object) => inspect(session, kind, &object.object),
         DataCommand::Rm(args) => rm(session, kind, args),
+    }
+}
+
+fn create_template(kind: Kind, annotations: Annotations, driver: &str, data: Vec<u8>) -> WorkloadWrite {
+    let templating = Some(Driver { name: driver.to_owned(), ..Driver::default() });
+    match kind {
+        Kind::Secret => WorkloadWrite::CreateSecret(Box::new(SecretSpec {
+            annotations,
+            data: Sensitive(data),
+            templating,
+            driver: None,
+        })),
+        _ => WorkloadWrite::CreateConfig(Box::new(ConfigSpec {
+            annotations,
+            data,
+            templating: templating.map(Box::new),
+        })),
     }
 }
 
@@ -141,9 +167,32 @@ pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
             expired_grace,
             approve_joins,
             autolock,
+            heartbeat,
+            task_history_limit,
             version,
             write,
         } => {
+            let attempted = || "cannot update the swarm's settings".to_owned();
+            let mut if_version = version.if_version;
+            if heartbeat.is_some() || task_history_limit.is_some() {
+                let has_others = snapshot_bytes.or(*keep_bytes).is_some()
+                    || cert_expiry.or(*expired_grace).is_some()
+                    || approve_joins.or(*autolock).is_some();
+                if has_others && write.change_id.is_some() {
+                    return Err(Failure::usage("--change-id repeats one change, and these settings are two")
+                        .with_hint("give --heartbeat and --task-history-limit in a command of their own"));
+                }
+                let request = WorkloadWrite::UpdateCluster {
+                    heartbeat_period_ms: *heartbeat,
+                    task_history_limit: *task_history_limit,
+                    if_version,
+                };
+                let written = session.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
+                if !has_others {
+                    return show_written(session, written);
+                }
+                if_version = if_version.and(Some(written.revision));
+            }
             let key = unlock::generate();
             let request = Write::UpdateCluster {
                 autolock: autolock.map(|on| match on {
@@ -155,9 +204,8 @@ pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
                 node_certificate_expiry_ms: cert_expiry.map(milliseconds),
                 expired_grace_ms: expired_grace.map(milliseconds),
                 approve_joins: *approve_joins,
-                if_version: version.if_version,
+                if_version,
             };
-            let attempted = || "cannot update the swarm's settings".to_owned();
             if *autolock == Some(false) {
                 // Before the change: after it nobody can show the key, even if the answer is lost.
                 if let Some(text) = unlock::parting(session).map_err(|failure| failure.while_attempting(attempted))? {
@@ -257,6 +305,10 @@ pub(super) fn write_and_show(
     attempted: impl FnOnce() -> String,
 ) -> Ended {
     let written = session.write(args, request).map_err(|failure| failure.while_attempting(attempted))?;
+    show_written(session, written)
+}
+
+fn show_written(session: &mut Session, written: client::Written) -> Ended {
     match session.out.json {
         true => session.out.document(&json!({ "id": written.id, "version": written.revision }))?,
         false => session.out.line(&written.id.to_string())?,

@@ -7,7 +7,7 @@
 //!
 //! What people and scripts may rely on:
 //!
-//! - Exit codes ([`Exit`]) and the JSON of `--json` are stable; both say the same as the text does.
+//! - Exit codes ([`Exit`], and 7 for a service that failed) and the JSON of `--json` are stable; both say the same as the text does.
 //! - Messages are `skep: what was attempted: why`, then `hint:` with the next command to type. With `--json` an error is
 //!   one object on standard error: `code`, `message`, `hint`, and `change_id` for a write whose outcome is not known. An
 //!   unlock key that nobody can show after the command stands before it, in an object with a `hint` alone.
@@ -53,11 +53,13 @@ mod question;
 mod raft;
 mod recover;
 mod run;
+mod service;
 mod session;
 mod shim;
 mod snapshot;
 mod status;
 mod tar;
+mod text;
 mod tokens;
 mod unlock;
 mod wal;
@@ -68,6 +70,7 @@ pub use daemon::{Daemon, Options, Stopped};
 use exit::Ended;
 pub use exit::{Exit, Failure};
 use output::Output;
+use service::CommandError;
 use session::Session;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
@@ -82,11 +85,17 @@ pub fn main() -> ExitCode {
         Err(error) => return not_parsed(&error, &arguments).into(),
     };
     let json = cli.common.json;
-    match dispatch(cli) {
+    let result = match &cli.command {
+        Command::Service(command) => {
+            service::service(&cli.common, command, Output::new(Box::new(std::io::stdout()), json))
+        }
+        _ => dispatch(cli).map_err(CommandError::from),
+    };
+    match result {
         Ok(exit) => exit.into(),
-        Err(failure) => {
-            complain(&failure, json);
-            failure.exit.into()
+        Err(error) => {
+            complain(&error, json);
+            error.exit_code().into()
         }
     }
 }
@@ -160,6 +169,7 @@ fn ask(session: &mut Session, command: &Command, input: Vec<u8>) -> Ended {
         Command::Members => nodes::members(session),
         Command::Watch(args) => watch::watch(session, args),
         Command::Node(command) => nodes::node(session, command),
+        Command::Task(command) => service::task(session, command),
         Command::Config(command) => commands::data(session, Kind::Config, command, input),
         Command::Secret(command) => commands::data(session, Kind::Secret, command, input),
         Command::Extension(command) => commands::extension(session, command),
@@ -171,6 +181,7 @@ fn ask(session: &mut Session, command: &Command, input: Vec<u8>) -> Ended {
         Command::Leave(args) => raft::leave(session, args),
         Command::Run(_)
         | Command::Shim(_)
+        | Command::Service(_)
         | Command::Unlock(_)
         | Command::Completions { .. }
         | Command::Doctor
@@ -201,7 +212,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     if arguments.iter().any(|argument| argument == "--json") {
         // What is missing, or does not go together, stands below the first line.
         let first: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-        complain(&Failure::usage(first.join(" ")).with_hint("add --help to see what can be given"), true);
+        complain(&Failure::usage(first.join(" ")).with_hint("add --help to see what can be given").into(), true);
     } else if text.starts_with("skep")
         || error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     {
@@ -212,11 +223,11 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     Exit::Usage
 }
 
-fn complain(failure: &Failure, json: bool) {
+fn complain(error: &CommandError, json: bool) {
     // Nobody may be left to read standard error; the exit code still tells.
     let _ = match json {
-        true => writeln!(std::io::stderr(), "{}", failure.json()),
-        false => write!(std::io::stderr(), "{}", failure.text()),
+        true => writeln!(std::io::stderr(), "{}", error.json()),
+        false => write!(std::io::stderr(), "{}", error.text()),
     };
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::args::{NodeCommand, NodesArgs};
+use super::args::{AvailabilityArg, NodeCommand, NodesArgs};
 use super::commands::{ids, inspect, list, pairs, write_and_show};
 use super::exit::{DONE, Ended, Failure};
 use super::objects;
 use super::output::{clean, tell};
+use super::service::{drain, node_ps};
 use super::session::{Session, unexpected};
 use crate::client::ClientError;
 use crate::control::even_managers;
@@ -75,6 +76,7 @@ pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
             DONE
         }
         NodeCommand::Inspect(object) => inspect(session, Kind::Node, &object.object),
+        NodeCommand::Ps { nodes, list } => node_ps(session, nodes, list).and(DONE),
         NodeCommand::Approve { object, write } => {
             let request = Write::ApproveNode { node: object.object.clone() };
             write_and_show(session, write, request, || format!("cannot approve node {}", clean(&object.object)))
@@ -84,7 +86,10 @@ pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
         NodeCommand::Rm { force, nodes } => {
             each_node(session, nodes, "remove", |node| Write::RemoveNode { node, force: *force })
         }
-        NodeCommand::Update { object, availability, label, label_rm, version, write } => {
+        NodeCommand::Update { object, availability, wait, label, label_rm, version, write } => {
+            if *wait && *availability != Some(AvailabilityArg::Drain) {
+                return Err(Failure::usage("--wait needs --availability drain"));
+            }
             let request = Write::UpdateNode {
                 node: object.object.clone(),
                 role: None,
@@ -93,7 +98,12 @@ pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
                 remove: label_rm.clone(),
                 if_version: version.if_version,
             };
-            write_and_show(session, write, request, || format!("cannot update node {}", clean(&object.object)))
+            write_and_show(session, write, request, || format!("cannot update node {}", clean(&object.object)))?;
+            if *wait {
+                session.out.flush()?;
+                drain::wait(session, &object.object)?;
+            }
+            DONE
         }
     }
 }

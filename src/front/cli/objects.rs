@@ -71,7 +71,8 @@ pub fn name(object: &Object) -> &str {
         Object::Config(config) => &config.spec.annotations.name,
         Object::Extension(extension) => &extension.annotations.name,
         Object::Resource(resource) => resource.name(),
-        Object::Service(_) | Object::Task(_) | Object::Network(_) | Object::Volume(_) | Object::Token(_) => "",
+        Object::Service(service) => &service.spec.annotations.name,
+        Object::Task(_) | Object::Network(_) | Object::Volume(_) | Object::Token(_) => "",
     }
 }
 

@@ -53,7 +53,12 @@ impl Output {
 
     /// Text that ends in a newline of its own.
     pub fn text(&mut self, text: &str) -> Result<Written, Failure> {
-        checked(self.out.write_all(text.as_bytes()))
+        self.bytes(text.as_bytes())
+    }
+
+    /// Bytes as they are.
+    pub fn bytes(&mut self, bytes: &[u8]) -> Result<Written, Failure> {
+        checked(self.out.write_all(bytes))
     }
 
     /// Everything out.
@@ -73,6 +78,14 @@ pub fn tell_first(json: bool, hint: &str) {
     match json {
         true => tell(&serde_json::json!({ "hint": hint }).to_string()),
         false => tell(&format!("hint: {hint}")),
+    }
+}
+
+/// Reports something that does not fail the command: with `--json` as an object that has nothing but `warning`.
+pub fn warn(json: bool, warning: &str) {
+    match json {
+        true => tell(&serde_json::json!({ "warning": warning }).to_string()),
+        false => tell(&format!("skep: warning: {}", clean(warning))),
     }
 }
 

@@ -12,6 +12,7 @@ use crate::client::{Client, ClientError, Written};
 use crate::sys::time::monotonic;
 use crate::types::Code;
 use crate::types::api::{Admin, Answer, Call, QueryKind, Write};
+use crate::types::workload::wire::WorkloadWrite;
 
 /// One command's dealings with a manager.
 pub struct Session {
@@ -48,6 +49,13 @@ impl Session {
             None => self.client.write(write, self.timeout)?,
         };
         // What is read next must show it.
+        self.stale = false;
+        Ok(written)
+    }
+
+    /// [`Self::write`] for services, and for the settings that came with them.
+    pub fn write_workload(&mut self, args: &WriteArgs, write: WorkloadWrite) -> Result<Written, Failure> {
+        let written = self.client.write_workload(write, args.change_id, self.timeout)?;
         self.stale = false;
         Ok(written)
     }

@@ -82,6 +82,17 @@ fn common_flags_stand_after_any_command() {
         "wal repair /d --dry-run --yes",
         "snapshot inspect /d/raft/snap-000000000001 --json --data-dir /d",
         "completions bash",
+        "service create --json --timeout 1m -d --name web host sleep 1",
+        "service update web --detach=false --env-add A=1 --if-version 3 --json",
+        "service update --rollback -q web --timeout 1m",
+        "service scale a=1 b=0 -d",
+        "service ps a b -f desired-state=running --no-trunc",
+        "service logs -ft -n 5 --since 10m web",
+        "task ls --filter node=m1 --filter state=failed",
+        "node ps",
+        "node update a --availability drain --wait --label-add ssd",
+        "cluster update --heartbeat 0.5s --task-history-limit -1",
+        "secret create a - --template-driver golang",
     ] {
         let parsed = Cli::try_parse_from(["skep"].into_iter().chain(line.split(' ')));
         assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
@@ -106,6 +117,13 @@ fn wrong_command_lines_are_refused() {
         "backup save",
         "backup save f --passphrase-file p --passphrase-fd 3",
         "frob",
+        "service create host true",
+        "service create --name web",
+        "service scale web",
+        "service logs --tail many web",
+        "task ls --filter state=asleep",
+        "node update a --label x=y --wait",
+        "config create a - --template-driver jinja",
     ] {
         let error = Cli::try_parse_from(["skep"].into_iter().chain(line.split(' '))).unwrap_err();
         assert!(error.use_stderr(), "{line}");
@@ -193,7 +211,8 @@ fn check_command(grammar: &clap::Command, line: &str) -> Result<(), String> {
             arguments += 1;
         }
     }
-    match arguments <= current.get_positionals().count() {
+    let takes_many = current.get_positionals().any(|it| matches!(it.get_action(), clap::ArgAction::Append));
+    match takes_many || arguments <= current.get_positionals().count() {
         true => Ok(()),
         false => Err("too many arguments".to_owned()),
     }

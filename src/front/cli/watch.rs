@@ -9,9 +9,10 @@ use super::args::WatchArgs;
 use super::exit::{DONE, Ended, Failure};
 use super::objects;
 use super::output::{Written, clean};
+use super::service::rows;
 use super::session::{Session, unexpected};
 use crate::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
-use crate::types::{Code, Revision};
+use crate::types::{Code, Object, Revision};
 
 /// `skep watch`.
 pub fn watch(session: &mut Session, args: &WatchArgs) -> Ended {
@@ -43,7 +44,7 @@ pub fn watch(session: &mut Session, args: &WatchArgs) -> Ended {
 }
 
 /// Whether somebody may still read what is written there.
-fn is_read(out: &impl AsFd) -> bool {
+pub(super) fn is_read(out: &impl AsFd) -> bool {
     let mut polled = [PollFd::new(out, PollFlags::empty())];
     let now = Timespec { tv_sec: 0, tv_nsec: 0 };
     !matches!(poll(&mut polled, Some(&now)), Ok(1..))
@@ -64,6 +65,15 @@ fn check_reached(session: &mut Session, from: Revision) -> Result<(), Failure> {
     let message = format!("revision {from} is not reached yet: the newest is {}", status.revision);
     Err(Failure::refused(Code::OutOfRange, message)
         .with_hint("take it from what a command or a watch of this very swarm has printed"))
+}
+
+/// The name of an object, and the state of a service or a task.
+fn describe(object: &Object) -> String {
+    match object {
+        Object::Service(service) => rows::service_event(service),
+        Object::Task(task) => rows::task_event(task),
+        _ => objects::name(object).to_owned(),
+    }
 }
 
 fn show_watch_item(session: &mut Session, item: WatchItem) -> Result<Written, Failure> {
@@ -97,7 +107,7 @@ fn show_watch_item(session: &mut Session, item: WatchItem) -> Result<Written, Fa
                     Action::Update => "update",
                     Action::Remove => "remove",
                 };
-                let (kind, id, name) = (event.object.kind(), event.object.id(), clean(objects::name(&event.object)));
+                let (kind, id, name) = (event.object.kind(), event.object.id(), clean(&describe(&event.object)));
                 if let Written::Closed = session.out.line(&format!("{revision} {action} {kind} {id} {name}"))? {
                     return Ok(Written::Closed);
                 }

@@ -1,0 +1,163 @@
+//! The commands that change services.
+
+use serde_json::{Value, json};
+
+use super::args::{ChangeArgs, UpdateArgs};
+use super::spec::Edit;
+use super::wait::{Goal, Waiter};
+use super::{CommandError, cannot};
+use crate::cli::args::WriteArgs;
+use crate::cli::exit::Failure;
+use crate::cli::output::{clean, tell, warn};
+use crate::cli::session::Session;
+use crate::client::Written;
+use crate::sys::time::monotonic;
+use crate::types::object::ServiceSpec;
+use crate::types::workload::wire::WorkloadWrite;
+use crate::types::{Code, ObjectId, Revision};
+
+pub fn create(
+    session: &mut Session,
+    spec: ServiceSpec,
+    warnings: &[String],
+    args: &ChangeArgs,
+) -> Result<(), CommandError> {
+    warnings.iter().for_each(|warning| warn(session.out.json, warning));
+    let name = spec.annotations.name.clone();
+    let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
+    write_and_wait(session, "create service", writes, &Goal::Tasks, args)
+}
+
+pub fn update(session: &mut Session, args: &UpdateArgs, edit: &Edit) -> Result<(), CommandError> {
+    let name = &args.service.service;
+    let waiter = Waiter::new(session, args.change.quiet);
+    let written = write_edit(session, args, edit).map_err(cannot("update service", name))?;
+    show(session, &[written], false)?;
+    if args.change.waits() { waiter.wait(session, &reference(name, written), &Goal::Update).map(drop) } else { Ok(()) }
+}
+
+/// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.
+fn write_edit(session: &mut Session, args: &UpdateArgs, edit: &Edit) -> Result<Written, Failure> {
+    let deadline = monotonic() + session.timeout;
+    loop {
+        let mut service = session.client.service(&args.service.service, false, session.timeout)?.service;
+        let warnings = edit.apply(&mut service.spec)?;
+        let write = WorkloadWrite::UpdateService {
+            service: service.id.to_string(),
+            spec: Box::new(service.spec),
+            if_version: args.version.if_version.or(Some(service.meta.version)),
+        };
+        let may_repeat = args.version.if_version.is_none() && monotonic() < deadline;
+        match session.write_workload(&args.change.write, write) {
+            Err(failure) if may_repeat && failure.code == Code::Aborted.name() => {}
+            Err(failure) => return Err(failure),
+            Ok(written) => {
+                warnings.iter().for_each(|warning| warn(session.out.json, warning));
+                return Ok(written);
+            }
+        }
+    }
+}
+
+pub fn scale(session: &mut Session, targets: &[(String, u64)], args: &ChangeArgs) -> Result<(), CommandError> {
+    let writes = targets.iter().map(|(service, replicas)| {
+        (service.as_str(), WorkloadWrite::ScaleService { service: service.clone(), replicas: *replicas })
+    });
+    write_and_wait(session, "scale service", writes.collect(), &Goal::Tasks, args)
+}
+
+pub fn rollback(session: &mut Session, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
+    let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
+    write_and_wait(session, "roll back service", writes, &Goal::Update, args)
+}
+
+pub fn rebalance(session: &mut Session, service: &str, dry_run: bool, args: &ChangeArgs) -> Result<(), CommandError> {
+    let moves = session
+        .client
+        .plan_rebalance(service, dry_run && session.stale, session.timeout)
+        .map_err(cannot("rebalance service", service))?;
+    if moves.is_empty() && !session.out.json && !args.quiet {
+        tell(&format!("{}: no task needs to move", clean(service)));
+    }
+    if dry_run {
+        let rows: Vec<Value> = moves.iter().map(|planned| json!(planned)).collect();
+        session.out.rows(&[("TASK", "task"), ("NAME", "name"), ("FROM", "from"), ("TO", "to")], &rows)?;
+        session.out.flush()?;
+        return Ok(());
+    }
+    let writes = vec![(service, WorkloadWrite::RebalanceService { service: service.to_owned() })];
+    let goal = Goal::Replaced(moves.iter().map(|planned| planned.task).collect());
+    write_and_wait(session, "rebalance service", writes, &goal, args)
+}
+
+pub fn remove(
+    session: &mut Session,
+    services: &[String],
+    if_version: Option<Revision>,
+    args: &WriteArgs,
+) -> Result<(), Failure> {
+    let writes = services
+        .iter()
+        .map(|service| (service.as_str(), WorkloadWrite::RemoveService { service: service.clone(), if_version }));
+    write_each(session, "remove service", writes.collect(), args).map(drop)
+}
+
+fn write_and_wait(
+    session: &mut Session,
+    action: &str,
+    writes: Vec<(&str, WorkloadWrite)>,
+    goal: &Goal,
+    args: &ChangeArgs,
+) -> Result<(), CommandError> {
+    let waiter = Waiter::new(session, args.quiet);
+    let services = write_each(session, action, writes, &args.write)?;
+    for service in services.iter().filter(|_| args.waits()) {
+        waiter.wait(session, service, goal)?;
+    }
+    Ok(())
+}
+
+/// Writes in order up to the first failure, and prints what was written. Returns a reference to each service.
+fn write_each(
+    session: &mut Session,
+    action: &str,
+    writes: Vec<(&str, WorkloadWrite)>,
+    args: &WriteArgs,
+) -> Result<Vec<String>, Failure> {
+    let names: Vec<&str> = writes.iter().map(|(name, _)| *name).collect();
+    let is_list = names.len() > 1;
+    if is_list && args.change_id.is_some() {
+        return Err(Failure::usage("--change-id repeats one change; name only the service that it belongs to"));
+    }
+    let mut done = Vec::new();
+    let result =
+        writes.into_iter().try_for_each(|(_, write)| session.write_workload(args, write).map(|it| done.push(it)));
+    show(session, &done, is_list)?;
+    if let Err(mut failure) = result {
+        let (name, left) = (names[done.len()], &names[done.len() + 1..]);
+        if is_list {
+            failure = failure.of_part(&format!("the same command for {name} alone"));
+        }
+        if !left.is_empty() {
+            failure.message += &format!("; not tried: {}", left.join(" "));
+        }
+        return Err(cannot(action, name)(failure));
+    }
+    Ok(names.iter().zip(done).map(|(name, written)| reference(name, written)).collect())
+}
+
+/// Flushes, so that a script has the id even if the wait is interrupted.
+fn show(session: &mut Session, done: &[Written], is_list: bool) -> Result<(), Failure> {
+    let rows: Vec<Value> = done.iter().map(|it| json!({ "id": it.id, "version": it.revision })).collect();
+    if !session.out.json {
+        done.iter().try_for_each(|written| session.out.line(&written.id.to_string()).map(drop))?;
+    } else if let Some(first) = rows.first() {
+        session.out.document(&if is_list { json!(rows) } else { first.clone() })?;
+    }
+    session.out.flush().map(drop)
+}
+
+/// The id, since the name may pass to another service. The answer to a repeated old change has no id.
+fn reference(name: &str, written: Written) -> String {
+    if written.id == ObjectId(0) { name.to_owned() } else { written.id.to_string() }
+}

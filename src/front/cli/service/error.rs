@@ -1,0 +1,80 @@
+//! Exit code 7. [`Exit`](crate::cli::Exit) is a released, exhaustive enum and cannot gain a variant for it.
+
+use serde_json::{Value, json};
+
+use crate::cli::exit::Failure;
+use crate::cli::output::clean;
+use crate::types::ObjectId;
+
+/// Why a command failed.
+#[derive(Debug)]
+pub enum CommandError {
+    /// With one of the exit codes 1 to 6.
+    Failure(Failure),
+    /// The change was made, and the swarm has given up on it.
+    ServiceFailed(ServiceFailure),
+}
+
+/// An update that was paused or rolled back, or a task or job that is not tried again.
+#[derive(Debug)]
+pub struct ServiceFailure {
+    pub service: String,
+    pub reason: String,
+    /// The task that failed.
+    pub task: Option<ObjectId>,
+    /// The last lines of that task, without control characters.
+    pub log: Vec<String>,
+}
+
+impl From<Failure> for CommandError {
+    fn from(failure: Failure) -> Self {
+        Self::Failure(failure)
+    }
+}
+
+impl CommandError {
+    pub const fn exit_code(&self) -> u8 {
+        match self {
+            Self::Failure(failure) => failure.exit as u8,
+            Self::ServiceFailed(_) => 7,
+        }
+    }
+
+    /// For people.
+    pub fn text(&self) -> String {
+        let failure = match self {
+            Self::Failure(failure) => return failure.text(),
+            Self::ServiceFailed(failure) => failure,
+        };
+        let mut text = format!("skep: {}\n", clean(&failure.message()));
+        if let Some(task) = failure.task.filter(|_| !failure.log.is_empty()) {
+            text += &format!("last output of task {task}:\n");
+            text.extend(failure.log.iter().map(|line| format!("  | {line}\n")));
+        }
+        text + &format!("hint: {}\n", clean(&failure.hint()))
+    }
+
+    /// For scripts.
+    pub fn json(&self) -> Value {
+        match self {
+            Self::Failure(failure) => failure.json(),
+            Self::ServiceFailed(failure) => json!({
+                "code": "ServiceFailed",
+                "message": failure.message(),
+                "hint": failure.hint(),
+                "task": failure.task,
+                "log": failure.log,
+            }),
+        }
+    }
+}
+
+impl ServiceFailure {
+    fn message(&self) -> String {
+        format!("service {} did not converge: {}", self.service, self.reason)
+    }
+
+    fn hint(&self) -> String {
+        format!("`skep service ps {0}` lists its tasks, and `skep service logs {0}` prints their output", self.service)
+    }
+}

@@ -1,0 +1,201 @@
+//! `skep service logs` and `skep task logs`.
+//!
+//! A task's output is untrusted. Every line gets its task's prefix, and loses the characters with which it could move the
+//! cursor, begin another line or reorder the text. Only `--raw` to something other than a terminal passes the bytes on.
+
+use std::io::{IsTerminal as _, Write as _, stderr, stdout};
+use std::time::Duration;
+
+use serde_json::json;
+use time::format_description::well_known::Rfc3339;
+use time::macros::format_description;
+use time::{OffsetDateTime, UtcDateTime};
+
+use super::args::LogArgs;
+use super::rows::SHORT_ID;
+use super::spec::values::{self, BILLION};
+use crate::cli::exit::Failure;
+use crate::cli::output::{Output, Written, warn};
+use crate::cli::session::Session;
+use crate::cli::watch::is_read;
+use crate::client::{Client, LogEvent, LogOptions};
+use crate::sys::time::wall_ms;
+use crate::types::ObjectId;
+use crate::types::workload::{LogLine, LogStream, TaskFilter};
+
+/// Prints the lines of the tasks that match.
+pub fn print(session: &mut Session, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
+    let tail = args.tail.and_then(|tail| tail.0);
+    let options = LogOptions { follow: args.follow, tail, since_ns: args.since.unwrap_or(0), stale: session.stale };
+    let out = &mut session.out;
+    let printer =
+        Printer { args, stdout_is_terminal: stdout().is_terminal(), stderr_is_terminal: stderr().is_terminal() };
+    for event in session.client.logs(filter, options, session.timeout)? {
+        let written = match event? {
+            LogEvent::Line { task, name, node_name, line } => printer.print(out, task, &name, &node_name, &line)?,
+            LogEvent::NodeUnavailable { node_name, reason } => {
+                warn(out.json, &format!("node {node_name} does not answer, so its lines are missing: {reason}"));
+                Written::Yes
+            }
+            // Tasks that print nothing would never reveal that the reader has gone.
+            LogEvent::CaughtUp if !is_read(&stdout()) => Written::Closed,
+            LogEvent::CaughtUp => out.flush()?,
+        };
+        if let Written::Closed = written {
+            return Ok(());
+        }
+    }
+    out.flush().map(drop)
+}
+
+/// Selects one task.
+pub fn of_task(task: ObjectId) -> TaskFilter {
+    TaskFilter { id_prefixes: vec![task.to_string()], ..TaskFilter::default() }
+}
+
+/// The end of a failed task's output; nothing if its node does not answer.
+pub fn last_lines(client: &Client, task: ObjectId) -> Vec<String> {
+    let options = LogOptions { tail: Some(LAST_LINES), ..LogOptions::default() };
+    let events =
+        client.logs(of_task(task), options, Duration::from_secs(3)).into_iter().flatten().map_while(Result::ok);
+    let text = |event| if let LogEvent::Line { line, .. } = event { Some(sanitize(&line.text)) } else { None };
+    events.filter_map(text).take(LAST_LINES as usize).collect()
+}
+
+struct Printer<'a> {
+    args: &'a LogArgs,
+    stdout_is_terminal: bool,
+    stderr_is_terminal: bool,
+}
+
+impl Printer<'_> {
+    fn print(
+        &self,
+        out: &mut Output,
+        task: ObjectId,
+        name: &str,
+        node: &str,
+        line: &LogLine,
+    ) -> Result<Written, Failure> {
+        if out.json {
+            let (time, text) = (timestamp(line.time_ns), String::from_utf8_lossy(&line.text));
+            let record =
+                json!({ "time": time, "task": task, "name": name, "node": node, "stream": line.stream, "text": text });
+            return out.line(&escape_json(&record.to_string()));
+        }
+        let is_stderr = line.stream == LogStream::Stderr;
+        let is_terminal = if is_stderr { self.stderr_is_terminal } else { self.stdout_is_terminal };
+        let mut head = if self.args.timestamps { timestamp(line.time_ns) + " " } else { String::new() };
+        if !self.args.raw {
+            head += &sanitize(format!("{name}.{}@{node} | ", &task.to_string()[..SHORT_ID]).as_bytes());
+        }
+        let mut bytes = head.into_bytes();
+        match self.args.raw && !is_terminal {
+            true => bytes.extend(&line.text),
+            false => bytes.extend(sanitize(&line.text).bytes()),
+        }
+        bytes.push(b'\n');
+        if !is_stderr {
+            return out.bytes(&bytes);
+        }
+        // Both streams may go to one place, where the lines must stay in order.
+        let written = out.flush()?;
+        let _ = stderr().write_all(&bytes);
+        Ok(written)
+    }
+}
+
+/// Drops colour codes and a final carriage return, and replaces every other unsafe character.
+fn sanitize(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(bytes));
+    let mut clean = String::with_capacity(text.len());
+    let mut rest = &*text;
+    while let Some((before, after)) = rest.split_once(is_unsafe) {
+        clean.push_str(before);
+        let parameters = rest[before.len()..].strip_prefix("\x1b[");
+        let colour =
+            parameters.and_then(|it| it.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').strip_prefix('m'));
+        if colour.is_none() {
+            clean.push(char::REPLACEMENT_CHARACTER);
+        }
+        rest = colour.unwrap_or(after);
+    }
+    clean + rest
+}
+
+/// JSON escapes only the controls below U+0020 by itself.
+fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        match is_unsafe(character) {
+            true => escaped += &format!("\\u{:04x}", u32::from(character)),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// Control characters other than tab, Unicode's line separators, and the controls of bidirectional text.
+fn is_unsafe(character: char) -> bool {
+    (character.is_control() && character != '\t')
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// RFC 3339 with nanoseconds. The width is fixed, so lines sort by it.
+fn timestamp(time_ns: u64) -> String {
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z");
+    let time = UtcDateTime::from_unix_timestamp_nanos(time_ns.into()).expect("64 bits of nanoseconds end in 2554");
+    time.format(format).expect("a UTC time has every part of the format")
+}
+
+/// `--since`, in nanoseconds since 1970. A date or time without a zone is UTC.
+pub fn since_ns(text: &str) -> Result<u64, String> {
+    let time = ["", "Z", ":00Z", "T00:00:00Z"]
+        .iter()
+        .find_map(|rest| OffsetDateTime::parse(&format!("{text}{rest}"), &Rfc3339).ok());
+    let since_ns = if let Some(since_ns) = values::scaled(text, BILLION) {
+        since_ns
+    } else if let Some(time) = time {
+        time.unix_timestamp_nanos().try_into().unwrap_or(0)
+    } else if let Ok(ago_ms) = values::duration_ms(text) {
+        u128::from(wall_ms().saturating_sub(ago_ms)) * 1_000_000
+    } else {
+        return Err(
+            "expected a duration such as 10m, a time such as 2026-01-02T15:04:05Z, or seconds since 1970".to_owned()
+        );
+    };
+    since_ns.try_into().map_err(|_| "the time is too far in the future; a number counts seconds".to_owned())
+}
+
+/// The lines that the report of a failed service shows.
+const LAST_LINES: u64 = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_cannot_move_the_cursor_or_begin_another() {
+        for (bytes, expected) in [
+            (&b"plain\ttext\r"[..], "plain\ttext"),
+            (b"\x1b[1;31mred\x1b[0m", "red"),
+            (b"a\rdb.1.x@m1 | b\nc", "a?db.1.x@m1 | b?c"),
+            (b"\x1b[2K\x1b]0;title\x07\x08", "?[2K?]0;title??"),
+            (b"\x9b1A \xc2\x9b1A \xe2\x80\xae \xe2\x80\xa8", "?1A ?1A ? ?"),
+        ] {
+            assert_eq!(sanitize(bytes), expected.replace('?', "\u{fffd}"));
+        }
+        assert_eq!(escape_json(&json!("\u{9b}\u{202e}\x1bü").to_string()), r#""\u009b\u202e\u001bü""#);
+    }
+
+    #[test]
+    fn since_takes_times_and_durations() {
+        for text in ["86400", "86400.0", "1970-01-02", "1970-01-02T00:00", "1970-01-02T01:00:00+01:00"] {
+            assert_eq!(since_ns(text).map(timestamp).as_deref(), Ok("1970-01-02T00:00:00.000000000Z"), "{text}");
+        }
+        assert!(since_ns("2h").is_ok_and(|earlier| Ok(earlier) < since_ns("1h") && earlier > 0));
+        for text in ["", "yesterday", "1970-13-01", "1700000000000"] {
+            assert!(since_ns(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The commands that list, show and explain services and tasks.
+
+use serde_json::{Value, json};
+
+use super::args::{TaskFilterTerm, TaskListArgs};
+use super::{cannot, rows};
+use crate::cli::args::LsArgs;
+use crate::cli::commands::ids;
+use crate::cli::exit::Failure;
+use crate::cli::output::{clean, tree, word};
+use crate::cli::parse;
+use crate::cli::session::{Session, unexpected};
+use crate::sys::time::wall_ms;
+use crate::types::api::{Answer, QueryKind};
+use crate::types::workload::{Explanation, ServiceSummary, TaskFilter, TaskSummary};
+
+pub fn services(session: &mut Session, args: &LsArgs) -> Result<(), Failure> {
+    let filter = parse::filters(&args.filter)?;
+    let listed = session.client.services(&filter, session.stale, session.timeout);
+    let mut services = listed.map_err(cannot("list", "services"))?;
+    services.sort_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
+    if args.quiet && !session.out.json {
+        ids(session, services.iter().map(|summary| summary.service.id))?;
+    } else {
+        let row = if session.out.json { rows::service } else { service_for_people };
+        session.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
+    }
+    session.out.flush().map(drop)
+}
+
+fn service_for_people(summary: &ServiceSummary) -> Value {
+    let ServiceSummary { running, desired, completed, .. } = summary;
+    let mut row = rows::service(summary);
+    row["replicas"] = match summary.service.spec.mode.is_job() {
+        true => format!("{running} ({completed}/{desired} completed)").into(),
+        false => format!("{running}/{desired}").into(),
+    };
+    row
+}
+
+/// `skep node ps`: the tasks of some nodes, by default of the one that answers.
+pub fn node_ps(session: &mut Session, nodes: &[String], args: &TaskListArgs) -> Result<(), Failure> {
+    let mut nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes.to_vec() };
+    for node in nodes.iter_mut().filter(|node| *node == "self") {
+        let Answer::Status(status) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
+        *node = status.node_id.to_string();
+    }
+    tasks(session, TaskFilter { nodes, ..TaskFilter::default() }, args)
+}
+
+/// Lists the tasks in `scope` that match the user's filters.
+pub fn tasks(session: &mut Session, scope: TaskFilter, args: &TaskListArgs) -> Result<(), Failure> {
+    let filter = narrow(scope, &args.filter)?;
+    let (json, now_ms) = (session.out.json, wall_ms());
+    let take = |summary: TaskSummary| {
+        let row = if json { rows::task(&summary) } else { task_for_people(&summary, args.no_trunc, now_ms) };
+        (rows::task_order(&summary), summary.task.id, row)
+    };
+    let listed = session.client.tasks_as(&filter, session.stale, session.timeout, take);
+    let mut tasks = listed.map_err(cannot("list", "tasks"))?;
+    tasks.sort_by(|a, b| a.0.cmp(&b.0));
+    if args.quiet && !json {
+        ids(session, tasks.iter().map(|(_, id, _)| *id))?;
+    } else {
+        session.out.rows(&TASK_COLUMNS, &tasks.into_iter().map(|(.., row)| row).collect::<Vec<_>>())?;
+    }
+    session.out.flush().map(drop)
+}
+
+fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Failure> {
+    let (mut filter, mut common) = (scope.clone(), Vec::new());
+    for term in terms.iter().cloned() {
+        match term {
+            // Several values of a field mean any of them, so these filters would widen the list.
+            TaskFilterTerm::Service(_) if !scope.services.is_empty() => {
+                return Err(Failure::usage("--filter service= does not apply here; name services as arguments"));
+            }
+            TaskFilterTerm::Node(_) if !scope.nodes.is_empty() => {
+                return Err(Failure::usage("--filter node= does not apply here; name nodes as arguments"));
+            }
+            TaskFilterTerm::Service(service) => filter.services.push(service),
+            TaskFilterTerm::Node(node) => filter.nodes.push(node),
+            TaskFilterTerm::State(state) => filter.states.push(state),
+            TaskFilterTerm::DesiredState(state) => filter.desired_states.push(state),
+            TaskFilterTerm::Common(term) => common.push(term),
+        }
+    }
+    let common = parse::filters(&common)?;
+    Ok(TaskFilter {
+        id_prefixes: common.id_prefixes,
+        name_prefixes: common.name_prefixes,
+        labels: common.labels,
+        ..filter
+    })
+}
+
+fn task_for_people(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
+    let mut row = rows::task(summary);
+    row["since"] = age(now_ms.saturating_sub(summary.task.status.timestamp.0)).into();
+    let mut error = word(&row["error"]).split_whitespace().collect::<Vec<_>>().join(" ");
+    if !is_whole {
+        row["id"] = word(&row["id"])[..rows::SHORT_ID].into();
+        if let Some((end, _)) = error.char_indices().nth(SHORT_ERROR) {
+            error.replace_range(end.., "...");
+        }
+    }
+    row["error"] = error.into();
+    row
+}
+
+fn age(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ ..7200 => format!("{}m", seconds / 60),
+        seconds @ ..172_800 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+pub fn inspect_service(session: &mut Session, service: &str) -> Result<(), Failure> {
+    let read = session.client.service(service, session.stale, session.timeout);
+    let summary = read.map_err(cannot("show service", service))?;
+    let mut document = json!(summary.service);
+    document["tasks"] = json!({
+        "running": summary.running,
+        "desired": summary.desired,
+        "completed": summary.completed,
+        "up_to_date": summary.up_to_date,
+    });
+    if let Some(fields) = document.as_object_mut().filter(|_| !session.out.json) {
+        // It would double the length of the page.
+        fields.remove("previous_spec");
+    }
+    show_document(session, &document)
+}
+
+pub fn inspect_task(session: &mut Session, task: &str) -> Result<(), Failure> {
+    let summary = session.client.task(task, session.stale, session.timeout).map_err(cannot("show task", task))?;
+    let mut document = json!(summary.task);
+    document["name"] = summary.name.into();
+    document["node_name"] = summary.node_name.into();
+    show_document(session, &document)
+}
+
+fn show_document(session: &mut Session, document: &Value) -> Result<(), Failure> {
+    match session.out.json {
+        true => session.out.document(document)?,
+        false => session.out.text(&tree(document))?,
+    };
+    session.out.flush().map(drop)
+}
+
+pub fn explain_service(session: &mut Session, service: &str) -> Result<(), Failure> {
+    let read = session.client.explain_service(service, session.stale, session.timeout);
+    show_explanation(session, &read.map_err(cannot("explain service", service))?)
+}
+
+pub fn explain_task(session: &mut Session, task: &str) -> Result<(), Failure> {
+    let read = session.client.explain_task(task, session.stale, session.timeout);
+    show_explanation(session, &read.map_err(cannot("explain task", task))?)
+}
+
+fn show_explanation(session: &mut Session, explanation: &Explanation) -> Result<(), Failure> {
+    if session.out.json {
+        return show_document(session, &json!(explanation));
+    }
+    session.out.line(&clean(&explanation.summary))?;
+    for reason in &explanation.reasons {
+        let subject = match reason.count.saturating_sub(reason.tasks.len() as u64) {
+            _ if reason.tasks.is_empty() => String::new(),
+            0 => format!("{}: ", reason.tasks.join(", ")),
+            more => format!("{} and {more} more: ", reason.tasks.join(", ")),
+        };
+        session.out.line(&clean(&format!("  {subject}{}", reason.text)))?;
+    }
+    session.out.flush().map(drop)
+}
+
+const SERVICE_COLUMNS: [(&str, &str); 7] = [
+    ("ID", "id"),
+    ("NAME", "name"),
+    ("MODE", "mode"),
+    ("REPLICAS", "replicas"),
+    ("IMAGE", "image"),
+    ("PORTS", "ports"),
+    ("UPDATE", "update_state"),
+];
+
+const TASK_COLUMNS: [(&str, &str); 9] = [
+    ("ID", "id"),
+    ("NAME", "name"),
+    ("NODE", "node"),
+    ("DESIRED", "desired_state"),
+    ("STATE", "state"),
+    ("SINCE", "since"),
+    ("PID", "pid"),
+    ("PORTS", "ports"),
+    ("ERROR", "error"),
+];
+
+/// The characters of an error that a table shows.
+const SHORT_ERROR: usize = 80;

@@ -1,0 +1,210 @@
+//! Waiting until a service has converged.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::error::{CommandError, ServiceFailure};
+use super::progress::Progress;
+use super::{cannot, logs, rows};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::session::Session;
+use crate::client::{Client, ClientError};
+use crate::sys::time::{Instant, monotonic};
+use crate::types::object::TaskState;
+use crate::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
+use crate::types::{Code, ObjectId};
+
+/// What a command waits for.
+pub enum Goal {
+    /// The tasks run, or the job has ended. An earlier update that failed does not matter.
+    Tasks,
+    /// The update has ended, and then the tasks run.
+    Update,
+    /// These tasks have ended, and their replacements run.
+    Replaced(BTreeSet<ObjectId>),
+}
+
+/// The time limit of one command, which all its waits share.
+pub struct Waiter {
+    limit: Duration,
+    deadline: Instant,
+    is_quiet: bool,
+}
+
+/// `skep service wait`.
+pub fn services(session: &mut Session, services: &[String], quiet: bool) -> Result<(), CommandError> {
+    let waiter = Waiter::new(session, quiet);
+    let mut converged = Vec::new();
+    for service in services {
+        converged.push(rows::service(&waiter.wait(session, service, &Goal::Update)?));
+    }
+    if session.out.json {
+        session.out.document(&Value::Array(converged))?;
+    }
+    session.out.flush()?;
+    Ok(())
+}
+
+impl Waiter {
+    /// Starts the clock.
+    pub fn new(session: &Session, quiet: bool) -> Self {
+        let limit = if session.is_limited { session.timeout } else { DEFAULT_LIMIT };
+        // With --json, standard error holds JSON objects only.
+        Self { limit, deadline: monotonic() + limit, is_quiet: quiet || session.out.json }
+    }
+
+    pub fn progress(&self) -> Progress {
+        Progress::new(self.is_quiet)
+    }
+
+    /// Polls until the service has reached the goal, has failed, or the time is up.
+    pub fn wait(&self, session: &mut Session, service: &str, goal: &Goal) -> Result<ServiceSummary, CommandError> {
+        let (mut poll, mut progress) = (self.poll(), self.progress());
+        let (mut name, mut state) = (service.to_owned(), None);
+        loop {
+            match observe(&mut session.client, service, goal, poll.read_timeout()) {
+                Ok((summary, convergence)) => {
+                    name.clone_from(&summary.service.spec.annotations.name);
+                    let counts = counts(&summary, goal);
+                    match convergence {
+                        Convergence::Converged => {
+                            progress.finish(&format!("{name}: {counts}"), || slots(&mut session.client, &summary));
+                            return Ok(summary);
+                        }
+                        Convergence::Failed { reason, task } => {
+                            let log = task.map(|task| logs::last_lines(&session.client, task)).unwrap_or_default();
+                            return Err(CommandError::ServiceFailed(ServiceFailure {
+                                service: name,
+                                reason,
+                                task,
+                                log,
+                            }));
+                        }
+                        Convergence::Converging { obstacle } => {
+                            let state = state.insert(if obstacle.is_empty() {
+                                counts
+                            } else {
+                                format!("{counts}; {obstacle}")
+                            });
+                            progress.show(&format!("{name}: {state}"), || slots(&mut session.client, &summary));
+                        }
+                    }
+                }
+                Err(error) if is_transient(&error) => {
+                    let outage = format!("waiting for a manager: {}", error.status().message);
+                    progress.show(&format!("{name}: {outage}"), Vec::new);
+                    state = Some(outage);
+                }
+                Err(error) => return Err(cannot("wait for service", &name)(error).into()),
+            }
+            if !poll.pause() {
+                let failure = self.timed_out(&format!("service {name} has not converged"), &state.unwrap_or_default());
+                let hint =
+                    format!("the swarm keeps trying: see `skep service why {name}`, or `skep service wait {name}`");
+                return Err(failure.with_hint(hint).into());
+            }
+        }
+    }
+
+    pub const fn poll(&self) -> Poll {
+        Poll { deadline: self.deadline, pause: FIRST_PAUSE }
+    }
+
+    /// The failure with exit code 4.
+    pub fn timed_out(&self, what: &str, state: &str) -> Failure {
+        Failure::refused(Code::DeadlineExceeded, format!("{what} after {:?}: {state}", self.limit))
+    }
+}
+
+/// Pauses that grow, so that a quick change is seen at once and a slow one costs the manager little.
+pub struct Poll {
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Poll {
+    /// The time for one read. The last read of a wait gets enough to be answered.
+    pub fn read_timeout(&self) -> Duration {
+        self.deadline.since(monotonic()).clamp(Duration::from_secs(1), Duration::from_secs(5))
+    }
+
+    /// Sleeps until the next read. False if the time is up.
+    pub fn pause(&mut self) -> bool {
+        let left = self.deadline.since(monotonic());
+        std::thread::sleep(self.pause.min(left));
+        self.pause = (self.pause + self.pause / 4).min(LONGEST_PAUSE);
+        !left.is_zero()
+    }
+}
+
+/// Whether a read failed because there is no leader, or because the local manager is restarting.
+pub const fn is_transient(error: &ClientError) -> bool {
+    matches!(Exit::of(error.status().code), Exit::Unavailable | Exit::Unknown)
+}
+
+fn observe(
+    client: &mut Client,
+    service: &str,
+    goal: &Goal,
+    timeout: Duration,
+) -> Result<(ServiceSummary, Convergence), ClientError> {
+    // Before the summary is read: it must not be older than the end of the last of these tasks.
+    let unmoved = match goal {
+        Goal::Replaced(tasks) if !tasks.is_empty() => {
+            let filter = TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(service) };
+            let wanted = client.tasks_as(&filter, false, timeout, |summary| summary.task.id)?;
+            wanted.iter().filter(|id| tasks.contains(id)).count()
+        }
+        _ => 0,
+    };
+    let summary = client.service(service, false, timeout)?;
+    let convergence = match (goal, &summary.update, &summary.tasks) {
+        (Goal::Update, Convergence::Converging { .. } | Convergence::Failed { .. }, _) => summary.update.clone(),
+        (_, _, Convergence::Converged) if unmoved > 0 => {
+            Convergence::Converging { obstacle: format!("{unmoved} still to move") }
+        }
+        _ => summary.tasks.clone(),
+    };
+    Ok((summary, convergence))
+}
+
+fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
+    let ServiceSummary { running, desired, completed, up_to_date, .. } = summary;
+    match goal {
+        _ if summary.service.spec.mode.is_job() => {
+            format!("{completed} of {desired} tasks completed, {running} running")
+        }
+        Goal::Update => format!("{up_to_date} of {desired} tasks up to date, {running} running"),
+        Goal::Tasks | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
+    }
+}
+
+/// A line for each slot, those that need attention first. None for a service that is too large to list often.
+fn slots(client: &mut Client, summary: &ServiceSummary) -> Vec<String> {
+    if summary.desired > MAX_LISTED_SLOTS {
+        return Vec::new();
+    }
+    let filter =
+        TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(summary.service.id.to_string()) };
+    let mut tasks = client.tasks(&filter, true, Duration::from_secs(1)).unwrap_or_default();
+    tasks.sort_by_cached_key(rows::task_order);
+    tasks.dedup_by(|older, newer| older.name == newer.name);
+    tasks.sort_by_key(|it| matches!(it.task.status.state, TaskState::Running | TaskState::Complete));
+    let width = tasks.iter().map(|it| it.name.len()).max().unwrap_or(0);
+    let line = |it: &TaskSummary| {
+        let status = &it.task.status;
+        format!("  {:width$}  {:9}  {}  {}", it.name, status.state.name(), it.node_name, status.error)
+    };
+    tasks.iter().map(line).collect()
+}
+
+fn wanted_states() -> Vec<TaskState> {
+    TaskState::ALL.into_iter().filter(|state| *state < TaskState::Shutdown).collect()
+}
+
+const DEFAULT_LIMIT: Duration = Duration::from_secs(15 * 60);
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_LISTED_SLOTS: u64 = 500;

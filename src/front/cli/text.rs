@@ -1,0 +1,103 @@
+//! Text files as people save them: UTF-8 or UTF-16, with or without a byte order mark, with any kind of line break.
+//!
+//! Errors name a line and never quote it, because the file may hold passwords.
+
+use std::path::Path;
+
+use super::exit::Failure;
+use super::session::read_data;
+use crate::types::Code;
+
+/// The contents of a text file.
+#[derive(Debug)]
+pub struct TextFile {
+    /// How messages name the file.
+    name: String,
+    /// Lines end in `\n` only.
+    text: String,
+}
+
+impl TextFile {
+    /// Reads a file of fewer than `limit` bytes, or standard input for `-`.
+    pub fn read(path: &Path, limit: usize) -> Result<Self, Failure> {
+        let name = if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() };
+        Self::decode(name, &read_data(path, limit)?)
+    }
+
+    /// Decodes the bytes of the file called `name`.
+    pub fn decode(name: String, bytes: &[u8]) -> Result<Self, Failure> {
+        // Without a byte order mark, UTF-16 shows in the zero byte of its first character.
+        let (text, is_complete) = match bytes {
+            [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
+            [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => decode_utf16(bytes, u16::from_be_bytes),
+            _ => {
+                let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+                (valid.to_owned(), valid.len() == bytes.len())
+            }
+        };
+        let text = text.trim_end_matches(DOS_END_OF_FILE).replace("\r\r\n", "\n").replace("\r\n", "\n");
+        let file = Self { name, text: text.replace('\r', "\n") };
+        match file.text.find('\0').or((!is_complete).then_some(file.text.len())) {
+            None => Ok(file),
+            Some(offset) => {
+                let line = file.text[..offset].matches('\n').count() + 1;
+                Err(file.error(line, "not UTF-8 or UTF-16 text").with_hint("save the file as UTF-8"))
+            }
+        }
+    }
+
+    /// The lines with their numbers, from 1.
+    pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
+        // Files that were joined with `cat` have byte order marks on later lines too.
+        (1..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}')))
+    }
+
+    /// The refusal of a line.
+    pub fn error(&self, line: usize, why: &str) -> Failure {
+        Failure::refused(Code::InvalidArgument, format!("{}, line {line}: {why}", self.name))
+    }
+}
+
+/// The text up to the first invalid code unit, and whether that is all of it.
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
+    let (pairs, rest) = bytes.as_chunks();
+    let mut text = String::new();
+    for decoded in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        match decoded {
+            Ok(character) => text.push(character),
+            Err(_) => return (text, false),
+        }
+    }
+    (text, rest.is_empty())
+}
+
+const DOS_END_OF_FILE: char = '\u{1a}';
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(bytes: &[u8]) -> Result<Vec<String>, String> {
+        let file = TextFile::decode("f".to_owned(), bytes).map_err(|failure| failure.message)?;
+        Ok(file.lines().map(|(_, line)| line.to_owned()).collect())
+    }
+
+    #[test]
+    fn every_encoding_and_line_break_gives_the_same_lines() {
+        for text in ["a=ü\n\nb\n", "\u{feff}a=ü\r\n\r\nb", "a=ü\r\r\u{feff}b\r\u{1a}"] {
+            let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [text.as_bytes().to_vec(), little, big] {
+                assert_eq!(check(&bytes), Ok(vec!["a=ü".to_owned(), String::new(), "b".to_owned()]), "{bytes:?}");
+            }
+        }
+        assert_eq!(check(b""), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn what_is_not_text_is_refused_with_its_line() {
+        for bytes in [&b"a\r\nb=\xfc\n"[..], b"aa\nb\0\n", b"\xff\xfea\0\n\0\0\xd8", b"\xff\xfea\0\n\0b"] {
+            assert_eq!(check(bytes), Err("f, line 2: not UTF-8 or UTF-16 text".to_owned()), "{bytes:?}");
+        }
+    }
+}
