@@ -67,7 +67,11 @@ pub struct Stopped {
 
 /// Starts a node; a manager listens when this returns. While that waits for people, `while_waiting` is called again
 /// and again with what for.
-pub fn start(options: Options, while_waiting: &mut dyn FnMut(&str)) -> Result<Arc<dyn Daemon>, Failure> {
+pub fn start(
+    options: Options,
+    tasks: node::Options,
+    while_waiting: &mut dyn FnMut(&str),
+) -> Result<Arc<dyn Daemon>, Failure> {
     let config = node::Config {
         data_dir: options.data_dir,
         listen: options.listen,
@@ -83,7 +87,7 @@ pub fn start(options: Options, while_waiting: &mut dyn FnMut(&str)) -> Result<Ar
         name: options.name,
         unlock_key: options.unlock_key,
     };
-    match Node::start_unlocked_by_others(config, while_waiting) {
+    match Node::start_waiting(config, tasks, while_waiting) {
         Ok(node) => Ok(Arc::new(node)),
         Err(error) => Err(Failure::from(error)),
     }

@@ -1,1 +1,127 @@
 //! The parent process of a node's tasks, and the executor that talks to it.
+//!
+//! The daemon holds a [`ProcessExecutor`]. The shim (`skep shim`) is another process, one for each data directory. It
+//! starts tasks, runs their health checks, writes their logs, keeps their exit codes and serves the published ports. It
+//! outlives the daemon, so a restart or an upgrade of the daemon stops no task. The executor starts a shim when there is
+//! work for one; a shim without tasks, ports and a daemon exits.
+//!
+//! ```text
+//! <data-dir>/shim/  lock          locked by the shim, and holds its pid
+//!                   socket        length-prefixed JSON (`protocol`)
+//!                   log           the shim's own messages, if a daemon started it
+//!                   routes        the published ports
+//!                   unavailable   why the executor cannot start tasks, for `skep doctor`
+//!                   tasks/ID/     record, the FIFOs stdout and stderr, log.OFFSET
+//! ```
+//!
+//! A shim always starts by reading the records. That one path serves a first start, the successor of a killed shim, and a
+//! shim that has executed a new binary.
+//!
+//! Not here: when a task starts or stops (`tasks`), and which tasks a port leads to (the managers).
+//!
+//! Invariants: a task's record is written before its process starts, so no task starts twice. Each task and each probe is
+//! a child subreaper, so a child that the shim does not know is left over from one that has ended, and is killed. A task's
+//! status is terminal only after those children are gone and its last output is in the log. Secret data is written only to
+//! a tmpfs.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::types::ObjectId;
+
+mod cgroup;
+mod directories;
+mod executor;
+mod health;
+mod lock;
+mod logs;
+mod output;
+mod ports;
+mod prepare;
+mod procfs;
+mod protocol;
+mod record;
+mod server;
+mod spawn;
+mod spec;
+mod supervisor;
+mod task;
+mod user;
+
+pub use executor::ProcessExecutor;
+pub(crate) use ports::DEFAULT_TASK_PORTS;
+pub(crate) use procfs::own_program;
+pub(crate) use server::{ServeOptions, serve, stop};
+
+/// The files of a shim.
+#[derive(Clone, Debug)]
+struct Layout {
+    root: PathBuf,
+}
+
+impl Layout {
+    fn of(data_dir: &Path) -> Self {
+        Self { root: data_dir.join("shim") }
+    }
+
+    /// The shim works in its directory, so that the directory may have a long path, or be moved.
+    fn current() -> Self {
+        Self { root: PathBuf::from(".") }
+    }
+
+    fn create(&self) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(self.tasks())
+    }
+
+    fn lock(&self) -> PathBuf {
+        self.root.join("lock")
+    }
+
+    fn socket(&self) -> PathBuf {
+        self.root.join("socket")
+    }
+
+    fn log(&self) -> PathBuf {
+        self.root.join("log")
+    }
+
+    fn routes(&self) -> PathBuf {
+        self.root.join("routes")
+    }
+
+    fn unavailable(&self) -> PathBuf {
+        self.root.join("unavailable")
+    }
+
+    fn tasks(&self) -> PathBuf {
+        self.root.join("tasks")
+    }
+
+    fn task(&self, id: ObjectId) -> PathBuf {
+        self.tasks().join(id.to_string())
+    }
+
+    /// The tasks that have a directory.
+    fn task_ids(&self) -> io::Result<Vec<ObjectId>> {
+        let entries = std::fs::read_dir(self.tasks())?.collect::<io::Result<Vec<_>>>()?;
+        Ok(entries.iter().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+    }
+
+    /// Whether a shim has left tasks or published ports here.
+    fn has_state(&self) -> bool {
+        self.routes().exists() || self.task_ids().is_ok_and(|ids| !ids.is_empty())
+    }
+}
+
+/// Whether a shim has tasks or published ports in this data directory.
+pub(crate) fn has_state(data_dir: &Path) -> bool {
+    Layout::of(data_dir).has_state()
+}
+
+/// The text of a system error without its number, such as `No such file or directory`.
+fn describe(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or(&text).to_owned()
+}

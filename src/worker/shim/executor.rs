@@ -1,0 +1,361 @@
+//! The daemon's side: the [`Executor`], and the thread that keeps its connection to the shim.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::ops::RangeInclusive;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use rustix::event::PollFlags;
+
+use super::ports::DEFAULT_TASK_PORTS;
+use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::record::Status;
+use super::spec::ProcessSpec;
+use super::{Layout, describe, logs, user};
+use crate::client::connect_unix;
+use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::monotonic;
+use crate::sys::wake::Wake;
+use crate::types::ObjectId;
+use crate::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR};
+
+/// Runs the tasks whose image is `host` as processes on the node, through a shim that outlives the node.
+#[derive(Debug)]
+pub struct ProcessExecutor {
+    program: Option<PathBuf>,
+    task_ports: RangeInclusive<u16>,
+    attached: OnceLock<Attached>,
+}
+
+#[derive(Debug)]
+struct Attached {
+    layout: Layout,
+    mailbox: Arc<Mailbox>,
+    thread: Mutex<Option<Thread>>,
+}
+
+/// What the link has yet to send. It holds at most one order for each task of the node.
+#[derive(Debug)]
+struct Mailbox {
+    pending: Mutex<Pending>,
+    wake: Wake,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    orders: BTreeMap<ObjectId, Order>,
+    detach: Option<Detach>,
+}
+
+#[derive(Debug)]
+enum Order {
+    Start(Box<Launch>),
+    Stop,
+    Remove,
+}
+
+impl ProcessExecutor {
+    /// An executor that starts `program shim` when it needs a shim and none runs. `program` is the skep binary.
+    pub fn new(program: impl Into<PathBuf>) -> Self {
+        Self { program: Some(program.into()), task_ports: DEFAULT_TASK_PORTS, attached: OnceLock::new() }
+    }
+
+    /// An executor that never starts a shim. It is unavailable until something else runs `skep shim --stay`.
+    pub const fn external() -> Self {
+        Self { program: None, task_ports: DEFAULT_TASK_PORTS, attached: OnceLock::new() }
+    }
+
+    /// Sets the ports that tasks are given to listen on. The default is 20000 to 29999.
+    #[must_use]
+    pub const fn with_task_ports(mut self, ports: RangeInclusive<u16>) -> Self {
+        self.task_ports = ports;
+        self
+    }
+
+    fn post(&self, change: impl FnOnce(&mut Pending)) {
+        if let Some(Attached { mailbox, .. }) = self.attached.get() {
+            change(&mut mailbox.lock());
+            mailbox.wake.wake();
+        }
+    }
+}
+
+impl Executor for ProcessExecutor {
+    fn name(&self) -> &str {
+        PROCESS_EXECUTOR
+    }
+
+    fn attach(&self, node: &NodeInfo, reporter: Reporter) -> io::Result<()> {
+        if self.attached.get().is_some() {
+            return Err(io::Error::other("a process executor serves one node, once"));
+        }
+        let layout = Layout::of(&node.data_dir);
+        let mailbox = Arc::new(Mailbox { pending: Mutex::default(), wake: Wake::new()? });
+        let link = Link {
+            node: node.clone(),
+            layout: layout.clone(),
+            program: self.program.clone(),
+            settings: Settings { listen_ip: node.listen_ip, task_ports: self.task_ports.clone() },
+            mailbox: mailbox.clone(),
+            reporter,
+            readiness: Readiness::Unknown,
+            children: Vec::new(),
+        };
+        let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
+        self.attached.get_or_init(|| Attached { layout, mailbox, thread });
+        Ok(())
+    }
+
+    fn start(&self, launch: Launch) {
+        self.post(|pending| {
+            pending.orders.entry(launch.task.id).or_insert_with(|| Order::Start(Box::new(launch)));
+        });
+    }
+
+    fn stop(&self, task: ObjectId) {
+        self.post(|pending| {
+            if !matches!(pending.orders.get(&task), Some(Order::Remove)) {
+                pending.orders.insert(task, Order::Stop);
+            }
+        });
+    }
+
+    fn remove(&self, task: ObjectId) {
+        self.post(|pending| drop(pending.orders.insert(task, Order::Remove)));
+    }
+
+    fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
+        let Some(attached) = self.attached.get() else { return Ok(LogPage::default()) };
+        logs::read(&attached.layout.task(task), from, limit_bytes)
+    }
+
+    fn detach(&self, detach: Detach) {
+        self.post(|pending| pending.detach = Some(detach));
+        if let Some(thread) = self.attached.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
+            thread.join(DETACH_PATIENCE);
+        }
+    }
+}
+
+impl Drop for ProcessExecutor {
+    fn drop(&mut self) {
+        self.post(|pending| pending.detach = pending.detach.or(Some(Detach::KeepTasks)));
+    }
+}
+
+impl Mailbox {
+    fn lock(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+struct Link {
+    node: NodeInfo,
+    layout: Layout,
+    program: Option<PathBuf>,
+    settings: Settings,
+    mailbox: Arc<Mailbox>,
+    reporter: Reporter,
+    readiness: Readiness,
+    /// Shims that this daemon started and has not reaped.
+    children: Vec<Child>,
+}
+
+/// What the task manager was last told.
+#[derive(Debug, PartialEq, Eq)]
+enum Readiness {
+    Unknown,
+    /// Ready, without tasks and without a shim. No request has been lost.
+    Dormant,
+    Connected,
+    Unavailable(String),
+}
+
+impl Link {
+    fn run(mut self) {
+        let mut failures = 0_u32;
+        loop {
+            self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+            let detach = self.mailbox.lock().detach;
+            if detach.is_some_and(|detach| detach == Detach::KeepTasks || !self.layout.has_state()) {
+                return;
+            }
+            let started = monotonic();
+            let reason = match self.connect() {
+                Ok(None) => {
+                    self.set_dormant();
+                    self.mailbox.wake.wait(None, IDLE);
+                    continue;
+                }
+                Ok(Some(connection)) => match self.converse(connection) {
+                    Ok(()) => return,
+                    Err(reason) => reason,
+                },
+                Err(reason) => reason,
+            };
+            failures = if monotonic().since(started) > LONGEST_PAUSE { 1 } else { failures.saturating_add(1) };
+            if failures > QUIET_FAILURES {
+                self.set_unavailable(reason);
+                if detach.is_some() {
+                    return;
+                }
+            }
+            self.pause(SHORTEST_PAUSE.saturating_mul(1 << failures.min(16)).min(LONGEST_PAUSE));
+        }
+    }
+
+    fn pause(&self, duration: Duration) {
+        let until = monotonic() + duration;
+        while monotonic() < until && self.mailbox.lock().detach != Some(Detach::KeepTasks) {
+            self.mailbox.wake.wait(None, until.since(monotonic()));
+        }
+    }
+
+    /// Connects to the shim, or starts one. `None` if no shim runs and none is needed.
+    fn connect(&mut self) -> Result<Option<Connection>, String> {
+        let stream = match (connect_unix(&self.layout.socket(), CONNECT_PATIENCE), self.program.clone()) {
+            (Ok(stream), _) => stream,
+            (Err(error), None) => {
+                return Err(format!("no shim answers at {}: {}", self.layout.socket().display(), describe(&error)));
+            }
+            (Err(_), Some(program)) => {
+                user::check_privileges()?;
+                if self.mailbox.lock().orders.is_empty() && !self.layout.has_state() {
+                    return Ok(None);
+                }
+                self.start_shim(&program)
+                    .map_err(|error| format!("cannot start `{} shim`: {}", program.display(), describe(&error)))?
+            }
+        };
+        Connection::new(stream).map(Some).map_err(|error| format!("cannot use the shim's socket: {error}"))
+    }
+
+    /// The shim gets its first connection as standard input, so it never waits for a daemon that has died meanwhile.
+    fn start_shim(&mut self, program: &Path) -> io::Result<UnixStream> {
+        // The data directory itself is not made anew if somebody has deleted it.
+        fs::metadata(&self.node.data_dir)?;
+        self.layout.create()?;
+        let log = File::options().create(true).append(true).open(self.layout.log())?;
+        let (ours, theirs) = UnixStream::pair()?;
+        let mut command = Command::new(program);
+        command.args(["shim", "--connected", "--data-dir"]).arg(&self.node.data_dir).env_clear();
+        command.arg0(std::path::absolute(program)?).stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(log);
+        self.children.push(command.spawn()?);
+        Ok(ours)
+    }
+
+    /// Serves one connection until the node detaches. The error says why the connection ended before.
+    fn converse(&mut self, mut connection: Connection) -> Result<(), String> {
+        let log = self.layout.log();
+        let lost = |error: io::Error| format!("lost the shim: {}; see {}", describe(&error), log.display());
+        let greeting_deadline = monotonic() + GREETING_PATIENCE;
+        let mut is_ready = false;
+        loop {
+            while let Some(event) = connection.receive().map_err(lost)? {
+                if matches!(event, Event::Tasks(_)) {
+                    is_ready = true;
+                    connection.queue(&Request::Configure(self.settings.clone()));
+                }
+                self.on_event(event)?;
+            }
+            connection.flush().map_err(lost)?;
+            while is_ready && connection.is_flushed() {
+                let Some(request) = self.next_request() else { break };
+                connection.queue(&request);
+                connection.flush().map_err(lost)?;
+                if matches!(request, Request::Clear) && connection.is_flushed() {
+                    return Ok(());
+                }
+            }
+            if self.mailbox.lock().detach == Some(Detach::KeepTasks) {
+                return Ok(());
+            }
+            if !is_ready && monotonic() >= greeting_deadline {
+                self.set_unavailable("the shim does not answer".to_owned());
+            }
+            let interest = if connection.is_flushed() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
+            self.mailbox.wake.wait(Some((connection.as_fd(), interest)), if is_ready { IDLE } else { LONGEST_PAUSE });
+        }
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<(), String> {
+        match event {
+            Event::Hello { version: VERSION, unavailable } => return unavailable.map_or(Ok(()), Err),
+            Event::Hello { version, .. } => {
+                return Err(format!("the shim speaks protocol version {version}, and this daemon version {VERSION}"));
+            }
+            Event::Tasks(tasks) if tasks.is_empty() && self.readiness == Readiness::Dormant => {
+                self.readiness = Readiness::Connected;
+            }
+            Event::Tasks(tasks) => {
+                // The task manager repeats the starts that are still due.
+                self.mailbox.lock().orders.retain(|_, order| !matches!(order, Order::Start(_)));
+                self.set_ready(Readiness::Connected, tasks);
+            }
+            Event::Status(id, status) => self.reporter.status(id, status.into()),
+        }
+        Ok(())
+    }
+
+    fn next_request(&self) -> Option<Request> {
+        loop {
+            let mut pending = self.mailbox.lock();
+            if pending.detach == Some(Detach::RemoveTasks) {
+                return Some(Request::Clear);
+            }
+            let (id, order) = pending.orders.pop_first()?;
+            drop(pending);
+            match order {
+                Order::Start(launch) => match ProcessSpec::new(&launch, &self.node) {
+                    Ok(spec) => return Some(Request::Start(Box::new(spec))),
+                    Err(error) => self.reporter.status(id, Status::rejected(error).into()),
+                },
+                Order::Stop => return Some(Request::Stop(id)),
+                Order::Remove => return Some(Request::Remove(id)),
+            }
+        }
+    }
+
+    fn set_dormant(&mut self) {
+        if self.readiness != Readiness::Dormant {
+            self.set_ready(Readiness::Dormant, BTreeMap::new());
+        }
+    }
+
+    fn set_ready(&mut self, readiness: Readiness, tasks: BTreeMap<ObjectId, Status>) {
+        self.readiness = readiness;
+        self.reporter.recovered(tasks.into_iter().map(|(id, status)| (id, status.into())));
+        // Usually there is none.
+        let _ = fs::remove_file(self.layout.unavailable());
+    }
+
+    fn set_unavailable(&mut self, reason: String) {
+        if matches!(&self.readiness, Readiness::Unavailable(known) if *known == reason) {
+            return;
+        }
+        log::warn!("this node cannot start processes: {reason}");
+        self.reporter.unavailable(&reason);
+        if self.node.data_dir.exists() {
+            // The disk may be the reason. The log has it then.
+            let _ = self.layout.create().and_then(|()| fs::write(self.layout.unavailable(), &reason));
+        }
+        self.readiness = Readiness::Unavailable(reason);
+    }
+}
+
+const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
+const GREETING_PATIENCE: Duration = Duration::from_secs(10);
+const DETACH_PATIENCE: Duration = Duration::from_secs(1);
+/// A shim that is being replaced fails a few attempts, and that is not worth a report.
+const QUIET_FAILURES: u32 = 4;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const IDLE: Duration = Duration::from_secs(3600);

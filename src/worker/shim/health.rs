@@ -1,0 +1,132 @@
+//! When a task is probed, and what the results mean. Reads no clock and does no I/O.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::sys::time::Instant;
+use crate::types::object::HealthConfig;
+
+/// A health check with Docker's defaults filled in.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HealthCheck {
+    pub argv: Vec<String>,
+    pub timeout: Duration,
+    interval: Duration,
+    retries: u32,
+    start_period: Duration,
+    start_interval: Duration,
+}
+
+/// The health of one task.
+///
+/// Until its first success a task is probed more often than its check says, so that a task that is ready soon is seen
+/// soon. The extra probes do not count as failures.
+#[derive(Debug)]
+pub struct Health {
+    started: Instant,
+    has_succeeded: bool,
+    failures: u32,
+    /// A failure before this time does not count.
+    count_from: Instant,
+    pub next_probe: Instant,
+}
+
+impl HealthCheck {
+    /// `None` if the config turns the check off.
+    pub fn new(config: &HealthConfig) -> Result<Option<Self>, String> {
+        let argv = match config.test.split_first().map(|(kind, words)| (kind.as_str(), words)) {
+            None | Some(("NONE", _)) => return Ok(None),
+            Some(("CMD", words @ [_, ..])) => words.to_vec(),
+            Some(("CMD-SHELL", words @ [_, ..])) => vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")],
+            Some(_) => return Err("a health check must be NONE, or CMD or CMD-SHELL with a command".to_owned()),
+        };
+        let or = |ms: u64, default_ms: u64| Duration::from_millis(if ms == 0 { default_ms } else { ms });
+        Ok(Some(Self {
+            argv,
+            timeout: or(config.timeout_ms, 30_000),
+            interval: or(config.interval_ms, 30_000),
+            retries: if config.retries == 0 { 3 } else { config.retries },
+            start_period: Duration::from_millis(config.start_period_ms),
+            start_interval: or(config.start_interval_ms, 5000),
+        }))
+    }
+}
+
+impl Health {
+    pub fn new(check: &HealthCheck, now: Instant, has_succeeded: bool) -> Self {
+        let count_from = if has_succeeded { now } else { now + check.start_period.max(check.interval) };
+        Self { started: now, has_succeeded, failures: 0, count_from, next_probe: now + SHORTEST_PAUSE }
+    }
+
+    pub fn on_success(&mut self, check: &HealthCheck, now: Instant) {
+        (self.has_succeeded, self.failures) = (true, 0);
+        (self.count_from, self.next_probe) = (now, now + check.interval);
+    }
+
+    pub fn on_failure(&mut self, check: &HealthCheck, now: Instant) {
+        if now >= self.count_from {
+            self.failures = self.failures.saturating_add(1);
+            self.count_from = now + check.interval;
+        }
+        self.next_probe = self.count_from;
+        if !self.has_succeeded {
+            let pause = (now.since(self.started) / 4).max(SHORTEST_PAUSE).min(check.start_interval);
+            self.next_probe = self.next_probe.min(now + pause);
+        }
+    }
+
+    pub const fn is_unhealthy(&self, check: &HealthCheck) -> bool {
+        self.failures >= check.retries
+    }
+}
+
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// When the first probe succeeded and when the task became unhealthy, in milliseconds, within the first ten minutes.
+    fn check(start_period_ms: u64, is_up: impl Fn(u64) -> bool) -> (Option<u64>, Option<u64>) {
+        let config = HealthConfig { test: vec!["CMD".into(), "x".into()], start_period_ms, ..HealthConfig::default() };
+        let check = HealthCheck::new(&config).unwrap().unwrap();
+        let mut health = Health::new(&check, Instant::default(), false);
+        let mut healthy = None;
+        loop {
+            let now = health.next_probe;
+            let now_ms = now.as_nanos() / 1_000_000;
+            if is_up(now_ms) {
+                health.on_success(&check, now);
+                healthy.get_or_insert(now_ms);
+            } else {
+                health.on_failure(&check, now);
+            }
+            if health.is_unhealthy(&check) || now_ms > 600_000 {
+                return (healthy, health.is_unhealthy(&check).then_some(now_ms));
+            }
+        }
+    }
+
+    #[test]
+    fn a_task_is_seen_healthy_soon_after_it_is() {
+        for ready_ms in [0, 100, 3000, 80_000] {
+            let (healthy, unhealthy) = check(0, |now_ms| now_ms >= ready_ms);
+            assert!(healthy.unwrap() <= ready_ms + (ready_ms / 4).clamp(20, 5000), "{ready_ms}: {healthy:?}");
+            assert_eq!(unhealthy, None);
+        }
+    }
+
+    #[test]
+    fn the_extra_probes_and_the_start_period_do_not_count() {
+        assert_eq!(check(0, |_| false), (None, Some(90_000)));
+        assert_eq!(check(100_000, |_| false), (None, Some(160_000)));
+    }
+
+    #[test]
+    fn a_success_ends_the_start_period_and_resets_the_count() {
+        assert_eq!(check(500_000, |now_ms| now_ms < 1000), (Some(20), Some(90_020)));
+        assert_eq!(check(0, |now_ms| (now_ms / 30_000).is_multiple_of(3)), (Some(20), None));
+    }
+}

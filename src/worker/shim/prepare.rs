@@ -1,0 +1,78 @@
+//! Turns a spec into a running process: user, ports, cgroup, record, directories, output, and then the process.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use super::cgroup::Cgroup;
+use super::describe;
+use super::directories::{CONFIGS, Directories, SECRETS};
+use super::output::Output;
+use super::ports::TaskPorts;
+use super::protocol::Settings;
+use super::record::Record;
+use super::spawn::{Environment, spawn};
+use super::spec::ProcessSpec;
+use super::user::{Accounts, Credentials};
+use crate::sys::time::monotonic;
+
+/// Starts the task whose directory is `dir`, and returns its pid and its output. `record` names all that was set up, also
+/// after an error, which says why the task is rejected.
+pub fn start(
+    spec: &ProcessSpec,
+    dir: &Path,
+    record: &mut Record,
+    settings: &Settings,
+    ports: &mut TaskPorts,
+) -> Result<(i32, Option<Output>), String> {
+    let accounts = Accounts::load();
+    let credentials = accounts.credentials(&spec.user, &spec.groups)?;
+    record.directories = Directories::choose(spec)?;
+    record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
+    (record.cgroup, record.limits_warning) = Cgroup::create(spec.id, &spec.limits);
+    (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
+    let environment = environment(spec, record, credentials, &accounts);
+    record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));
+    record.save(dir).map_err(|error| format!("cannot write the task's record: {}", describe(&error)))?;
+
+    record.directories.create(spec, &environment.credentials, &accounts)?;
+    let (output, streams) = streams(spec, dir, &environment.credentials)
+        .map_err(|error| format!("cannot create the task's output: {}", describe(&error)))?;
+    Ok((spawn(&spec.argv, &environment, &record.cgroup, streams)?, output))
+}
+
+fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, accounts: &Accounts) -> Environment {
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let scratch = record.directories.scratch.clone().unwrap_or_default();
+    let mut variables = spec.env.clone();
+    let home = accounts.home(credentials.uid).filter(|home| home.is_dir());
+    variables.entry("HOME".to_owned()).or_insert_with(|| text(home.as_ref().unwrap_or(&scratch)));
+    variables.insert("SKEP_SCRATCH_DIR".to_owned(), text(&scratch));
+    if let Some(files) = &record.directories.files {
+        variables.insert("SKEP_SECRETS_DIR".to_owned(), text(&files.join(SECRETS)));
+        variables.insert("SKEP_CONFIGS_DIR".to_owned(), text(&files.join(CONFIGS)));
+    }
+    let ports = &record.status.ports;
+    variables.extend(ports.first().map(|port| ("PORT".to_owned(), port.published_port.to_string())));
+    variables
+        .extend(ports.iter().map(|port| (format!("SKEP_PORT_{}", port.target_port), port.published_port.to_string())));
+    Environment {
+        variables,
+        // An absolute path replaces the scratch directory. No path is ever relative to the shim's directory.
+        dir: if spec.dir.is_empty() { scratch } else { scratch.join(&spec.dir) },
+        credentials,
+        ulimits: spec.ulimits.clone(),
+        oom_score_adj: spec.oom_score_adj,
+        no_new_privileges: spec.no_new_privileges,
+    }
+}
+
+fn streams(spec: &ProcessSpec, dir: &Path, owner: &Credentials) -> io::Result<(Option<Output>, [OwnedFd; 2])> {
+    let Some(rotation) = spec.rotation else {
+        let null = File::options().write(true).open("/dev/null")?;
+        return Ok((None, [null.try_clone()?.into(), null.into()]));
+    };
+    let streams = Output::create_fifos(dir, owner)?;
+    Ok((Some(Output::open(dir, rotation)?), streams))
+}

@@ -1,0 +1,219 @@
+//! What the shim keeps of a task on disk.
+//!
+//! A record file has one line of JSON for each save, and the last valid line counts. A task is saved a few times in its
+//! life. Nothing is synced: a record matters while its processes live, and a loss of power ends them.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::cgroup::Cgroup;
+use super::directories::Directories;
+use super::health::HealthCheck;
+use super::logs::Rotation;
+use super::procfs::{self, ProcessId};
+use super::spawn::Environment;
+use super::spec::signal_name;
+use crate::sys::time::wall_ms;
+use crate::types::Timestamp;
+use crate::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub version: u32,
+    pub origin: Origin,
+    pub status: Status,
+    /// The main process, once it has started.
+    pub process: Option<ProcessId>,
+    pub stop_signal: i32,
+    pub stop_grace_ms: u64,
+    pub rotation: Option<Rotation>,
+    pub health_check: Option<(HealthCheck, Environment)>,
+    pub directories: Directories,
+    pub cgroup: Cgroup,
+    /// Why limits are not enforced; empty if they are.
+    pub limits_warning: String,
+    pub stop_cause: Option<StopCause>,
+    /// When the stop signal was sent, in milliseconds since 1970.
+    pub signalled_ms: Option<u64>,
+    pub exit: Option<Exit>,
+    /// The task is deleted once it has ended.
+    pub is_removed: bool,
+}
+
+/// The boot and the directory that a record was written in. A record in a copy of a data directory names the processes
+/// and files of the original, which the copy's shim must leave alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub boot_id: String,
+    device: u64,
+    inode: u64,
+}
+
+/// A [`TaskStatus`] that can be read from JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    pub time_ms: u64,
+    pub state: TaskState,
+    pub message: String,
+    pub error: String,
+    pub process: Option<ContainerStatus>,
+    pub ports: Vec<PortConfig>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StopCause {
+    Requested,
+    /// With the last probe's output.
+    Unhealthy(String),
+}
+
+/// How a process ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Exit {
+    Code(i32),
+    Signal(i32),
+    /// The shim was not its parent.
+    Unknown,
+    /// It ran before the last boot.
+    Reboot,
+}
+
+impl Record {
+    pub fn new(origin: Origin) -> Self {
+        Self { version: VERSION, origin, ..Self::default() }
+    }
+
+    /// `None` if the task's directory has no record that this version can read.
+    pub fn load(dir: &Path) -> Option<Self> {
+        let bytes = std::fs::read(dir.join(FILE)).ok()?;
+        let record: Self = bytes.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok())?;
+        (record.version == VERSION).then_some(record)
+    }
+
+    pub fn save(&self, dir: &Path) -> io::Result<()> {
+        // The line break comes first, to end a line that a full disk has cut short.
+        let mut line = vec![b'\n'];
+        serde_json::to_writer(&mut line, self)?;
+        File::options().create(true).append(true).open(dir.join(FILE))?.write_all(&line)
+    }
+
+    /// Changes the state, with a timestamp that is later than the one before.
+    pub fn set_state(&mut self, state: TaskState, message: &str, error: String) {
+        let message = match self.limits_warning.as_str() {
+            "" => message.to_owned(),
+            warning => format!("{message}; {warning}"),
+        };
+        let status = &mut self.status;
+        (status.state, status.message, status.error) = (state, message, error);
+        status.time_ms = wall_ms().max(status.time_ms + 1);
+    }
+
+    /// Sets the terminal status of a task that ran.
+    pub fn set_ended(&mut self, exit: Exit, was_out_of_memory: bool) {
+        self.status.process = Some(ContainerStatus { exit_code: exit.code(), ..ContainerStatus::default() });
+        let error = match (&self.stop_cause, exit) {
+            (Some(StopCause::Requested), _) => return self.set_state(TaskState::Shutdown, "shutdown", String::new()),
+            (Some(StopCause::Unhealthy(output)), _) => format!("unhealthy: {output}"),
+            (None, Exit::Code(0)) => return self.set_state(TaskState::Complete, "finished", String::new()),
+            (None, _) if was_out_of_memory => format!("killed: out of memory (exit code {})", exit.code()),
+            (None, _) => exit.to_string(),
+        };
+        self.set_state(TaskState::Failed, "failed", error);
+    }
+}
+
+impl Origin {
+    pub fn of(dir: &Path) -> io::Result<Self> {
+        let metadata = std::fs::metadata(dir)?;
+        Ok(Self { boot_id: procfs::boot_id(), device: metadata.dev(), inode: metadata.ino() })
+    }
+}
+
+impl Status {
+    pub fn rejected(error: String) -> Self {
+        Self {
+            time_ms: wall_ms(),
+            state: TaskState::Rejected,
+            message: "rejected".to_owned(),
+            error,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Status> for TaskStatus {
+    fn from(status: Status) -> Self {
+        let Status { time_ms, state, message, error, process, ports } = status;
+        Self { timestamp: Timestamp(time_ms), state, message, error, container: process, ports, ..Self::default() }
+    }
+}
+
+impl Exit {
+    /// As a shell reports it; -1 if it is not known.
+    const fn code(self) -> i32 {
+        match self {
+            Self::Code(code) => code,
+            Self::Signal(signal) => 128 + signal,
+            Self::Unknown | Self::Reboot => -1,
+        }
+    }
+}
+
+impl std::fmt::Display for Exit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match *self {
+            Self::Code(code) => write!(f, "non-zero exit ({code})"),
+            Self::Signal(signal) => write!(f, "killed by {} (exit code {})", signal_name(signal), self.code()),
+            Self::Unknown => f.write_str("ended with an unknown exit code: the shim that started it is gone"),
+            Self::Reboot => f.write_str("ended when the node was restarted"),
+        }
+    }
+}
+
+const VERSION: u32 = 1;
+const FILE: &str = "record";
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_whole_save_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(Record::load(dir.path()).is_none());
+        let mut record = Record::new(Origin::default());
+        for state in [TaskState::Starting, TaskState::Running] {
+            record.set_state(state, "", String::new());
+            record.save(dir.path()).unwrap();
+            let mut file = File::options().append(true).open(dir.path().join(FILE)).unwrap();
+            file.write_all(b"\n{\"version\":1,\"sta").unwrap();
+            assert_eq!(Record::load(dir.path()).unwrap().status, record.status);
+        }
+        Record { version: VERSION + 1, ..record }.save(dir.path()).unwrap();
+        assert!(Record::load(dir.path()).is_none());
+    }
+
+    #[test]
+    fn the_terminal_status_says_why_the_task_ended() {
+        let check = |stop_cause, exit, was_out_of_memory, expected: (TaskState, i32, &str)| {
+            let mut record = Record { stop_cause, ..Record::default() };
+            record.set_ended(exit, was_out_of_memory);
+            let Status { state, process, error, .. } = record.status;
+            assert_eq!((state, process.unwrap().exit_code, error.as_str()), expected);
+        };
+        check(None, Exit::Code(0), true, (TaskState::Complete, 0, ""));
+        check(None, Exit::Code(7), false, (TaskState::Failed, 7, "non-zero exit (7)"));
+        check(None, Exit::Signal(9), false, (TaskState::Failed, 137, "killed by SIGKILL (exit code 137)"));
+        check(None, Exit::Signal(9), true, (TaskState::Failed, 137, "killed: out of memory (exit code 137)"));
+        check(Some(StopCause::Requested), Exit::Signal(15), false, (TaskState::Shutdown, 143, ""));
+        check(Some(StopCause::Unhealthy("no".into())), Exit::Code(0), false, (TaskState::Failed, 0, "unhealthy: no"));
+    }
+}

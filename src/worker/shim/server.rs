@@ -1,0 +1,328 @@
+//! The shim process: its start, its event loop, its connection to the daemon, and its exit or upgrade.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
+
+use super::lock::Lock;
+use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::supervisor::Supervisor;
+use super::{Layout, procfs, spawn, user};
+use crate::sys::limits::{allow_open_files, forbid_core_dumps};
+use crate::sys::time::{Instant, monotonic};
+
+#[derive(Clone, Copy, Debug)]
+pub struct ServeOptions {
+    /// Standard input is a connection to the daemon.
+    pub is_connected: bool,
+    /// The shim does not exit when it has nothing to do.
+    pub stays: bool,
+}
+
+/// Makes this process the shim of a data directory, and returns when the shim is done.
+pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
+    let mut inherited = spawn::inherited_descriptors();
+    let daemon = options.is_connected.then(spawn::take_stdin).transpose()?;
+    if options.is_connected {
+        // Fails if the shim leads a session already, as it does after an upgrade.
+        let _ = rustix::process::setsid();
+    }
+    let layout = Layout::of(data_dir);
+    layout.create()?;
+    enter(&layout)?;
+    let lock = Lock::acquire(&Layout::current().lock(), &mut inherited)?;
+    let lock =
+        lock.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "another shim runs on this data directory"))?;
+    let mut server = Server::new(lock, options.stays)?;
+    drop(inherited);
+    server.listen()?;
+    if let Some(daemon) = daemon {
+        server.attach(daemon.into());
+    }
+    server.run()
+}
+
+/// Stops the shim and the tasks of a data directory, and waits for that. This process cleans up after a killed shim.
+pub fn stop(data_dir: &Path) -> io::Result<()> {
+    let layout = Layout::of(data_dir);
+    if !layout.tasks().try_exists()? {
+        return Ok(());
+    }
+    enter(&layout)?;
+    let path = Layout::current().lock();
+    let deadline = monotonic() + LOCK_PATIENCE;
+    let mut has_signalled = false;
+    loop {
+        if let Some(lock) = Lock::acquire(&path, &mut Vec::new())? {
+            let mut server = Server::new(lock, false)?;
+            server.shut_down();
+            return server.run();
+        }
+        if has_signalled {
+            // A daemon has started the next shim.
+            return Ok(());
+        }
+        if let Some(shim) = Lock::holder(&path) {
+            spawn::kill(shim.pid, SIGTERM);
+            has_signalled = true;
+            while shim.is_alive() {
+                std::thread::sleep(STOP_POLL);
+            }
+        } else if monotonic() < deadline {
+            std::thread::sleep(STOP_POLL);
+        } else {
+            return Err(io::Error::other("its lock is held by a process that cannot be found"));
+        }
+    }
+}
+
+/// Sets up this process as a shim in its directory.
+fn enter(layout: &Layout) -> io::Result<()> {
+    std::env::set_current_dir(&layout.root)?;
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    spawn::unblock_signals();
+    forbid_core_dumps();
+    allow_open_files(OPEN_FILES);
+    Ok(())
+}
+
+struct Server {
+    layout: Layout,
+    poll: Poll,
+    /// Gets a byte for each signal.
+    signals: UnixStream,
+    is_terminated: Arc<AtomicBool>,
+    listener: Option<UnixListener>,
+    daemon: Option<Daemon>,
+    supervisor: Supervisor,
+    /// The path that this shim was started from.
+    program: PathBuf,
+    stays: bool,
+    is_stopping: bool,
+    next_tick: Instant,
+    /// Last, so that it is released after the sockets are closed.
+    lock: Lock,
+}
+
+struct Daemon {
+    connection: Connection,
+    settings: Option<Settings>,
+    is_readable: bool,
+}
+
+impl Server {
+    fn new(lock: Lock, stays: bool) -> io::Result<Self> {
+        let (layout, poll) = (Layout::current(), Poll::new()?);
+        let (signals, writer) = UnixStream::pair()?;
+        signals.set_nonblocking(true)?;
+        let is_terminated = Arc::new(AtomicBool::new(false));
+        for signal in [SIGTERM, SIGINT] {
+            signal_hook::flag::register(signal, is_terminated.clone())?;
+        }
+        for signal in [SIGTERM, SIGINT, SIGCHLD, SIGHUP] {
+            signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
+        }
+        register(&poll, &signals, SIGNALS, Interest::READABLE)?;
+        Ok(Self {
+            supervisor: Supervisor::recover(layout.clone(), poll.registry().try_clone()?)?,
+            layout,
+            poll,
+            signals,
+            is_terminated,
+            listener: None,
+            daemon: None,
+            program: procfs::own_program()?,
+            stays,
+            is_stopping: false,
+            next_tick: monotonic(),
+            lock,
+        })
+    }
+
+    fn listen(&mut self) -> io::Result<()> {
+        // An earlier shim's socket. If it cannot be deleted, `bind` says so.
+        let _ = fs::remove_file(self.layout.socket());
+        let listener = UnixListener::bind(self.layout.socket())?;
+        listener.set_nonblocking(true)?;
+        register(&self.poll, &listener, LISTENER, Interest::READABLE)?;
+        self.listener = Some(listener);
+        Ok(())
+    }
+
+    fn run(mut self) -> io::Result<()> {
+        let mut events = Events::with_capacity(256);
+        loop {
+            self.supervisor.on_time();
+            self.tick();
+            if let Err(error) = self.exchange() {
+                log::info!("the daemon is gone: {error}");
+                self.daemon = None;
+                self.supervisor.set_has_daemon(false);
+            }
+            if self.is_done() {
+                self.supervisor.checkpoint();
+                return Ok(());
+            }
+            match self.poll.poll(&mut events, Some(self.timeout())) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ => events.iter().for_each(|event| self.on_ready(event.token())),
+            }
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.supervisor.is_idle() && (self.is_stopping || !(self.stays || self.daemon.is_some()))
+    }
+
+    fn timeout(&self) -> Duration {
+        if self.daemon.as_ref().is_some_and(|daemon| daemon.is_readable) {
+            return Duration::ZERO;
+        }
+        self.supervisor.deadline().map_or(self.next_tick, |deadline| deadline.min(self.next_tick)).since(monotonic())
+    }
+
+    fn on_ready(&mut self, token: Token) {
+        match token {
+            SIGNALS => {
+                while self.signals.read(&mut [0; 256]).is_ok_and(|count| count > 0) {}
+                self.supervisor.reap();
+                if self.is_terminated.load(Ordering::Relaxed) {
+                    self.shut_down();
+                }
+            }
+            LISTENER => self.accept(),
+            DAEMON => self.daemon.iter_mut().for_each(|daemon| daemon.is_readable = true),
+            token => self.supervisor.on_ready(token),
+        }
+    }
+
+    fn tick(&mut self) {
+        let now = monotonic();
+        if now < self.next_tick {
+            return;
+        }
+        self.next_tick = now + TICK;
+        if self.lock.is_deleted() {
+            self.shut_down();
+        }
+        if fs::metadata(self.layout.log()).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
+            // Truncates it. A failure has no other place to be logged.
+            let _ = File::create(self.layout.log());
+        }
+    }
+
+    fn shut_down(&mut self) {
+        if !std::mem::replace(&mut self.is_stopping, true) {
+            log::info!("stopping all tasks");
+            self.supervisor.stop_all();
+        }
+    }
+
+    fn accept(&mut self) {
+        while let Some((stream, _)) = self.listener.as_ref().and_then(|listener| listener.accept().ok()) {
+            if !rustix::net::sockopt::socket_peercred(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid())
+            {
+                log::warn!("refused a connection from another user");
+                continue;
+            }
+            if !self.is_stopping && procfs::is_own_program(&self.program) == Some(false) {
+                let Err(error) = self.upgrade(&stream);
+                log::warn!("cannot execute the new {}: {error}", self.program.display());
+            }
+            self.attach(stream);
+        }
+    }
+
+    /// Executes the new binary. It gets the daemon's connection, the lock, and the FIFOs, which lose their contents when
+    /// nobody has them open.
+    fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
+        log::info!("executing the new {}", self.program.display());
+        self.supervisor.checkpoint();
+        let kept = self.supervisor.fifos().chain([self.lock.as_fd()]);
+        // Unlike the originals, these copies stay open across `exec`.
+        let _copies = kept.map(rustix::io::dup).collect::<Result<Vec<OwnedFd>, _>>()?;
+        let mut command = Command::new(&self.program);
+        command.args(["shim", "--connected", "--data-dir"]).arg(fs::canonicalize("..")?);
+        command.args(self.stays.then_some("--stay")).stdin(OwnedFd::from(daemon.try_clone()?));
+        Err(command.exec())
+    }
+
+    /// Only one daemon runs on a data directory, so a new connection replaces the old one.
+    fn attach(&mut self, stream: UnixStream) {
+        let registered = register(&self.poll, &stream, DAEMON, Interest::READABLE | Interest::WRITABLE);
+        let mut connection = match registered.and_then(|()| Connection::new(stream)) {
+            Ok(connection) => connection,
+            Err(error) => return log::warn!("cannot take the daemon's connection: {error}"),
+        };
+        connection.queue(&Event::Hello { version: VERSION, unavailable: user::check_privileges().err() });
+        connection.queue(&Event::Tasks(self.supervisor.take_all()));
+        self.daemon = Some(Daemon { connection, settings: None, is_readable: true });
+    }
+
+    /// Handles one request, and sends what has changed. One, so that statuses and output flow while many tasks start.
+    fn exchange(&mut self) -> io::Result<()> {
+        if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.is_readable) {
+            match daemon.connection.receive()? {
+                Some(request) => self.on_request(request)?,
+                None => daemon.is_readable = false,
+            }
+        }
+        let Some(Daemon { connection, .. }) = &mut self.daemon else { return Ok(()) };
+        let sent = connection.flush().and_then(|()| {
+            if connection.is_flushed() {
+                for (id, status) in self.supervisor.take_changed() {
+                    connection.queue(&Event::Status(id, status));
+                }
+            }
+            connection.flush()
+        });
+        // The last requests of a daemon that has closed the connection are still read.
+        sent.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
+    }
+
+    fn on_request(&mut self, request: Request) -> io::Result<()> {
+        let Some(daemon) = &mut self.daemon else { return Ok(()) };
+        match (request, &daemon.settings) {
+            (Request::Configure(settings), _) => {
+                daemon.settings = Some(settings);
+                self.supervisor.set_has_daemon(true);
+            }
+            (_, None) => return Err(io::Error::other("it sent a request before its settings")),
+            // The daemon repeats the request to the next shim.
+            (Request::Start(_), _) if self.is_stopping => {}
+            (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
+            (Request::Stop(id), _) => self.supervisor.stop(id),
+            (Request::Remove(id), _) => self.supervisor.remove(id),
+            (Request::Clear, _) => self.supervisor.remove_all(),
+        }
+        Ok(())
+    }
+}
+
+fn register(poll: &Poll, source: &impl AsFd, token: Token, interest: Interest) -> io::Result<()> {
+    poll.registry().register(&mut SourceFd(&source.as_fd().as_raw_fd()), token, interest)
+}
+
+const SIGNALS: Token = Token(0);
+const LISTENER: Token = Token(1);
+const DAEMON: Token = Token(2);
+/// How often the shim checks that its directory exists.
+const TICK: Duration = Duration::from_secs(1);
+const MAX_LOG_BYTES: u64 = 1 << 20;
+/// Three for each task, and two for each connection through the proxy.
+const OPEN_FILES: u64 = 1 << 18;
+/// A shim writes its pid just after it has taken the lock.
+const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_POLL: Duration = Duration::from_millis(5);

@@ -1,0 +1,202 @@
+//! A task as the shim sees it. The daemon makes it from a [`Launch`], with the defaults filled in.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::cgroup::Limits;
+use super::health::HealthCheck;
+use super::logs::Rotation;
+use crate::executor::{Launch, NodeInfo, TaskFile};
+use crate::types::ObjectId;
+use crate::types::object::{FileTarget, GenericResource, PortConfig, Sensitive, Task, Ulimit};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ProcessSpec {
+    pub id: ObjectId,
+    pub argv: Vec<String>,
+    /// Without the variables whose values the shim chooses.
+    pub env: BTreeMap<String, String>,
+    /// Empty means a scratch directory.
+    pub dir: String,
+    /// `USER` or `USER:GROUP`; empty means the default.
+    pub user: String,
+    pub groups: Vec<String>,
+    pub ulimits: Vec<Ulimit>,
+    pub oom_score_adj: i64,
+    pub no_new_privileges: bool,
+    pub limits: Limits,
+    pub stop_signal: i32,
+    pub stop_grace_ms: u64,
+    /// `None` keeps no log.
+    pub rotation: Option<Rotation>,
+    pub health_check: Option<HealthCheck>,
+    pub ports: Vec<PortConfig>,
+    pub secrets: Vec<FileSpec>,
+    pub configs: Vec<FileSpec>,
+}
+
+/// A secret or a config.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FileSpec {
+    pub target: FileTarget,
+    pub data: Sensitive,
+}
+
+/// Every process of a task inherits this variable, unless it clears its environment.
+pub const TASK_ID_VARIABLE: &str = "SKEP_TASK_ID";
+
+impl ProcessSpec {
+    /// The error says why the task is rejected.
+    pub fn new(launch: &Launch, node: &NodeInfo) -> Result<Self, String> {
+        let task = &launch.task;
+        let container = task.spec.container().ok_or("the task is not a process")?;
+        let argv: Vec<String> = container.command.iter().chain(&container.args).cloned().collect();
+        if argv.is_empty() {
+            return Err("the task has no command, and the image `host` has no default command".to_owned());
+        }
+        let files = |files: &[TaskFile]| {
+            files.iter().map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect()
+        };
+        Ok(Self {
+            id: task.id,
+            argv,
+            env: environment(task, &container.env, node),
+            dir: container.dir.clone(),
+            user: container.user.clone(),
+            groups: container.groups.clone(),
+            ulimits: container.ulimits.clone(),
+            oom_score_adj: container.oom_score_adj,
+            no_new_privileges: container.privileges.as_ref().is_some_and(|privileges| privileges.no_new_privileges),
+            limits: Limits::new(task.spec.resources.as_ref(), container.pids_limit),
+            stop_signal: signal_number(&container.stop_signal)?,
+            stop_grace_ms: container.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS),
+            rotation: Rotation::of(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?,
+            health_check: container.healthcheck.as_ref().map(HealthCheck::new).transpose()?.flatten(),
+            ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
+            secrets: files(&launch.secrets),
+            configs: files(&launch.configs),
+        })
+    }
+}
+
+fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<String, String> {
+    let mut env = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
+    // As in Docker, a name without a value sets nothing.
+    let pairs = entries.iter().filter_map(|entry| entry.split_once('='));
+    env.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let own = [
+        (TASK_ID_VARIABLE, task.id.to_string()),
+        ("SKEP_TASK_NAME", task.full_name()),
+        ("SKEP_TASK_SLOT", task.slot_name()),
+        ("SKEP_SERVICE_ID", task.service_id.map(|id| id.to_string()).unwrap_or_default()),
+        ("SKEP_SERVICE_NAME", task.service_annotations.name.clone()),
+        ("SKEP_NODE_ID", node.id.to_string()),
+        ("SKEP_NODE_NAME", node.hostname.clone()),
+        ("SKEP_HOST", node.listen_ip.to_string()),
+    ];
+    env.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    let mut resources = BTreeMap::<String, Vec<String>>::new();
+    for resource in &task.assigned_generic_resources {
+        let (kind, value) = match resource {
+            GenericResource::Discrete { kind, value } => (kind, value.to_string()),
+            GenericResource::Named { kind, value } => (kind, value.clone()),
+        };
+        resources.entry(format!("DOCKER_RESOURCE_{}", kind.to_uppercase())).or_default().push(value);
+    }
+    env.extend(resources.into_iter().map(|(name, values)| (name, values.join(","))));
+    env
+}
+
+/// A signal by its number, or by its name with or without `SIG`. Empty means `SIGTERM`.
+fn signal_number(text: &str) -> Result<i32, String> {
+    let upper = text.to_ascii_uppercase();
+    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let offset = |rest: &str| if rest.is_empty() { Some(0) } else { rest.parse::<i8>().ok().map(i32::from) };
+    let number = if text.is_empty() {
+        Some(libc::SIGTERM)
+    } else if let Some(rest) = name.strip_prefix("RTMIN") {
+        offset(rest).map(|offset| FIRST_REAL_TIME_SIGNAL + offset)
+    } else if let Some(rest) = name.strip_prefix("RTMAX") {
+        offset(rest).map(|offset| LAST_SIGNAL + offset)
+    } else {
+        SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number).or_else(|| text.parse().ok())
+    };
+    number.filter(|number| (1..=LAST_SIGNAL).contains(number)).ok_or_else(|| format!("unknown stop signal {text:?}"))
+}
+
+/// Such as `SIGKILL`.
+pub fn signal_name(number: i32) -> String {
+    let known = SIGNALS.iter().find(|(_, known)| *known == number);
+    known.map_or_else(|| format!("signal {number}"), |(name, _)| format!("SIG{name}"))
+}
+
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
+/// As glibc and Docker number it.
+const FIRST_REAL_TIME_SIGNAL: i32 = 34;
+pub const LAST_SIGNAL: i32 = 64;
+const SIGNALS: [(&str, i32); 30] = [
+    ("HUP", libc::SIGHUP),
+    ("INT", libc::SIGINT),
+    ("QUIT", libc::SIGQUIT),
+    ("ILL", libc::SIGILL),
+    ("TRAP", libc::SIGTRAP),
+    ("ABRT", libc::SIGABRT),
+    ("BUS", libc::SIGBUS),
+    ("FPE", libc::SIGFPE),
+    ("KILL", libc::SIGKILL),
+    ("USR1", libc::SIGUSR1),
+    ("SEGV", libc::SIGSEGV),
+    ("USR2", libc::SIGUSR2),
+    ("PIPE", libc::SIGPIPE),
+    ("ALRM", libc::SIGALRM),
+    ("TERM", libc::SIGTERM),
+    ("CHLD", libc::SIGCHLD),
+    ("CONT", libc::SIGCONT),
+    ("STOP", libc::SIGSTOP),
+    ("TSTP", libc::SIGTSTP),
+    ("TTIN", libc::SIGTTIN),
+    ("TTOU", libc::SIGTTOU),
+    ("URG", libc::SIGURG),
+    ("XCPU", libc::SIGXCPU),
+    ("XFSZ", libc::SIGXFSZ),
+    ("VTALRM", libc::SIGVTALRM),
+    ("PROF", libc::SIGPROF),
+    ("WINCH", libc::SIGWINCH),
+    ("IO", libc::SIGIO),
+    ("PWR", libc::SIGPWR),
+    ("SYS", libc::SIGSYS),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_signal_is_a_name_or_a_number() {
+        for (text, number) in [("", 15), ("SIGINT", 2), ("quit", 3), ("9", 9), ("SIGRTMIN+3", 37), ("RTMAX", 64)] {
+            assert_eq!(signal_number(text), Ok(number), "{text}");
+        }
+        for text in ["SIG", "0", "65", "-9", "SIG9", "RTMAX+1", "STOPPP"] {
+            assert!(signal_number(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_spec_overrides_the_path_but_not_the_identity_of_the_task() {
+        let named = |value: &str| GenericResource::Named { kind: "gpu".to_owned(), value: value.to_owned() };
+        let task = Task { slot: 3, assigned_generic_resources: vec![named("a"), named("b")], ..Task::default() };
+        let node = NodeInfo {
+            id: crate::types::NodeId(1),
+            hostname: "n1".to_owned(),
+            data_dir: "/data".into(),
+            listen_ip: [127, 0, 0, 9].into(),
+        };
+        let entries = ["PATH=/opt", "SKEP_TASK_SLOT=9", "A=b=c", "UNSET"].map(str::to_owned);
+        let env = environment(&task, &entries, &node);
+        let values = ["PATH", "SKEP_TASK_SLOT", "A", "SKEP_HOST", "DOCKER_RESOURCE_GPU"].map(|name| &env[name]);
+        assert_eq!(values, ["/opt", "3", "b=c", "127.0.0.9", "a,b"]);
+        assert!(!env.contains_key("UNSET"));
+    }
+}

@@ -1,0 +1,259 @@
+//! All tasks of a shim: their timers, their exits, and the processes that they leave behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use mio::{Registry, Token};
+use rustix::process::{Pid, Signal, WaitOptions};
+
+use super::ports::TaskPorts;
+use super::protocol::Settings;
+use super::record::{Exit, Origin, Status, StopCause};
+use super::spec::ProcessSpec;
+use super::task::{Context, Task};
+use super::{Layout, directories, procfs, spawn};
+use crate::sys::time::{Instant, monotonic};
+use crate::types::ObjectId;
+
+/// Lower tokens belong to the server.
+pub const FIRST_TASK_TOKEN: usize = 8;
+
+#[derive(Debug)]
+pub struct Supervisor {
+    context: Context,
+    tasks: BTreeMap<ObjectId, Entry>,
+    tokens: BTreeMap<Token, ObjectId>,
+    next_token: usize,
+    timers: BTreeSet<(Instant, ObjectId)>,
+    /// Tasks that have not ended.
+    live: BTreeSet<ObjectId>,
+    /// Tasks that wait for their descendants to end.
+    exited: BTreeSet<ObjectId>,
+    /// Tasks whose status the daemon has not been sent.
+    changed: BTreeSet<ObjectId>,
+    /// Live tasks that must get no traffic.
+    excluded: BTreeSet<ObjectId>,
+    /// Processes that were killed and are still there, each with the time of the first signal.
+    leftovers: BTreeMap<i32, Instant>,
+    sweep_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    task: Task,
+    timer: Option<Instant>,
+}
+
+impl Supervisor {
+    /// Takes over the tasks that have a record.
+    pub fn recover(layout: Layout, registry: Registry) -> io::Result<Self> {
+        let ids = layout.task_ids()?;
+        let context = Context {
+            origin: Origin::of(&layout.root)?,
+            layout,
+            registry,
+            ports: TaskPorts::default(),
+            children: BTreeMap::new(),
+            has_daemon: false,
+            connected_ports: None,
+            cleanups: Vec::new(),
+        };
+        let mut supervisor = Self {
+            context,
+            tasks: BTreeMap::new(),
+            tokens: BTreeMap::new(),
+            next_token: FIRST_TASK_TOKEN,
+            timers: BTreeSet::new(),
+            live: BTreeSet::new(),
+            exited: BTreeSet::new(),
+            changed: BTreeSet::new(),
+            excluded: BTreeSet::new(),
+            leftovers: BTreeMap::new(),
+            sweep_at: Some(monotonic()),
+        };
+        for id in ids {
+            supervisor.insert(id, |token, context| Task::recover(id, token, context));
+        }
+        supervisor.reap();
+        Ok(supervisor)
+    }
+
+    pub fn start(&mut self, spec: &ProcessSpec, settings: &Settings) {
+        self.insert(spec.id, |token, context| Task::start(spec, token, settings, context));
+    }
+
+    pub fn stop(&mut self, id: ObjectId) {
+        self.insert(id, |token, context| Task::never_started(id, token, context));
+        self.update(id, |task, now, context| task.stop(StopCause::Requested, now, context));
+    }
+
+    pub fn remove(&mut self, id: ObjectId) {
+        self.update(id, |task, now, context| {
+            if !std::mem::replace(&mut task.record.is_removed, true) && !task.has_ended() {
+                task.save();
+            }
+            task.stop(StopCause::Requested, now, context);
+        });
+    }
+
+    pub fn stop_all(&mut self) {
+        self.live.clone().into_iter().for_each(|id| self.stop(id));
+    }
+
+    pub fn remove_all(&mut self) {
+        self.tasks.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.remove(id));
+    }
+
+    pub fn set_has_daemon(&mut self, has_daemon: bool) {
+        self.context.has_daemon = has_daemon;
+        self.excluded.clone().into_iter().for_each(|id| self.update(id, |_, _, _| {}));
+    }
+
+    pub fn on_ready(&mut self, token: Token) {
+        if let Some(&id) = self.tokens.get(&token) {
+            self.update(id, |task, _, _| task.set_readable());
+        }
+    }
+
+    /// Collects the children that have ended.
+    pub fn reap(&mut self) {
+        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
+            let pid = pid.as_raw_nonzero().get();
+            let exit = status.exit_status().map(Exit::Code).or(status.terminating_signal().map(Exit::Signal));
+            if let Some(id) = self.context.children.remove(&pid) {
+                self.update(id, |task, now, context| {
+                    task.on_child_exit(pid, exit.unwrap_or(Exit::Unknown), now, context)
+                });
+            }
+            self.sweep_at = Some(monotonic());
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.timers.first().map(|(time, _)| *time).into_iter().chain(self.sweep_at).min()
+    }
+
+    /// Gives each task that is due one turn.
+    pub fn on_time(&mut self) {
+        let now = monotonic();
+        let due: Vec<ObjectId> = self.timers.iter().take_while(|(time, _)| *time <= now).map(|(_, id)| *id).collect();
+        due.into_iter().for_each(|id| self.update(id, |_, _, _| {}));
+        if self.sweep_at.is_some_and(|time| time <= now) {
+            self.sweep(now);
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.live.is_empty()
+    }
+
+    /// The status of every task. Nothing counts as changed afterwards.
+    pub fn take_all(&mut self) -> BTreeMap<ObjectId, Status> {
+        self.changed.clear();
+        self.tasks.iter().map(|(id, entry)| (*id, entry.task.record.status.clone())).collect()
+    }
+
+    pub fn take_changed(&mut self) -> Vec<(ObjectId, Status)> {
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        changed.filter_map(|id| Some((id, self.tasks.get(&id)?.task.record.status.clone()))).collect()
+    }
+
+    /// Completes the work that would be lost when the process exits or executes a new binary.
+    pub fn checkpoint(&mut self) {
+        self.tasks.values_mut().for_each(|entry| entry.task.checkpoint());
+        for thread in self.context.cleanups.drain(..) {
+            thread.join(CLEANUP_PATIENCE);
+        }
+    }
+
+    pub fn fifos(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.tasks.values().flat_map(|entry| entry.task.fifos())
+    }
+
+    /// Adds a task unless it is known. Either way its status is reported.
+    fn insert(&mut self, id: ObjectId, create: impl FnOnce(Token, &mut Context) -> Task) {
+        self.changed.insert(id);
+        if !self.tasks.contains_key(&id) {
+            let token = Token(self.next_token);
+            self.next_token += 1;
+            self.tokens.insert(token, id);
+            self.tasks.insert(id, Entry { task: create(token, &mut self.context), timer: None });
+            self.update(id, |_, _, _| {});
+        }
+    }
+
+    /// Changes a task, lets it do what is due, and brings the indexes up to date.
+    fn update(&mut self, id: ObjectId, change: impl FnOnce(&mut Task, Instant, &mut Context)) {
+        let Some(Entry { task, timer }) = self.tasks.get_mut(&id) else { return };
+        let (now, time_ms) = (monotonic(), task.record.status.time_ms);
+        change(task, now, &mut self.context);
+        task.advance(now, &mut self.context);
+        if task.record.status.time_ms != time_ms {
+            self.changed.insert(id);
+        }
+        if let Some(time) = std::mem::replace(timer, task.deadline(now)) {
+            self.timers.remove(&(time, id));
+        }
+        self.timers.extend(timer.map(|time| (time, id)));
+        if task.has_exited() && !self.exited.contains(&id) {
+            self.sweep_at = Some(now);
+        }
+        let mark = |set: &mut BTreeSet<ObjectId>, is_member| if is_member { set.insert(id) } else { set.remove(&id) };
+        mark(&mut self.live, !task.has_ended());
+        mark(&mut self.exited, task.has_exited());
+        mark(&mut self.excluded, !task.has_ended() && !task.takes_traffic());
+        if task.has_ended() && task.record.is_removed {
+            self.tokens.remove(&task.token);
+            self.changed.remove(&id);
+            self.tasks.remove(&id);
+            directories::remove_tree(&self.context.layout.task(id));
+        }
+    }
+
+    /// Kills what ended tasks and probes have left behind, and finishes the tasks once nothing is left.
+    fn sweep(&mut self, now: Instant) {
+        let mut found = procfs::children();
+        found.retain(|pid| !self.context.children.contains_key(pid));
+        found.iter().for_each(|pid| kill_group_of(*pid));
+        found.extend(self.orphans());
+        found.iter().for_each(|pid| spawn::kill(*pid, libc::SIGKILL));
+        self.leftovers = found.iter().map(|pid| (*pid, self.leftovers.get(pid).copied().unwrap_or(now))).collect();
+        if self.leftovers.values().any(|since| now.since(*since) < KILL_PATIENCE) {
+            self.sweep_at = Some(now + SWEEP_PAUSE);
+            return;
+        }
+        self.sweep_at = None;
+        if !found.is_empty() && !self.exited.is_empty() {
+            log::warn!("processes of ended tasks outlive SIGKILL: {found:?}");
+        }
+        self.exited.clone().into_iter().for_each(|id| self.update(id, |task, _, context| task.finish(context)));
+    }
+
+    /// The descendants of adopted tasks do not become children of this shim, and must be searched for.
+    fn orphans(&self) -> Vec<i32> {
+        let exited = self.exited.iter().filter_map(|id| self.tasks.get(id));
+        let adopted: Vec<_> = exited.filter_map(|entry| Some((&entry.task, entry.task.adopted_session()?))).collect();
+        if adopted.is_empty() {
+            return Vec::new();
+        }
+        let mut orphans = procfs::orphans(&adopted.iter().map(|(task, session)| (task.id, *session)).collect());
+        orphans.extend(adopted.iter().flat_map(|(task, _)| task.record.cgroup.processes()));
+        orphans
+    }
+}
+
+/// Killing the whole group of a leftover child also catches processes that fork faster than they can be listed.
+fn kill_group_of(child: i32) {
+    let group = Pid::from_raw(child).and_then(|child| rustix::process::getpgid(Some(child)).ok());
+    if let Some(group) = group.filter(|group| *group != rustix::process::getpgrp() && !group.is_init()) {
+        // The group may be gone already.
+        let _ = rustix::process::kill_process_group(group, Signal::KILL);
+    }
+}
+
+/// A process that cannot be killed, such as one that waits for a dead disk, holds up the end of tasks no longer than this.
+const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const SWEEP_PAUSE: Duration = Duration::from_millis(20);
+const CLEANUP_PATIENCE: Duration = Duration::from_secs(10);

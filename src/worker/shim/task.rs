@@ -1,0 +1,456 @@
+//! The life of one task in the shim, from its start or recovery to its terminal status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, PipeReader, Read as _};
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use rustix::process::{Pid, PidfdFlags};
+
+use super::health::Health;
+use super::output::Output;
+use super::ports::TaskPorts;
+use super::protocol::Settings;
+use super::record::{Exit, Origin, Record, StopCause};
+use super::spec::ProcessSpec;
+use super::{Layout, describe, directories, prepare, procfs, spawn};
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::types::ObjectId;
+use crate::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
+
+/// What all tasks share.
+#[derive(Debug)]
+pub struct Context {
+    pub layout: Layout,
+    pub origin: Origin,
+    pub registry: Registry,
+    pub ports: TaskPorts,
+    /// The main processes and probes that are children of the shim.
+    pub children: BTreeMap<i32, ObjectId>,
+    /// Without a daemon nothing would replace an unhealthy task, so it is not stopped.
+    pub has_daemon: bool,
+    /// The last result of [`procfs::connected_ports`], and its time.
+    pub connected_ports: Option<(Instant, BTreeSet<u16>)>,
+    /// Threads that delete scratch directories.
+    pub cleanups: Vec<Thread>,
+}
+
+#[derive(Debug)]
+pub struct Task {
+    pub id: ObjectId,
+    /// All of the task's descriptors are registered with this token.
+    pub token: Token,
+    pub record: Record,
+    dir: PathBuf,
+    phase: Phase,
+    adoption: Option<Adoption>,
+    output: Option<Output>,
+    health: Option<Health>,
+    probe: Option<Probe>,
+    /// What the last failed probe printed.
+    probe_error: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Active,
+    /// Out of the local proxy, and waiting for its connections to close.
+    Draining {
+        check_at: Instant,
+        until: Instant,
+    },
+    /// It has had its stop signal, or with `None` also `SIGKILL`.
+    Stopping {
+        kill_at: Option<Instant>,
+    },
+    /// The main process has ended; descendants may be left.
+    Exited,
+    Ended,
+}
+
+/// A task whose main process is not a child of this shim.
+#[derive(Debug)]
+struct Adoption {
+    /// Readable when the process has ended. Without one the process is polled.
+    pidfd: Option<OwnedFd>,
+    /// Set if this shim has seen the process alive. Else the number may belong to another session by now.
+    session: Option<i32>,
+}
+
+#[derive(Debug)]
+struct Probe {
+    pid: i32,
+    deadline: Instant,
+    pipe: PipeReader,
+    /// The end of its output.
+    output: Vec<u8>,
+}
+
+impl Task {
+    fn new(id: ObjectId, token: Token, context: &Context) -> Self {
+        Self {
+            id,
+            token,
+            record: Record::new(context.origin.clone()),
+            dir: context.layout.task(id),
+            phase: Phase::Ended,
+            adoption: None,
+            output: None,
+            health: None,
+            probe: None,
+            probe_error: String::new(),
+        }
+    }
+
+    pub fn start(spec: &ProcessSpec, token: Token, settings: &Settings, context: &mut Context) -> Self {
+        let mut task = Self::new(spec.id, token, context);
+        let started = fs::create_dir(&task.dir)
+            .map_err(|error| format!("cannot create the task's directory: {}", describe(&error)))
+            .and_then(|()| prepare::start(spec, &task.dir, &mut task.record, settings, &mut context.ports));
+        match started {
+            Ok((pid, output)) => {
+                context.children.insert(pid, task.id);
+                task.record.process = procfs::stat(pid).map(|stat| stat.id);
+                task.record.status.process = Some(ContainerStatus { pid, ..ContainerStatus::default() });
+                match task.record.health_check {
+                    Some(_) => {
+                        task.record.set_state(TaskState::Starting, "waiting for the health check", String::new())
+                    }
+                    None => task.record.set_state(TaskState::Running, "started", String::new()),
+                }
+                task.output = output;
+                task.activate(context);
+            }
+            Err(error) => {
+                task.release(context);
+                task.record.status.ports.clear();
+                task.record.set_state(TaskState::Rejected, "rejected", error);
+            }
+        }
+        task.save();
+        task
+    }
+
+    /// A task that was stopped before it was started. Its record keeps a late request from starting it.
+    pub fn never_started(id: ObjectId, token: Token, context: &Context) -> Self {
+        let mut task = Self::new(id, token, context);
+        task.record.set_state(TaskState::Shutdown, "shutdown", String::new());
+        // A failure shows in `save`.
+        let _ = fs::create_dir(&task.dir);
+        task.save();
+        task
+    }
+
+    /// Takes over a task from its record.
+    pub fn recover(id: ObjectId, token: Token, context: &mut Context) -> Self {
+        let mut task = Self::new(id, token, context);
+        if let Some(record) = Record::load(&task.dir) {
+            task.record = record;
+        }
+        if task.record.status.state.is_terminal() {
+            return task;
+        }
+        task.phase = Phase::Exited;
+        if task.record.origin.boot_id != context.origin.boot_id {
+            task.record.exit.get_or_insert(Exit::Reboot);
+            return task;
+        }
+        if task.record.origin != context.origin {
+            (task.record.directories, task.record.cgroup) = Default::default();
+            return task;
+        }
+        context.ports.hold(&task.record.status.ports);
+        task.output = task.record.rotation.and_then(|rotation| {
+            Output::open(&task.dir, rotation).inspect_err(|error| log::warn!("task {id} has no output: {error}")).ok()
+        });
+        match task.record.process.and_then(procfs::ProcessId::stat) {
+            Some(stat) if stat.parent == procfs::own_pid() => drop(context.children.insert(stat.id.pid, id)),
+            Some(stat) => {
+                // If the pid is reused right now, `advance` finds that the process is gone.
+                let pidfd = Pid::from_raw(stat.id.pid)
+                    .and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
+                task.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid) });
+                log::info!("adopted task {id}, pid {}", stat.id.pid);
+            }
+            None => {
+                task.adoption = Some(Adoption { pidfd: None, session: None });
+                return task;
+            }
+        }
+        task.activate(context);
+        if task.record.stop_cause.is_some() {
+            task.send_stop_signal(monotonic());
+        }
+        task
+    }
+
+    fn activate(&mut self, context: &Context) {
+        self.phase = Phase::Active;
+        let is_running = self.record.status.state == TaskState::Running;
+        self.health = self.record.health_check.as_ref().map(|(check, _)| Health::new(check, monotonic(), is_running));
+        let pidfd = self.adoption.as_ref().and_then(|adoption| adoption.pidfd.as_ref());
+        for descriptor in self.fifos().chain(pidfd.map(OwnedFd::as_fd)) {
+            if let Err(error) = self.register(descriptor, context) {
+                log::error!("cannot watch task {}: {error}", self.id);
+            }
+        }
+    }
+
+    fn register(&self, descriptor: BorrowedFd<'_>, context: &Context) -> io::Result<()> {
+        context.registry.register(&mut SourceFd(&descriptor.as_raw_fd()), self.token, Interest::READABLE)
+    }
+
+    pub fn fifos(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.output.iter().flat_map(Output::fifos)
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.phase == Phase::Ended
+    }
+
+    /// Whether the task waits for [`Self::finish`].
+    pub fn has_exited(&self) -> bool {
+        self.phase == Phase::Exited
+    }
+
+    /// For a task that another shim started: its session, if that is known.
+    pub fn adopted_session(&self) -> Option<Option<i32>> {
+        self.adoption.as_ref().map(|adoption| adoption.session)
+    }
+
+    /// Whether the local proxy may send connections to the task.
+    pub fn takes_traffic(&self) -> bool {
+        self.phase == Phase::Active && !self.is_unhealthy()
+    }
+
+    fn is_unhealthy(&self) -> bool {
+        self.health
+            .as_ref()
+            .zip(self.record.health_check.as_ref())
+            .is_some_and(|(health, (check, _))| health.is_unhealthy(check))
+    }
+
+    /// When [`Self::advance`] has work, if no descriptor becomes ready before.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let next_probe = self.health.as_ref().map(|health| health.next_probe);
+        let phase = match self.phase {
+            Phase::Active => self.probe.as_ref().map(|probe| probe.deadline).or(next_probe),
+            Phase::Draining { check_at, .. } => Some(check_at),
+            Phase::Stopping { kill_at } => kill_at,
+            Phase::Exited | Phase::Ended => return None,
+        };
+        let poll = self.adoption.as_ref().filter(|adoption| adoption.pidfd.is_none()).map(|_| now + ADOPTION_POLL);
+        [phase, poll, self.output.as_ref().and_then(Output::deadline)].into_iter().flatten().min()
+    }
+
+    pub fn set_readable(&mut self) {
+        self.output.iter_mut().for_each(Output::set_readable);
+    }
+
+    /// Does all that is due.
+    pub fn advance(&mut self, now: Instant, context: &mut Context) {
+        if matches!(self.phase, Phase::Exited | Phase::Ended) {
+            return;
+        }
+        self.output.iter_mut().for_each(|output| output.pump(now));
+        if self.adoption.is_some() && !self.record.process.is_some_and(procfs::ProcessId::is_alive) {
+            return self.on_exit(Exit::Unknown, context);
+        }
+        match self.phase {
+            Phase::Active => self.check_health(now, context),
+            Phase::Draining { check_at, until } if now >= check_at => {
+                if now < until && self.has_connections(now, context) {
+                    self.phase = Phase::Draining { check_at: until.min(now + DRAIN_POLL), until };
+                } else {
+                    self.send_stop_signal(now);
+                }
+            }
+            Phase::Stopping { kill_at: Some(kill_at) } if now >= kill_at => {
+                self.signal(libc::SIGKILL);
+                self.phase = Phase::Stopping { kill_at: None };
+            }
+            _ => {}
+        }
+    }
+
+    pub fn stop(&mut self, cause: StopCause, now: Instant, context: &mut Context) {
+        if self.phase != Phase::Active {
+            return;
+        }
+        self.record.stop_cause = Some(cause);
+        self.cancel_probe(context);
+        let status = &self.record.status;
+        if status.state == TaskState::Running
+            && status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress)
+        {
+            self.phase = Phase::Draining { check_at: now + SHORTEST_DRAIN, until: now + LONGEST_DRAIN };
+            self.save();
+        } else {
+            self.send_stop_signal(now);
+        }
+    }
+
+    /// Other nodes connect to the task directly, so only the kernel knows all its connections.
+    fn has_connections(&self, now: Instant, context: &mut Context) -> bool {
+        context.connected_ports.take_if(|(read_at, _)| now.since(*read_at) >= DRAIN_POLL / 2);
+        let (_, connected) = context.connected_ports.get_or_insert_with(|| (now, procfs::connected_ports()));
+        let tcp_ports = self.record.status.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        tcp_ports.filter_map(|port| port.published_port.try_into().ok()).any(|port| connected.contains(&port))
+    }
+
+    /// Sends the signal unless an earlier shim did, and waits for the rest of the grace period.
+    fn send_stop_signal(&mut self, now: Instant) {
+        let waited_ms = self.record.signalled_ms.map_or(0, |signalled_ms| wall_ms().saturating_sub(signalled_ms));
+        if self.record.signalled_ms.is_none() {
+            self.signal(self.record.stop_signal);
+            self.record.signalled_ms = Some(wall_ms());
+            self.save();
+        }
+        let grace = Duration::from_millis(self.record.stop_grace_ms.saturating_sub(waited_ms));
+        self.phase = Phase::Stopping { kill_at: Some(now + grace) };
+    }
+
+    fn signal(&self, signal: i32) {
+        // The pid of a child cannot be reused before the shim reaps it.
+        let is_same_process = self.adoption.is_none() || self.record.process.is_some_and(procfs::ProcessId::is_alive);
+        if let Some(process) = self.record.status.process.as_ref().filter(|_| is_same_process) {
+            spawn::kill(process.pid, signal);
+        }
+    }
+
+    /// The main process or the probe was reaped.
+    pub fn on_child_exit(&mut self, pid: i32, exit: Exit, now: Instant, context: &mut Context) {
+        let Some(mut probe) = self.probe.take_if(|probe| probe.pid == pid) else { return self.on_exit(exit, context) };
+        let result = if exit == Exit::Code(0) { Ok(()) } else { Err(probe.error(&exit.to_string())) };
+        self.on_probe_result(result, now);
+    }
+
+    fn on_exit(&mut self, exit: Exit, context: &mut Context) {
+        self.record.exit = Some(exit);
+        self.phase = Phase::Exited;
+        self.cancel_probe(context);
+    }
+
+    /// Ends the task, once its descendants are gone.
+    pub fn finish(&mut self, context: &mut Context) {
+        self.output.take().iter_mut().for_each(Output::drain);
+        let was_out_of_memory = self.record.cgroup.was_out_of_memory();
+        self.release(context);
+        self.record.set_ended(self.record.exit.unwrap_or(Exit::Unknown), was_out_of_memory);
+        (self.phase, self.adoption, self.health) = (Phase::Ended, None, None);
+        self.save();
+    }
+
+    fn release(&mut self, context: &mut Context) {
+        context.ports.release(&self.record.status.ports, monotonic());
+        self.record.health_check = None;
+        std::mem::take(&mut self.record.cgroup).remove();
+        if let Some(scratch) = std::mem::take(&mut self.record.directories).remove() {
+            context.cleanups.retain(|thread| !thread.is_finished());
+            let path = scratch.clone();
+            match thread::spawn_background("cleanup", move || directories::remove_tree(&path)) {
+                Ok(thread) => context.cleanups.push(thread),
+                Err(_) => directories::remove_tree(&scratch),
+            }
+        }
+    }
+
+    /// Writes what is only in memory, before the shim executes a new binary.
+    pub fn checkpoint(&mut self) {
+        self.output.iter_mut().for_each(Output::drain);
+        if self.has_exited() {
+            self.save();
+        }
+    }
+
+    pub fn save(&self) {
+        if let Err(error) = self.record.save(&self.dir) {
+            log::warn!("cannot write the record of task {}: {error}", self.id);
+        }
+    }
+
+    fn check_health(&mut self, now: Instant, context: &mut Context) {
+        if let Some(probe) = &mut self.probe {
+            probe.read();
+            if now >= probe.deadline {
+                let output = probe.error("no output");
+                self.cancel_probe(context);
+                self.on_probe_result(Err(format!("the health check timed out: {output}")), now);
+            }
+        } else if self.health.as_ref().is_some_and(|health| now >= health.next_probe)
+            && let Err(error) = self.start_probe(now, context)
+        {
+            self.on_probe_result(Err(error), now);
+        }
+        if context.has_daemon && self.is_unhealthy() {
+            self.stop(StopCause::Unhealthy(self.probe_error.clone()), now, context);
+        }
+    }
+
+    fn start_probe(&mut self, now: Instant, context: &mut Context) -> Result<(), String> {
+        let Some((check, environment)) = &self.record.health_check else { return Ok(()) };
+        let open = || -> io::Result<(PipeReader, [OwnedFd; 2])> {
+            let (reader, writer) = io::pipe()?;
+            rustix::io::ioctl_fionbio(&reader, true)?;
+            std::os::unix::fs::fchown(&writer, Some(environment.credentials.uid), None)?;
+            self.register(reader.as_fd(), context)?;
+            Ok((reader, [writer.try_clone()?.into(), writer.into()]))
+        };
+        let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
+        let pid = spawn::spawn(&check.argv, environment, &self.record.cgroup, output)?;
+        context.children.insert(pid, self.id);
+        self.probe = Some(Probe { pid, deadline: now + check.timeout, pipe, output: Vec::new() });
+        Ok(())
+    }
+
+    /// Kills the probe. Its descendants then become children of the shim, which kills them too.
+    fn cancel_probe(&mut self, context: &mut Context) {
+        if let Some(probe) = self.probe.take() {
+            context.children.remove(&probe.pid);
+            spawn::kill(probe.pid, libc::SIGKILL);
+        }
+    }
+
+    fn on_probe_result(&mut self, result: Result<(), String>, now: Instant) {
+        let (Some(health), Some((check, _))) = (&mut self.health, &self.record.health_check) else { return };
+        if let Err(error) = result {
+            self.probe_error = error;
+            return health.on_failure(check, now);
+        }
+        health.on_success(check, now);
+        if self.record.status.state == TaskState::Starting {
+            self.record.set_state(TaskState::Running, "started", String::new());
+            self.save();
+        }
+    }
+}
+
+impl Probe {
+    fn read(&mut self) {
+        // The limit keeps a probe that prints without pause from holding the shim. An empty pipe is the usual end.
+        let _ = (&self.pipe).take(PROBE_READ_BYTES).read_to_end(&mut self.output);
+        self.output = self.output.split_off(self.output.len().saturating_sub(PROBE_OUTPUT_BYTES));
+    }
+
+    /// The end of the output on one line, or `otherwise` if there is none.
+    fn error(&mut self, otherwise: &str) -> String {
+        self.read();
+        let text = String::from_utf8_lossy(&self.output);
+        let words: Vec<&str> =
+            text.split(|c: char| c.is_control() || c == ' ').filter(|word| !word.is_empty()).collect();
+        if words.is_empty() { otherwise.to_owned() } else { words.join(" ") }
+    }
+}
+
+/// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
+const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
+const LONGEST_DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_POLL: Duration = Duration::from_millis(50);
+const ADOPTION_POLL: Duration = Duration::from_millis(250);
+const PROBE_READ_BYTES: u64 = 1 << 20;
+const PROBE_OUTPUT_BYTES: usize = 512;
