@@ -43,4 +43,5 @@ mod tokens;
 mod tools;
 mod watch;
 mod workers;
+mod workloads;
 mod writers;

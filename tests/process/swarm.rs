@@ -134,13 +134,12 @@ pub fn skep_with_input(input: &[u8], configure: impl FnOnce(&mut Command)) -> En
 
 /// The binary, with nothing of the surroundings in its environment.
 pub fn binary() -> Command {
-    binary_in(&[])
+    binary_in(&[], env!("CARGO_BIN_EXE_skep"))
 }
 
-/// The binary, run by another command.
-fn binary_in(wrapper: &[String]) -> Command {
-    let path = env!("CARGO_BIN_EXE_skep").to_owned();
-    let mut words = wrapper.iter().chain([&path]);
+/// The binary at `path`, run by another command.
+fn binary_in(wrapper: &[String], path: &str) -> Command {
+    let mut words = wrapper.iter().map(String::as_str).chain([path]);
     let mut command = Command::new(words.next().expect("the binary at least"));
     command.args(words);
     for name in ["SKEP_SOCKET", "SKEP_DATA_DIR", "SKEP_TOKEN", "SKEP_LOG", "NOTIFY_SOCKET", "WATCHDOG_USEC"] {
@@ -185,6 +184,8 @@ pub struct Manager {
     pub arguments: Vec<String>,
     /// The command that runs the binary, with its arguments, where it does not run by itself.
     pub wrapper: Vec<String>,
+    /// The path of the binary.
+    pub program: String,
     /// More environment.
     pub environment: Vec<(String, String)>,
     /// The id of its process; zero while it has none.
@@ -202,6 +203,7 @@ impl Manager {
             log: root.join(format!("{name}.log")),
             arguments: Vec::new(),
             wrapper: Vec::new(),
+            program: env!("CARGO_BIN_EXE_skep").to_owned(),
             environment: Vec::new(),
             process: Arc::default(),
             child: None,
@@ -216,7 +218,7 @@ impl Manager {
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = File::options().create(true).append(true).open(&self.log).unwrap();
-        let mut command = binary_in(&self.wrapper);
+        let mut command = binary_in(&self.wrapper, &self.program);
         command.args(["run", "--listen", &self.addr, "--name", &self.name, "--data-dir"]).arg(&self.dir);
         if let Some(socket) = &self.socket {
             command.arg("--socket").arg(socket);
@@ -268,6 +270,14 @@ impl Manager {
             self.process.store(0, Ordering::SeqCst);
             child.kill().unwrap();
             child.wait().unwrap();
+        }
+    }
+
+    /// Stops the shim and the tasks, which outlive the daemon.
+    pub fn stop_tasks(&self) {
+        if self.dir.join("shim").exists() {
+            let _ =
+                binary_in(&self.wrapper, &self.program).args(["shim", "--stop", "--data-dir"]).arg(&self.dir).output();
         }
     }
 
@@ -378,6 +388,7 @@ impl Manager {
 impl Drop for Manager {
     fn drop(&mut self) {
         self.kill();
+        self.stop_tasks();
     }
 }
 
