@@ -67,7 +67,7 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         let data_dir = options.data_dir.clone();
         let daemon = daemon::start(options, tasks, while_waiting)?;
         // Only now is it certain that the tasks do not belong to another daemon.
-        if flags.executor == ExecutorChoice::None && shim::has_state(&data_dir) {
+        if flags.executor == ExecutorChoice::None {
             stop_earlier_tasks(&program, &data_dir);
         }
         Ok(daemon)
@@ -75,6 +75,10 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
 }
 
 fn stop_earlier_tasks(program: &Path, data_dir: &Path) {
+    shim::forget_unavailable_reason(data_dir);
+    if !shim::has_state(data_dir) {
+        return;
+    }
     log::info!("stopping the tasks of an earlier start, because of --executor none");
     let mut command = Command::new(program);
     command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());

@@ -25,7 +25,7 @@ use crate::sys::thread::{self, Thread};
 use crate::sys::time::monotonic;
 use crate::sys::wake::Wake;
 use crate::types::ObjectId;
-use crate::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR};
+use crate::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR, Route};
 
 /// Runs the tasks whose image is `host` as processes on the node, through a shim that outlives the node.
 #[derive(Debug)]
@@ -52,6 +52,9 @@ struct Mailbox {
 #[derive(Debug, Default)]
 struct Pending {
     orders: BTreeMap<ObjectId, Order>,
+    /// `None` until the managers have sent routes. Until then the shim keeps those that it has.
+    routes: Option<Vec<Route>>,
+    are_routes_sent: bool,
     detach: Option<Detach>,
 }
 
@@ -137,6 +140,10 @@ impl Executor for ProcessExecutor {
         logs::read(&attached.layout.task(task), from, limit_bytes)
     }
 
+    fn publish(&self, routes: &[Route]) {
+        self.post(|pending| (pending.routes, pending.are_routes_sent) = (Some(routes.to_vec()), false));
+    }
+
     fn detach(&self, detach: Detach) {
         self.post(|pending| pending.detach = Some(detach));
         if let Some(thread) = self.attached.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
@@ -148,6 +155,12 @@ impl Executor for ProcessExecutor {
 impl Drop for ProcessExecutor {
     fn drop(&mut self) {
         self.post(|pending| pending.detach = pending.detach.or(Some(Detach::KeepTasks)));
+    }
+}
+
+impl Pending {
+    fn needs_shim(&self) -> bool {
+        !self.orders.is_empty() || self.routes.as_ref().is_some_and(|routes| !routes.is_empty())
     }
 }
 
@@ -228,7 +241,7 @@ impl Link {
             }
             (Err(_), Some(program)) => {
                 user::check_privileges()?;
-                if self.mailbox.lock().orders.is_empty() && !self.layout.has_state() {
+                if !self.mailbox.lock().needs_shim() && !self.layout.has_state() {
                     return Ok(None);
                 }
                 self.start_shim(&program)
@@ -262,6 +275,7 @@ impl Link {
             while let Some(event) = connection.receive().map_err(lost)? {
                 if matches!(event, Event::Tasks(_)) {
                     is_ready = true;
+                    self.mailbox.lock().are_routes_sent = false;
                     connection.queue(&Request::Configure(self.settings.clone()));
                 }
                 self.on_event(event)?;
@@ -301,6 +315,7 @@ impl Link {
                 self.set_ready(Readiness::Connected, tasks);
             }
             Event::Status(id, status) => self.reporter.status(id, status.into()),
+            Event::PortErrors(errors) => self.reporter.port_errors(errors),
         }
         Ok(())
     }
@@ -310,6 +325,11 @@ impl Link {
             let mut pending = self.mailbox.lock();
             if pending.detach == Some(Detach::RemoveTasks) {
                 return Some(Request::Clear);
+            }
+            if !std::mem::replace(&mut pending.are_routes_sent, true)
+                && let Some(routes) = &pending.routes
+            {
+                return Some(Request::Publish(routes.clone()));
             }
             let (id, order) = pending.orders.pop_first()?;
             drop(pending);
@@ -333,8 +353,7 @@ impl Link {
     fn set_ready(&mut self, readiness: Readiness, tasks: BTreeMap<ObjectId, Status>) {
         self.readiness = readiness;
         self.reporter.recovered(tasks.into_iter().map(|(id, status)| (id, status.into())));
-        // Usually there is none.
-        let _ = fs::remove_file(self.layout.unavailable());
+        super::forget_unavailable_reason(&self.node.data_dir);
     }
 
     fn set_unavailable(&mut self, reason: String) {

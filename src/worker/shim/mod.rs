@@ -42,6 +42,7 @@ mod ports;
 mod prepare;
 mod procfs;
 mod protocol;
+mod proxy;
 mod record;
 mod server;
 mod spawn;
@@ -118,6 +119,17 @@ impl Layout {
 /// Whether a shim has tasks or published ports in this data directory.
 pub(crate) fn has_state(data_dir: &Path) -> bool {
     Layout::of(data_dir).has_state()
+}
+
+/// Why the daemon of this data directory last found that it cannot start processes.
+pub(crate) fn unavailable_reason(data_dir: &Path) -> Option<String> {
+    std::fs::read_to_string(Layout::of(data_dir).unavailable()).ok()
+}
+
+/// For a daemon that starts without the process executor.
+pub(crate) fn forget_unavailable_reason(data_dir: &Path) {
+    // Usually there is none.
+    let _ = std::fs::remove_file(Layout::of(data_dir).unavailable());
 }
 
 /// The text of a system error without its number, such as `No such file or directory`.

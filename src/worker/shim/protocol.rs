@@ -16,6 +16,7 @@ use zeroize::Zeroize as _;
 use super::record::Status;
 use super::spec::ProcessSpec;
 use crate::types::ObjectId;
+use crate::types::workload::Route;
 
 pub const VERSION: u32 = 1;
 
@@ -28,6 +29,7 @@ pub enum Request {
     Start(Box<ProcessSpec>),
     Stop(ObjectId),
     Remove(ObjectId),
+    Publish(Vec<Route>),
     /// The node has left the swarm: removes all tasks and closes all ports.
     Clear,
 }
@@ -51,6 +53,7 @@ pub enum Event {
     /// All tasks. Follows `Hello`.
     Tasks(BTreeMap<ObjectId, Status>),
     Status(ObjectId, Status),
+    PortErrors(BTreeMap<String, String>),
 }
 
 /// One end of the socket. No method blocks.

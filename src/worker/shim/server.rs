@@ -1,5 +1,6 @@
 //! The shim process: its start, its event loop, its connection to the daemon, and its exit or upgrade.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
@@ -12,11 +13,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Interest, Poll, Token, Waker};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
 use super::lock::Lock;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::proxy::Proxy;
 use super::supervisor::Supervisor;
 use super::{Layout, procfs, spawn, user};
 use crate::sys::limits::{allow_open_files, forbid_core_dumps};
@@ -45,7 +47,7 @@ pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
     let lock =
         lock.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "another shim runs on this data directory"))?;
     let mut server = Server::new(lock, options.stays)?;
-    drop(inherited);
+    server.proxy.recover(inherited);
     server.listen()?;
     if let Some(daemon) = daemon {
         server.attach(daemon.into());
@@ -107,6 +109,7 @@ struct Server {
     listener: Option<UnixListener>,
     daemon: Option<Daemon>,
     supervisor: Supervisor,
+    proxy: Proxy,
     /// The path that this shim was started from.
     program: PathBuf,
     stays: bool,
@@ -120,6 +123,8 @@ struct Daemon {
     connection: Connection,
     settings: Option<Settings>,
     is_readable: bool,
+    /// What it was last sent.
+    port_errors: Option<BTreeMap<String, String>>,
 }
 
 impl Server {
@@ -135,7 +140,10 @@ impl Server {
             signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
         }
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
+        let waker = Waker::new(poll.registry(), PROXY)?;
         Ok(Self {
+            // If waking fails, the next tick does the work.
+            proxy: Proxy::new(layout.routes(), move || drop(waker.wake())),
             supervisor: Supervisor::recover(layout.clone(), poll.registry().try_clone()?)?,
             layout,
             poll,
@@ -171,7 +179,9 @@ impl Server {
                 self.daemon = None;
                 self.supervisor.set_has_daemon(false);
             }
+            self.proxy.exclude(self.supervisor.excluded());
             if self.is_done() {
+                self.proxy.pause();
                 self.supervisor.checkpoint();
                 return Ok(());
             }
@@ -183,7 +193,8 @@ impl Server {
     }
 
     fn is_done(&self) -> bool {
-        self.supervisor.is_idle() && (self.is_stopping || !(self.stays || self.daemon.is_some()))
+        self.supervisor.is_idle()
+            && (self.is_stopping || !(self.stays || self.daemon.is_some() || self.proxy.has_routes()))
     }
 
     fn timeout(&self) -> Duration {
@@ -202,6 +213,7 @@ impl Server {
                     self.shut_down();
                 }
             }
+            PROXY => self.proxy.maintain(),
             LISTENER => self.accept(),
             DAEMON => self.daemon.iter_mut().for_each(|daemon| daemon.is_readable = true),
             token => self.supervisor.on_ready(token),
@@ -214,6 +226,7 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
+        self.proxy.maintain();
         if self.lock.is_deleted() {
             self.shut_down();
         }
@@ -226,6 +239,7 @@ impl Server {
     fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
             log::info!("stopping all tasks");
+            self.proxy.clear();
             self.supervisor.stop_all();
         }
     }
@@ -245,12 +259,13 @@ impl Server {
         }
     }
 
-    /// Executes the new binary. It gets the daemon's connection, the lock, and the FIFOs, which lose their contents when
-    /// nobody has them open.
+    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, and the FIFOs, which lose
+    /// their contents when nobody has them open.
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
         log::info!("executing the new {}", self.program.display());
+        self.proxy.pause();
         self.supervisor.checkpoint();
-        let kept = self.supervisor.fifos().chain([self.lock.as_fd()]);
+        let kept = self.supervisor.fifos().chain(self.proxy.sockets()).chain([self.lock.as_fd()]);
         // Unlike the originals, these copies stay open across `exec`.
         let _copies = kept.map(rustix::io::dup).collect::<Result<Vec<OwnedFd>, _>>()?;
         let mut command = Command::new(&self.program);
@@ -268,7 +283,7 @@ impl Server {
         };
         connection.queue(&Event::Hello { version: VERSION, unavailable: user::check_privileges().err() });
         connection.queue(&Event::Tasks(self.supervisor.take_all()));
-        self.daemon = Some(Daemon { connection, settings: None, is_readable: true });
+        self.daemon = Some(Daemon { connection, settings: None, is_readable: true, port_errors: None });
     }
 
     /// Handles one request, and sends what has changed. One, so that statuses and output flow while many tasks start.
@@ -279,11 +294,14 @@ impl Server {
                 None => daemon.is_readable = false,
             }
         }
-        let Some(Daemon { connection, .. }) = &mut self.daemon else { return Ok(()) };
+        let Some(Daemon { connection, port_errors, .. }) = &mut self.daemon else { return Ok(()) };
         let sent = connection.flush().and_then(|()| {
             if connection.is_flushed() {
                 for (id, status) in self.supervisor.take_changed() {
                     connection.queue(&Event::Status(id, status));
+                }
+                if port_errors.as_ref() != Some(self.proxy.errors()) {
+                    connection.queue(&Event::PortErrors(port_errors.insert(self.proxy.errors().clone()).clone()));
                 }
             }
             connection.flush()
@@ -301,11 +319,15 @@ impl Server {
             }
             (_, None) => return Err(io::Error::other("it sent a request before its settings")),
             // The daemon repeats the request to the next shim.
-            (Request::Start(_), _) if self.is_stopping => {}
+            (Request::Start(_) | Request::Publish(_), _) if self.is_stopping => {}
             (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
             (Request::Stop(id), _) => self.supervisor.stop(id),
             (Request::Remove(id), _) => self.supervisor.remove(id),
-            (Request::Clear, _) => self.supervisor.remove_all(),
+            (Request::Publish(routes), Some(settings)) => self.proxy.publish(settings.listen_ip, routes),
+            (Request::Clear, _) => {
+                self.proxy.clear();
+                self.supervisor.remove_all();
+            }
         }
         Ok(())
     }
@@ -318,7 +340,8 @@ fn register(poll: &Poll, source: &impl AsFd, token: Token, interest: Interest) -
 const SIGNALS: Token = Token(0);
 const LISTENER: Token = Token(1);
 const DAEMON: Token = Token(2);
-/// How often the shim checks that its directory exists.
+const PROXY: Token = Token(3);
+/// How often the shim checks that its directory exists, and retries ports.
 const TICK: Duration = Duration::from_secs(1);
 const MAX_LOG_BYTES: u64 = 1 << 20;
 /// Three for each task, and two for each connection through the proxy.

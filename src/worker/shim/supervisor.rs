@@ -18,7 +18,7 @@ use crate::sys::time::{Instant, monotonic};
 use crate::types::ObjectId;
 
 /// Lower tokens belong to the server.
-pub const FIRST_TASK_TOKEN: usize = 8;
+const FIRST_TASK_TOKEN: usize = 8;
 
 #[derive(Debug)]
 pub struct Supervisor {
@@ -81,6 +81,8 @@ impl Supervisor {
     }
 
     pub fn start(&mut self, spec: &ProcessSpec, settings: &Settings) {
+        // The daemon may repeat a request, and waits for an answer.
+        self.changed.insert(spec.id);
         self.insert(spec.id, |token, context| Task::start(spec, token, settings, context));
     }
 
@@ -149,6 +151,10 @@ impl Supervisor {
         self.live.is_empty()
     }
 
+    pub const fn excluded(&self) -> &BTreeSet<ObjectId> {
+        &self.excluded
+    }
+
     /// The status of every task. Nothing counts as changed afterwards.
     pub fn take_all(&mut self) -> BTreeMap<ObjectId, Status> {
         self.changed.clear();
@@ -172,10 +178,10 @@ impl Supervisor {
         self.tasks.values().flat_map(|entry| entry.task.fifos())
     }
 
-    /// Adds a task unless it is known. Either way its status is reported.
+    /// Adds a task unless it is known.
     fn insert(&mut self, id: ObjectId, create: impl FnOnce(Token, &mut Context) -> Task) {
-        self.changed.insert(id);
         if !self.tasks.contains_key(&id) {
+            self.changed.insert(id);
             let token = Token(self.next_token);
             self.next_token += 1;
             self.tokens.insert(token, id);

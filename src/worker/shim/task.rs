@@ -175,7 +175,7 @@ impl Task {
                 let pidfd = Pid::from_raw(stat.id.pid)
                     .and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
                 task.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid) });
-                log::info!("adopted task {id}, pid {}", stat.id.pid);
+                log::debug!("adopted task {id}, pid {}", stat.id.pid);
             }
             None => {
                 task.adoption = Some(Adoption { pidfd: None, session: None });

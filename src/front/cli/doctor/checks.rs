@@ -51,12 +51,13 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in the order in which a person wants to read them.
-const CHECKS: [(&str, Check); 23] = [
+const CHECKS: [(&str, Check); 24] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
     ("state", state),
     ("warnings", warnings),
+    ("executor", executor),
     ("voters", voters),
     ("quorum", quorum),
     ("members", members),
@@ -196,6 +197,16 @@ fn stopped(facts: &Facts) -> Vec<Found> {
     let Some(stopped) = facts.dir.stopped.as_ref().filter(|_| !runs) else { return Vec::new() };
     let said = format!("it stopped by itself the last time: {}", stopped.reason);
     if stopped.exit == Exit::Damaged as u8 { damage(said, &stopped.hint) } else { fail(said, &stopped.hint) }
+}
+
+/// The reason on disk is current only while the node runs.
+fn executor(facts: &Facts) -> Vec<Found> {
+    let runs = told(facts).is_some() || facts.worker.is_some();
+    let Some(reason) = facts.dir.executor_error.as_ref().filter(|_| runs) else { return Vec::new() };
+    warn(
+        format!("this node cannot start processes, and gets no new tasks: {reason}"),
+        "under systemd, install and start skep-shim.service; for a node without tasks, use `skep run --executor none`",
+    )
 }
 
 fn version(facts: &Facts) -> Vec<Found> {

@@ -86,6 +86,8 @@ pub struct DirFacts {
     pub retired: Option<String>,
     /// Why the last process stopped by itself.
     pub stopped: Option<StoppedFacts>,
+    /// Why the node could not start processes when it last tried.
+    pub executor_error: Option<String>,
     /// Bytes free to its owner, and in all, and free inodes.
     pub disk: Option<(u64, u64, u64)>,
     /// It, or that of the log, can no longer be written.
@@ -245,6 +247,7 @@ fn look_at(path: &Path, running: bool) -> DirFacts {
         facts.damage = damage(path);
     }
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
+    facts.executor_error = crate::shim::unavailable_reason(path);
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());
     facts.retired = retired_logs(path).into_iter().next();

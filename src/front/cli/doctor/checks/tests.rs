@@ -186,6 +186,12 @@ fn nothing_is_wrong_with_a_sound_manager() {
 }
 
 #[test]
+fn an_unavailable_executor_is_a_warning_with_the_reason() {
+    let spoil = |facts: &mut Facts| facts.dir.executor_error = Some("no shim answers".to_owned());
+    check(spoil, "executor", Severity::Warn, &["cannot start processes", "no shim answers", "skep-shim.service"]);
+}
+
+#[test]
 fn every_check_has_a_name_of_its_own() {
     let mut names: Vec<_> = CHECKS.iter().map(|(name, _)| *name).collect();
     names.sort_unstable();

@@ -1,0 +1,79 @@
+//! Chooses the backend for a connection. Reads no clock and does no I/O.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use crate::sys::time::Instant;
+
+/// Round robin over the backends of one port.
+#[derive(Debug, Default)]
+pub struct Balancer {
+    /// The version of the PROXY protocol that the backends expect.
+    pub proxy_protocol: Option<u8>,
+    /// Sorted.
+    backends: Vec<SocketAddr>,
+    next: usize,
+    /// Backends that have failed, and until when they are avoided.
+    avoided: BTreeMap<SocketAddr, Instant>,
+}
+
+impl Balancer {
+    pub fn set_backends(&mut self, mut backends: Vec<SocketAddr>) {
+        backends.sort_unstable();
+        self.avoided.retain(|backend, _| backends.binary_search(backend).is_ok());
+        self.backends = backends;
+    }
+
+    pub fn contains(&self, backend: SocketAddr) -> bool {
+        self.backends.binary_search(&backend).is_ok()
+    }
+
+    /// The next backend that is not avoided.
+    pub fn pick(&mut self, now: Instant) -> Option<SocketAddr> {
+        (0..self.backends.len()).find_map(|_| {
+            let backend = self.advance()?;
+            self.avoided.get(&backend).is_none_or(|until| now >= *until).then_some(backend)
+        })
+    }
+
+    /// The next backend, an avoided one if there is no other.
+    pub fn pick_any(&mut self, now: Instant) -> Option<SocketAddr> {
+        self.pick(now).or_else(|| self.advance())
+    }
+
+    pub fn avoid(&mut self, backend: SocketAddr, until: Instant) {
+        self.avoided.insert(backend, until);
+    }
+
+    pub fn on_success(&mut self, backend: SocketAddr) {
+        self.avoided.remove(&backend);
+    }
+
+    fn advance(&mut self) -> Option<SocketAddr> {
+        let index = self.next.checked_rem(self.backends.len())?;
+        self.next = index + 1;
+        Some(self.backends[index])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backends_take_turns_and_a_failed_one_sits_out() {
+        let backend = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let (early, late) = (Instant::from_nanos(1), Instant::from_nanos(2));
+        let picks = |balancer: &mut Balancer, now| [(); 4].map(|()| balancer.pick_any(now).map_or(0, |to| to.port()));
+        let mut balancer = Balancer::default();
+        assert_eq!(picks(&mut balancer, early), [0; 4]);
+        balancer.set_backends([3, 1, 2].map(backend).to_vec());
+        balancer.avoid(backend(2), late);
+        assert_eq!(picks(&mut balancer, early), [1, 3, 1, 3]);
+        assert_eq!(picks(&mut balancer, late), [1, 2, 3, 1]);
+        balancer.avoid(backend(1), late);
+        balancer.avoid(backend(3), late);
+        assert_eq!(balancer.pick(early), None);
+        assert_eq!(picks(&mut balancer, early), [2, 3, 1, 2]);
+    }
+}

@@ -1,0 +1,80 @@
+//! Resolves the host names of nodes on a thread of its own, because a name server may take seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::sys::queue::Latest;
+use crate::sys::thread;
+use crate::sys::time::{Instant, monotonic};
+use crate::types::workload::Route;
+
+/// `None` for a name that did not resolve.
+type Addresses = BTreeMap<String, Option<IpAddr>>;
+
+pub struct Resolver {
+    addresses: Addresses,
+    /// Where the running lookup puts its result.
+    lookup: Option<Latest<Addresses>>,
+    expires: Instant,
+    wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl Resolver {
+    pub fn new(wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+        Self { addresses: Addresses::new(), lookup: None, expires: Instant::default(), wake }
+    }
+
+    pub fn get(&self, host: &str) -> Option<IpAddr> {
+        host.parse().ok().or_else(|| *self.addresses.get(host)?)
+    }
+
+    /// Takes the result of a lookup, and starts another if one is due. Returns whether an address has changed.
+    pub fn refresh(&mut self, routes: &[Route]) -> bool {
+        let mut has_changed = false;
+        if let Some(mut found) = self.lookup.as_ref().and_then(Latest::take) {
+            self.expires = monotonic() + if found.values().all(Option::is_some) { LIFETIME } else { RETRY_PAUSE };
+            // A name server that is down must not take backends away.
+            found.iter_mut().for_each(|(host, address)| *address = address.or_else(|| self.get(host)));
+            has_changed = found != self.addresses;
+            (self.addresses, self.lookup) = (found, None);
+        }
+        let hosts = routes.iter().flat_map(|route| &route.backends).map(|backend| &backend.host);
+        let names: BTreeSet<&String> = hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect();
+        let is_due = |name: &&String| monotonic() >= self.expires || !self.addresses.contains_key(*name);
+        if self.lookup.is_none() && names.iter().any(is_due) {
+            self.start(names.into_iter().cloned().collect());
+        }
+        has_changed
+    }
+
+    fn start(&mut self, names: Vec<String>) {
+        let result = Latest::default();
+        let (sender, wake) = (result.clone(), self.wake.clone());
+        let lookup = move || {
+            sender.put(names.into_iter().map(|name| (name.clone(), resolve(&name))).collect());
+            wake();
+        };
+        match thread::spawn("resolver", lookup) {
+            Ok(_) => self.lookup = Some(result),
+            Err(error) => log::warn!("cannot resolve the names of nodes: {error}"),
+        }
+    }
+}
+
+impl std::fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.addresses.fmt(f)
+    }
+}
+
+/// Prefers IPv4, which most programs listen on.
+fn resolve(name: &str) -> Option<IpAddr> {
+    let addresses =
+        (name, 0).to_socket_addrs().inspect_err(|error| log::warn!("cannot resolve {name}: {error}")).ok()?;
+    addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6)
+}
+
+const LIFETIME: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -1,0 +1,261 @@
+//! The `proxy` thread: one event loop for all ports, connections and flows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token, Waker};
+use rustix::process::{Resource, getrlimit};
+use socket2::Socket;
+
+use super::Port;
+use super::tcp::{Balancers, Connections};
+use super::udp::Flows;
+use crate::sys::queue::Latest;
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic};
+use crate::types::object::Protocol;
+
+/// A port to serve.
+#[derive(Debug)]
+pub struct Target {
+    pub socket: Arc<Socket>,
+    pub proxy_protocol: Option<u8>,
+    pub backends: Vec<SocketAddr>,
+}
+
+pub struct Handle {
+    inbox: Latest<Order>,
+    waker: Waker,
+    thread: Thread,
+}
+
+enum Order {
+    Serve(BTreeMap<Port, Target>),
+    /// Accept no more, and end with the last connection.
+    Finish,
+}
+
+/// What a token stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Inbox,
+    Listener(Port),
+    Client(usize),
+    Backend(usize),
+    Flow(usize),
+}
+
+impl Handle {
+    pub fn start() -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
+        // Two descriptors for a connection and one for a flow leave more than half to the tasks and to pipes.
+        let share = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| (limit / 6) as usize).max(1);
+        let inbox = Latest::default();
+        let server = Server {
+            inbox: inbox.clone(),
+            listeners: BTreeMap::new(),
+            balancers: Balancers::new(),
+            connections: Connections::new(poll.registry().try_clone()?),
+            max_connections: share.min(MAX_CONNECTIONS),
+            flows: Flows::new(poll.registry().try_clone()?, (share / 2).clamp(1, MAX_FLOWS)),
+            ready: BTreeSet::new(),
+            stalled: BTreeSet::new(),
+            resume_at: Instant::default(),
+            is_finishing: false,
+            poll,
+        };
+        Ok(Self { inbox, waker, thread: thread::spawn("proxy", move || server.run())? })
+    }
+
+    pub fn send(&self, table: BTreeMap<Port, Target>) {
+        self.order(Order::Serve(table));
+    }
+
+    /// Waits for the open connections to end, at most for `patience`.
+    pub fn finish(self, patience: Duration) {
+        self.order(Order::Finish);
+        self.thread.join(patience);
+    }
+
+    fn order(&self, order: Order) {
+        self.inbox.put(order);
+        if let Err(error) = self.waker.wake() {
+            log::error!("cannot wake the proxy: {error}");
+        }
+    }
+}
+
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.thread.fmt(f)
+    }
+}
+
+impl Source {
+    pub const fn token(self) -> Token {
+        let (number, kind) = match self {
+            Self::Inbox => (0, 0),
+            Self::Listener((Protocol::Udp, port)) => (port as usize, 1),
+            Self::Listener((_, port)) => (port as usize, 2),
+            Self::Client(id) => (id, 3),
+            Self::Backend(id) => (id, 4),
+            Self::Flow(id) => (id, 5),
+        };
+        Token((number << KIND_BITS) | kind)
+    }
+
+    const fn of(token: Token) -> Self {
+        let number = token.0 >> KIND_BITS;
+        match token.0 & ((1 << KIND_BITS) - 1) {
+            1 => Self::Listener((Protocol::Udp, number as u16)),
+            2 => Self::Listener((Protocol::Tcp, number as u16)),
+            3 => Self::Client(number),
+            4 => Self::Backend(number),
+            5 => Self::Flow(number),
+            _ => Self::Inbox,
+        }
+    }
+
+    /// An id that fits a token. Ids count up, so that a late event does not reach a new connection.
+    pub fn next_id(counter: &mut usize, is_taken: impl Fn(usize) -> bool) -> usize {
+        loop {
+            *counter = (*counter + 1) & (usize::MAX >> KIND_BITS);
+            if !is_taken(*counter) {
+                return *counter;
+            }
+        }
+    }
+}
+
+struct Server {
+    poll: Poll,
+    inbox: Latest<Order>,
+    listeners: BTreeMap<Port, Arc<Socket>>,
+    balancers: Balancers,
+    connections: Connections,
+    max_connections: usize,
+    flows: Flows,
+    /// Listeners and flows that may have more to read.
+    ready: BTreeSet<Source>,
+    /// Listeners whose clients wait in the backlog until `resume_at`, for lack of room or descriptors.
+    stalled: BTreeSet<Source>,
+    resume_at: Instant,
+    is_finishing: bool,
+}
+
+impl Server {
+    fn run(mut self) {
+        let mut events = Events::with_capacity(1024);
+        while !self.is_finishing || self.connections.count() > 0 {
+            let timeout = self.deadline().map(|deadline| deadline.since(monotonic()));
+            if let Err(error) = self.poll.poll(&mut events, timeout) {
+                assert!(error.kind() == io::ErrorKind::Interrupted, "the proxy cannot wait for its sockets: {error}");
+            }
+            let now = monotonic();
+            events.iter().for_each(|event| self.on_event(event, now));
+            if now >= self.resume_at {
+                self.ready.append(&mut self.stalled);
+            }
+            for source in std::mem::take(&mut self.ready) {
+                self.take_turn(source, now);
+            }
+            self.connections.on_time(&mut self.balancers, now);
+            self.flows.on_time(now);
+        }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let ready = (!self.ready.is_empty()).then(Instant::default);
+        let stalled = (!self.stalled.is_empty()).then_some(self.resume_at);
+        [ready, stalled, self.connections.deadline(), self.flows.deadline()].into_iter().flatten().min()
+    }
+
+    fn on_event(&mut self, event: &Event, now: Instant) {
+        match Source::of(event.token()) {
+            Source::Inbox => match self.inbox.take() {
+                Some(Order::Serve(table)) => self.serve(table),
+                Some(Order::Finish) => {
+                    self.is_finishing = true;
+                    self.retain_listeners(|_, _| false);
+                }
+                None => {}
+            },
+            Source::Client(id) => self.connections.on_client(id, event),
+            Source::Backend(id) => self.connections.on_backend(id, event, &mut self.balancers, now),
+            source => drop(self.ready.insert(source)),
+        }
+    }
+
+    /// Open connections are not touched, even if their port or their backend is gone.
+    fn serve(&mut self, table: BTreeMap<Port, Target>) {
+        self.retain_listeners(|port, socket| table.get(port).is_some_and(|target| Arc::ptr_eq(&target.socket, socket)));
+        self.balancers.retain(|port, _| table.contains_key(port));
+        for (port, Target { socket, proxy_protocol, backends }) in table {
+            let balancer = self.balancers.entry(port).or_default();
+            balancer.proxy_protocol = proxy_protocol;
+            balancer.set_backends(backends);
+            if !self.listeners.contains_key(&port) {
+                let token = Source::Listener(port).token();
+                match self.poll.registry().register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE) {
+                    Ok(()) => drop(self.listeners.insert(port, socket)),
+                    Err(error) => log::error!("cannot serve port {}: {error}", port.1),
+                }
+            }
+        }
+    }
+
+    fn retain_listeners(&mut self, is_kept: impl Fn(&Port, &Arc<Socket>) -> bool) {
+        self.listeners.retain(|port, socket| {
+            let is_kept = is_kept(port, socket);
+            if !is_kept {
+                // Fails only for a socket that is not registered.
+                let _ = self.poll.registry().deregister(&mut SourceFd(&socket.as_raw_fd()));
+            }
+            is_kept
+        });
+    }
+
+    fn take_turn(&mut self, source: Source, now: Instant) {
+        match (0..READS_PER_TURN).try_for_each(|_| self.read_one(source, now)) {
+            Ok(()) => drop(self.ready.insert(source)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotFound) => {}
+            Err(_) => {
+                if self.stalled.is_empty() {
+                    self.resume_at = now + STALL_PAUSE;
+                }
+                self.stalled.insert(source);
+            }
+        }
+    }
+
+    /// Takes one client or one datagram.
+    fn read_one(&mut self, source: Source, now: Instant) -> io::Result<()> {
+        let port = match source {
+            Source::Listener(port) => Some(port),
+            Source::Flow(id) => self.flows.port(id),
+            _ => None,
+        };
+        let port = port.ok_or(io::ErrorKind::NotFound)?;
+        let (listener, balancer) =
+            self.listeners.get(&port).zip(self.balancers.get_mut(&port)).ok_or(io::ErrorKind::NotFound)?;
+        match source {
+            Source::Flow(id) => self.flows.reply(id, listener, balancer, now),
+            _ if port.0 == Protocol::Udp => self.flows.forward(listener, port, balancer, now),
+            _ if self.connections.count() >= self.max_connections => Err(io::ErrorKind::QuotaExceeded.into()),
+            _ => self.connections.accept(listener, port, &mut self.balancers, now),
+        }
+    }
+}
+
+const KIND_BITS: usize = 3;
+const MAX_CONNECTIONS: usize = 16_384;
+const MAX_FLOWS: usize = 8192;
+const READS_PER_TURN: usize = 32;
+const STALL_PAUSE: Duration = Duration::from_millis(10);

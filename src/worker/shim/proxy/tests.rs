@@ -1,0 +1,209 @@
+//! The proxy between real sockets on the loopback.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use super::*;
+use crate::sys::time::monotonic;
+use crate::types::NodeId;
+use crate::types::workload::Backend;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const PUBLISHED: u16 = 18_080;
+
+/// A proxy on a loopback address of its own. The task of a backend is numbered by its port.
+struct Fixture {
+    proxy: Proxy,
+    ip: IpAddr,
+    dir: tempfile::TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        static COUNT: AtomicU8 = AtomicU8::new(1);
+        let [low, high, ..] = std::process::id().to_le_bytes();
+        let ip = IpAddr::from([127, high | 0x80, low, COUNT.fetch_add(1, Ordering::Relaxed)]);
+        let dir = tempfile::tempdir().unwrap();
+        Self { proxy: Proxy::new(dir.path().join("routes"), || {}), ip, dir }
+    }
+
+    fn publish(&mut self, protocol: Protocol, proxy_protocol: Option<u8>, backends: &[SocketAddr]) {
+        let backend = |to: &SocketAddr| Backend {
+            task: ObjectId(to.port().into()),
+            node: NodeId(1),
+            host: to.ip().to_string(),
+            port: to.port(),
+        };
+        let backends = backends.iter().map(backend).collect();
+        let route = Route { service: ObjectId(1), protocol, published_port: PUBLISHED, proxy_protocol, backends };
+        self.proxy.publish(self.ip, vec![route]);
+    }
+
+    fn listen(&self) -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind((self.ip, 0)).unwrap();
+        socket2::SockRef::from(&listener).set_read_timeout(Some(PATIENCE)).unwrap();
+        let address = listener.local_addr().unwrap();
+        (listener, address)
+    }
+
+    fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect((self.ip, PUBLISHED)).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream
+    }
+
+    /// Asserts that the next client reaches `backend`.
+    #[track_caller]
+    fn check(&self, backend: &TcpListener) {
+        let mut client = self.connect();
+        backend.accept().unwrap().0.write_all(b"hello").unwrap();
+        assert_eq!(read_all(&mut client), b"hello");
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        self.proxy.pause();
+    }
+}
+
+fn read_all(stream: &mut TcpStream) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    stream.read_to_end(&mut bytes).unwrap();
+    bytes
+}
+
+#[test]
+fn a_slow_reader_holds_the_sender_back_and_gets_every_byte_and_may_still_answer() {
+    let mut fixture = Fixture::new();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    let mut client = fixture.connect();
+    let (mut server, _) = backend.accept().unwrap();
+    let block: Vec<u8> = (0..251).cycle().take(251 * 256).collect();
+    client.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
+    let mut sent = 0;
+    while let Ok(count) = client.write(&block[sent % 251..]) {
+        sent += count;
+        assert!(sent < 256 << 20, "the proxy buffers without limit");
+    }
+    client.shutdown(Shutdown::Write).unwrap();
+    let received = read_all(&mut server);
+    assert_eq!(received.len(), sent);
+    assert!(received.chunks(block.len()).all(|chunk| block.starts_with(chunk)));
+    server.write_all(b"thanks").unwrap();
+    drop(server);
+    assert_eq!(read_all(&mut client), b"thanks");
+}
+
+#[test]
+fn a_backend_that_refuses_or_is_silent_or_excluded_is_passed_over() {
+    let mut fixture = Fixture::new();
+    let [(good, good_address), (silent, silent_address), (_excluded, excluded_address), (refusing, refusing_address)] =
+        [(); 4].map(|()| fixture.listen());
+    drop(refusing);
+    // A listener with a full backlog answers no more than a dead host does.
+    socket2::SockRef::from(&silent).listen(0).unwrap();
+    let _queued = TcpStream::connect(silent_address).unwrap();
+    fixture.proxy.exclude(&[ObjectId(excluded_address.port().into())].into());
+    fixture.publish(Protocol::Tcp, None, &[good_address, silent_address, excluded_address, refusing_address]);
+    (0..8).for_each(|_| fixture.check(&good));
+}
+
+#[test]
+fn a_client_waits_for_a_backend_and_its_address_is_passed_on() {
+    let mut fixture = Fixture::new();
+    fixture.publish(Protocol::Tcp, Some(1), &[]);
+    let mut client = fixture.connect();
+    client.write_all(b"hello").unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, Some(1), &[address]);
+    let from = client.local_addr().unwrap();
+    let expected = format!("PROXY TCP4 {} {} {} {PUBLISHED}\r\nhello", from.ip(), fixture.ip, from.port());
+    assert_eq!(read_all(&mut backend.accept().unwrap().0), expected.as_bytes());
+}
+
+#[test]
+fn a_reset_is_not_turned_into_a_clean_end() {
+    let mut fixture = Fixture::new();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    let mut client = fixture.connect();
+    client.write_all(b"ab").unwrap();
+    // Closing with unread data resets the connection.
+    backend.accept().unwrap().0.read_exact(&mut [0]).unwrap();
+    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+}
+
+#[test]
+fn a_port_in_use_is_reported_and_bound_once_it_is_free() {
+    let mut fixture = Fixture::new();
+    let other = TcpListener::bind((fixture.ip, PUBLISHED)).unwrap();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    assert!(fixture.proxy.errors()["18080/tcp"].ends_with(":18080: Address already in use"));
+    drop(other);
+    let deadline = monotonic() + PATIENCE;
+    while !fixture.proxy.errors().is_empty() && monotonic() < deadline {
+        fixture.proxy.maintain();
+    }
+    fixture.check(&backend);
+}
+
+#[test]
+fn the_next_proxy_takes_over_the_routes_and_the_waiting_clients() {
+    let mut fixture = Fixture::new();
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[]);
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    fixture.proxy.pause();
+    let mut client = fixture.connect();
+    let inherited = fixture.proxy.sockets().map(|socket| socket.try_clone_to_owned().unwrap()).collect();
+    let path = fixture.dir.path().join("routes");
+    fixture.proxy = Proxy::new(path.clone(), || {});
+    fixture.proxy.recover(inherited);
+    backend.accept().unwrap().0.write_all(b"hello").unwrap();
+    assert_eq!(read_all(&mut client), b"hello");
+    drop(client);
+    fixture.proxy.clear();
+    assert!(!path.exists());
+}
+
+#[test]
+fn udp_clients_are_balanced_and_each_keeps_its_backend() {
+    let mut fixture = Fixture::new();
+    let ip = fixture.ip;
+    let bind = |()| {
+        let socket = UdpSocket::bind((ip, 0)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket
+    };
+    let (mut backends, clients) = ([(); 2].map(bind), [(); 2].map(bind));
+    backends.sort_by_key(|backend| backend.local_addr().unwrap());
+    fixture.publish(Protocol::Udp, None, &backends.each_ref().map(|backend| backend.local_addr().unwrap()));
+    let mut buffer = [0; 16];
+    for (index, text) in [(0, &b"first"[..]), (1, b"second"), (1, b""), (0, b"fourth")] {
+        clients[index].send_to(text, (ip, PUBLISHED)).unwrap();
+        let (length, from) = backends[index].recv_from(&mut buffer).unwrap();
+        backends[index].send_to(&buffer[..length], from).unwrap();
+        let (length, from) = clients[index].recv_from(&mut buffer).unwrap();
+        assert_eq!((&buffer[..length], from), (text, (ip, PUBLISHED).into()));
+    }
+}
+
+#[test]
+fn a_host_name_is_resolved_in_the_background() {
+    let (sender, woken) = crossbeam_channel::bounded(1);
+    let mut resolver = Resolver::new(Arc::new(move || sender.send(()).unwrap()));
+    let backends = vec![Backend { task: ObjectId(1), node: NodeId(1), host: "localhost".to_owned(), port: 1 }];
+    let routes =
+        [Route { service: ObjectId(1), protocol: Protocol::Tcp, published_port: 1, proxy_protocol: None, backends }];
+    assert!(!resolver.refresh(&routes));
+    woken.recv_timeout(PATIENCE).unwrap();
+    assert!(resolver.refresh(&routes));
+    assert!(resolver.get("localhost").unwrap().is_loopback());
+}

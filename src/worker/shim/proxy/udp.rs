@@ -1,0 +1,155 @@
+//! The UDP flows of the proxy. A client address keeps its backend while it is active and the backend is in the route.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry};
+use rustc_hash::FxHashMap;
+use rustix::net::RecvFlags;
+use socket2::{SockRef, Socket};
+
+use super::balancer::Balancer;
+use super::run::Source;
+use super::tcp::AVOID_REFUSED;
+use super::{Port, header};
+use crate::sys::time::Instant;
+use crate::types::object::Protocol;
+
+#[derive(Debug)]
+pub struct Flows {
+    registry: Registry,
+    flows: FxHashMap<usize, Flow>,
+    by_client: BTreeMap<(Port, SocketAddr), usize>,
+    next_id: usize,
+    capacity: usize,
+    next_expiry: Instant,
+    datagram: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Flow {
+    port: Port,
+    client: SocketAddr,
+    backend: SocketAddr,
+    /// Connected to the backend.
+    socket: UdpSocket,
+    /// Goes before each datagram to the backend.
+    header: Vec<u8>,
+    last_used: Instant,
+}
+
+impl Flows {
+    pub fn new(registry: Registry, capacity: usize) -> Self {
+        Self {
+            registry,
+            flows: FxHashMap::default(),
+            by_client: BTreeMap::new(),
+            next_id: 0,
+            capacity,
+            next_expiry: Instant::default(),
+            datagram: vec![0; MAX_DATAGRAM_BYTES],
+        }
+    }
+
+    /// Forwards one datagram of a client. One that cannot be sent is dropped.
+    pub fn forward(&mut self, listener: &Socket, port: Port, balancer: &mut Balancer, now: Instant) -> io::Result<()> {
+        let (length, _, client) = rustix::net::recvfrom(listener, &mut self.datagram[..], RecvFlags::empty())?;
+        let Some(client) = client.and_then(|client| SocketAddr::try_from(client).ok()) else { return Ok(()) };
+        let known = self.by_client.get(&(port, client)).copied();
+        let id = known.filter(|id| self.flows.get(id).is_some_and(|flow| balancer.contains(flow.backend)));
+        let Some(id) = id.or_else(|| self.open(listener, (port, client), balancer, now)) else { return Ok(()) };
+        let Some(flow) = self.flows.get_mut(&id) else { return Ok(()) };
+        flow.last_used = now;
+        let parts = [IoSlice::new(&flow.header), IoSlice::new(&self.datagram[..length])];
+        // `sendmsg`, because `writev` does not send an empty datagram.
+        let sent = SockRef::from(&flow.socket).send_vectored_with_flags(&parts, 0);
+        if sent.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            self.fail(id, balancer, now);
+        }
+        Ok(())
+    }
+
+    pub fn port(&self, id: usize) -> Option<Port> {
+        self.flows.get(&id).map(|flow| flow.port)
+    }
+
+    /// Forwards one datagram of a backend. An error means that the flow has no more.
+    pub fn reply(&mut self, id: usize, listener: &Socket, balancer: &mut Balancer, now: Instant) -> io::Result<()> {
+        let flow = self.flows.get_mut(&id).ok_or(io::ErrorKind::NotFound)?;
+        match flow.socket.recv(&mut self.datagram) {
+            Ok(length) => {
+                flow.last_used = now;
+                // Dropped if the socket's buffer is full.
+                let _ = listener.send_to(&self.datagram[..length], &flow.client.into());
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
+            Err(_) => self.fail(id, balancer, now),
+        }
+        Ok(())
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        (!self.flows.is_empty()).then_some(self.next_expiry)
+    }
+
+    pub fn on_time(&mut self, now: Instant) {
+        if now >= self.next_expiry {
+            self.next_expiry = now + IDLE_TIMEOUT / 4;
+            self.retain(|flow| now.since(flow.last_used) < IDLE_TIMEOUT);
+        }
+    }
+
+    fn open(
+        &mut self,
+        listener: &Socket,
+        key: (Port, SocketAddr),
+        balancer: &mut Balancer,
+        now: Instant,
+    ) -> Option<usize> {
+        let ((port, client), backend) = (key, balancer.pick_any(now)?);
+        if self.flows.len() >= self.capacity {
+            self.evict();
+        }
+        let any: IpAddr = if backend.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(backend).and_then(|()| socket.set_nonblocking(true)).ok()?;
+        let id = Source::next_id(&mut self.next_id, |id| self.flows.contains_key(&id));
+        self.registry
+            .register(&mut SourceFd(&socket.as_raw_fd()), Source::Flow(id).token(), Interest::READABLE)
+            .ok()?;
+        let header =
+            header::encode(balancer.proxy_protocol, Protocol::Udp, client, listener.local_addr().ok()?.as_socket()?);
+        // An earlier flow of the client stays until it expires, for the answers that its backend still owes.
+        self.by_client.insert(key, id);
+        self.flows.insert(id, Flow { port, client, backend, socket, header, last_used: now });
+        Some(id)
+    }
+
+    /// Nothing listens at the backend. The client's next datagram goes to another.
+    fn fail(&mut self, id: usize, balancer: &mut Balancer, now: Instant) {
+        let Some(flow) = self.flows.remove(&id) else { return };
+        balancer.avoid(flow.backend, now + AVOID_REFUSED);
+        if self.by_client.get(&(flow.port, flow.client)) == Some(&id) {
+            self.by_client.remove(&(flow.port, flow.client));
+        }
+    }
+
+    /// Drops the quarter of the flows that has been idle longest. Clients such as DNS resolvers use each port once.
+    fn evict(&mut self) {
+        let mut times: Vec<Instant> = self.flows.values().map(|flow| flow.last_used).collect();
+        let (_, &mut newest_dropped, _) = times.select_nth_unstable(self.flows.len() / 4);
+        self.retain(|flow| flow.last_used > newest_dropped);
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&Flow) -> bool) {
+        self.flows.retain(|_, flow| is_kept(flow));
+        self.by_client.retain(|_, id| self.flows.contains_key(id));
+    }
+}
+
+const MAX_DATAGRAM_BYTES: usize = 65_535;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
