@@ -62,6 +62,7 @@ pub fn stop(data_dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     enter(&layout)?;
+    user::become_owner_of(Path::new("."))?;
     let path = Layout::current().lock();
     let deadline = monotonic() + LOCK_PATIENCE;
     let mut has_signalled = false;

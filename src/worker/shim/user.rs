@@ -1,9 +1,11 @@
 //! The user and the groups of a task, from `/etc/passwd` and `/etc/group`.
 
 use std::fs;
-use std::path::PathBuf;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
-use rustix::process::{getegid, geteuid};
+use rustix::process::{Gid, Uid, getegid, geteuid};
 use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
@@ -116,6 +118,19 @@ pub fn check_privileges() -> Result<(), String> {
         [_, _, "1"] => Err("root cannot run tasks as other users: its user namespace has no other user".to_owned()),
         _ => Ok(()),
     }
+}
+
+/// Makes root act as the owner of `dir`. Records name files to delete and processes to kill, so root must not follow
+/// those that another user wrote. The process must have only one thread.
+pub fn become_owner_of(dir: &Path) -> io::Result<()> {
+    let metadata = fs::metadata(dir)?;
+    let (uid, gid) = (Uid::from_raw(metadata.uid()), Gid::from_raw(metadata.gid()));
+    if geteuid().is_root() && !uid.is_root() {
+        rustix::thread::set_thread_groups(&[])?;
+        rustix::thread::set_thread_res_gid(gid, gid, gid)?;
+        rustix::thread::set_thread_res_uid(uid, uid, uid)?;
+    }
+    Ok(())
 }
 
 fn rows(table: &str, min_columns: usize) -> impl Iterator<Item = Vec<&str>> {
