@@ -68,6 +68,7 @@
 //! | `base/types` | the nouns: ids, revisions, the eleven object kinds, changes, requests, limits; plain serde data |
 //! | `base/codec` | bytes: frames, versioned envelopes with size limits, Raft messages |
 //! | `base/pki` | keys, certificates, tokens, sealing: pure functions of bytes, time and entropy |
+//! | `base/template` | Go templates in specs, secrets and configs |
 //! | `consensus/wal` | the log and snapshot files; knows index and term, not contents |
 //! | `consensus/store` | tables, indexes, read snapshots, transactions, watch |
 //! | `consensus/apply` | committed entries to store; deterministic, exactly once, the one writer |
@@ -76,18 +77,28 @@
 //! | `transport/net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
 //! | `transport/client` | a blocking caller for the command line, for joining, and for embedders |
 //! | `manager/term` | the services of a leader: what each is told and may ask for |
+//! | `manager/controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
+//! | `manager/constraint` | placement constraints |
+//! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
+//! | `manager/allocator` | gives services their published ports |
+//! | `manager/scheduler` | gives pending tasks to nodes |
+//! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |
 //! | `manager/ca` | the service that hands out the root certificate and signs nodes' requests |
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
+//! | `manager/logbroker` | passes reads of task logs to the node that has them |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `worker/executor` | the `Executor` trait: what runs tasks on a node |
 //! | `worker/shim` | the parent process of tasks, which outlives the daemon; and the executor for the image `host` |
+//! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/cli` | what a person types and reads |
 
 #[path = "worker/agent/mod.rs"]
 pub mod agent;
+#[path = "manager/allocator/mod.rs"]
+mod allocator;
 #[path = "consensus/apply/mod.rs"]
 pub mod apply;
 #[path = "consensus/backup/mod.rs"]
@@ -100,27 +111,43 @@ pub mod cli;
 pub mod client;
 #[path = "base/codec/mod.rs"]
 pub mod codec;
+#[path = "manager/constraint/mod.rs"]
+mod constraint;
 #[path = "manager/control/mod.rs"]
 pub mod control;
+#[path = "manager/controller/mod.rs"]
+mod controller;
 #[path = "manager/dispatcher/mod.rs"]
 pub mod dispatcher;
 #[path = "worker/executor/mod.rs"]
 pub mod executor;
+#[path = "manager/logbroker/mod.rs"]
+mod logbroker;
 #[path = "transport/net/mod.rs"]
 pub mod net;
 pub mod node;
+#[path = "manager/orchestrator/mod.rs"]
+mod orchestrator;
 #[path = "base/pki/mod.rs"]
 pub mod pki;
 #[path = "consensus/raft/mod.rs"]
 pub mod raft;
 #[path = "manager/roles/mod.rs"]
 pub mod roles;
+#[path = "manager/scheduler/mod.rs"]
+mod scheduler;
+#[path = "manager/settings/mod.rs"]
+mod settings;
 #[path = "worker/shim/mod.rs"]
 pub mod shim;
 #[path = "consensus/store/mod.rs"]
 pub mod store;
 #[path = "base/sys/mod.rs"]
 pub mod sys;
+#[path = "worker/tasks/mod.rs"]
+mod tasks;
+#[path = "base/template/mod.rs"]
+mod template;
 #[path = "manager/term/mod.rs"]
 pub mod term;
 #[path = "base/types/mod.rs"]

@@ -19,11 +19,14 @@ use super::sockets::Sockets;
 use super::start::{describe, internal};
 use super::stop::{StopCell, Stopped};
 use super::supervisor::House;
-use super::{StartError, StartFailure, join, keys, leader, locksmith, snapshots, space, worker};
+use super::task_host::{Source, TaskHost};
+use super::workloads::Workloads;
+use super::{StartError, StartFailure, controllers, join, keys, leader, locksmith, queries, snapshots, space, worker};
 use crate::agent::run::{self as agent_run, Agent, Follow};
 use crate::ca::rotation::Rotation;
 use crate::ca::{Janitor, Skew};
 use crate::dispatcher::presence::{Attendance, Presence};
+use crate::dispatcher::status::StatusInbox;
 use crate::net::{self, NetHandle, NetInbox};
 use crate::pki;
 use crate::pki::seal::DataKey;
@@ -32,6 +35,7 @@ use crate::raft::recover::{Recovery, Snapshots};
 use crate::raft::run::{self as raft_run, Inbox, Outlet, Workers};
 use crate::raft::{self, Timing, run};
 use crate::roles::Roles;
+use crate::roles::level::{self, LevelRaiser, PeerLevels};
 use crate::store::{Store, scrub};
 use crate::sys::entropy::{Entropy, OsEntropy};
 use crate::sys::files::RealDisk;
@@ -41,6 +45,7 @@ use crate::sys::thread::{self, Thread};
 use crate::sys::time::{monotonic, set_floor};
 use crate::term::Service;
 use crate::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, PROTOCOL, RaftReport, RaftState, SessionItem};
+use crate::types::object::NodeDescription;
 use crate::types::{Code, Index, Kind, Lineage, Position, RaftId, Revision, Role, Status, Term};
 use crate::wal::{self, Reserve, Wal};
 
@@ -171,6 +176,9 @@ impl<'a> Starter<'a> {
         let reader = wal.reader();
         let Recovery { applier, applied, log, hard_state, log_bytes, log_ends } = recovery;
         let store = applier.store().clone();
+        store.view(|state| level::admit(state, FEATURE_LEVEL)).map_err(|status| {
+            StartError::refused(format!("cannot start from {}", dir.path().display()), status.message, status.hint)
+        })?;
         let scrubbed = store.clone();
         let kept = store.clone();
         if self.house.clock_unset {
@@ -205,21 +213,32 @@ impl<'a> Starter<'a> {
         let attended = attendance.clone();
         let skew = Skew::default();
         let signing = skew.clone();
+        let levels = PeerLevels::default();
+        let shown = levels.clone();
         let services: leader::Services = Box::new(move |term| {
             vec![
                 Box::new(Presence::new(attended.clone())) as Box<dyn Service>,
                 Box::new(Janitor::new(Box::new(OsEntropy), signing.clone())) as Box<dyn Service>,
                 Box::new(Rotation::default()) as Box<dyn Service>,
                 Box::new(Roles::new(term)) as Box<dyn Service>,
+                Box::new(LevelRaiser::new(shown.clone())) as Box<dyn Service>,
             ]
         });
         let (leader, leader_thread) =
             leader::spawn(here, store.clone(), self.raft.clone(), services, &self.metrics).map_err(internal)?;
         let held_up = leader.notices();
+        let statuses = StatusInbox::new(self.metrics.queue("statuses"));
+        let (controllers, controllers_thread) =
+            controllers::spawn(here, store.clone(), self.raft.clone(), statuses.clone(), &self.metrics)
+                .map_err(internal)?;
+        let (queries, queries_thread) =
+            queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
+        let workloads = Workloads::new(levels, statuses, controllers.clone());
         let outlet: Arc<dyn Outlet> = Arc::new(Post {
             net: self.net.clone(),
             snapshots: snapshot_jobs.clone(),
             leader,
+            controllers,
             node_id: here,
             store: store.clone(),
             stop: self.stop.clone(),
@@ -278,6 +297,8 @@ impl<'a> Starter<'a> {
             advertise: self.identity.advertise.clone(),
             attendance: attendance.clone(),
             skew,
+            workloads,
+            queries,
         };
         let mut active = Some(active);
         if self.net_parts.is_none()
@@ -324,7 +345,10 @@ impl<'a> Starter<'a> {
             locksmith_thread,
             scrub_thread,
             leader_thread,
+            controllers_thread,
+            queries_thread,
         ];
+        self.house.tasks.follow(Source::Local(self.house.sockets.path.clone()));
         // These two end when the last sender to them goes with the threads above.
         drop((snapshot_thread, transfer_thread));
         Ok(Manager {
@@ -375,14 +399,14 @@ impl<'a> Starter<'a> {
             keys: self.opened.keys.store.clone(),
             wanted: false,
             attendance,
-            vouch_at: monotonic(),
+            vouched_at: None,
         };
         let thread = agent_run::spawn(Agent {
             own: self.house.own.clone(),
             swarm: inside,
             keep: Box::new(Keeper::new(self.house)),
-            follow: Box::new(Demotion { stop: self.stop.clone() }),
-            description: describe(self.house.config.name.as_deref()),
+            follow: Box::new(Demotion { stop: self.stop.clone(), tasks: self.house.tasks.clone() }),
+            description: self.house.tasks.describe(),
             advertise: self.identity.advertise.clone(),
         })
         .map_err(internal)?;
@@ -501,6 +525,7 @@ impl<'a> Starter<'a> {
 /// A manager's own store tells its agent what to do, and nothing else follows from that. But a node with a worker's certificate is
 /// no manager: roles change only after a node has left the group, and one that was away meanwhile may hear it from nobody else.
 struct Demotion {
+    tasks: TaskHost,
     stop: Arc<StopCell<Stopped>>,
 }
 
@@ -513,6 +538,10 @@ impl Follow for Demotion {
 
     fn told(&mut self, _: &pki::Identity, _: &SessionItem) {}
     fn removed(&mut self, _: &Status) {}
+
+    fn description(&mut self) -> Option<NodeDescription> {
+        Some(self.tasks.describe())
+    }
 }
 
 /// The hello of a node that has no place in the Raft group.

@@ -15,15 +15,18 @@ use super::lobby::{Joiner, Porter as _, Progress};
 use super::locksmith;
 use super::outlet::{Ask, Completion};
 use super::outlived::{Outlived, Reaction};
+use super::queries;
 use super::service::Services;
 use super::snapshots::{Job, Transfer};
 use super::stop::{StopCell, Stopped};
+use super::workloads::Workloads;
 use crate::agent::Own;
 use crate::ca::{self, Skew};
 use crate::codec::raft_message;
 use crate::codec::request::Ping;
 use crate::control::{self, Context, Control};
 use crate::dispatcher::presence::Attendance;
+use crate::logbroker::LogBroker;
 use crate::net::handler::{Command, ConnectionId, Demotion, Handler, Incoming, Outbox, Reply, Shown, StreamId, Target};
 use crate::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
 use crate::raft::run::Handle;
@@ -49,6 +52,7 @@ mod snapshots;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod workloads;
 
 use members::log_leadership;
 use snapshots::Fetching;
@@ -109,6 +113,10 @@ pub struct Active {
     pub attendance: Attendance,
     /// Where the leader's services learn how far this machine's clock is off.
     pub skew: Skew,
+    /// Serves the calls for services and tasks.
+    pub workloads: Workloads,
+    /// Answers their reads.
+    pub queries: Sender<queries::Query>,
 }
 
 struct Membership {
@@ -120,6 +128,7 @@ struct Membership {
     transfer: Sender<Transfer>,
     jobs: Sender<Job>,
     locksmith: Sender<locksmith::Order>,
+    queries: Sender<queries::Query>,
     requests: Requests<Services>,
 }
 
@@ -179,6 +188,9 @@ pub struct NodeHandler {
     own: Own,
     /// Managers that do not take this node, since when, and why.
     refusals: BTreeMap<Option<NodeId>, (Instant, String)>,
+    logs: LogBroker<StreamId>,
+    /// Calls that ask other managers for logs, and the read that each belongs to.
+    relaying: BTreeMap<u64, u64>,
 }
 
 /// What is appended to a message.
@@ -254,19 +266,44 @@ impl NodeHandler {
             asking: BTreeMap::new(),
             own,
             refusals: BTreeMap::new(),
+            logs: LogBroker::default(),
+            relaying: BTreeMap::new(),
         }
     }
 
     /// The node has its place: requests are served from now on.
     pub fn activate(&mut self, active: Active) {
-        let Active { raft_id, lineage, store, transfer, jobs, locksmith, advertise, held_up, attendance, skew } =
-            active;
+        let Active {
+            raft_id,
+            lineage,
+            store,
+            transfer,
+            jobs,
+            locksmith,
+            advertise,
+            held_up,
+            attendance,
+            skew,
+            workloads,
+            queries,
+        } = active;
         self.identity.advertise = advertise;
         attendance.led(monotonic(), self.leadership.leader.is_some());
         let control = Control::new(store.clone(), self.context());
-        let requests = Requests::new(self.identity.node_id, Services::new(control, attendance), Limits::default());
-        self.member =
-            Some(Box::new(Membership { held_up, skew, raft_id, lineage, store, transfer, jobs, locksmith, requests }));
+        let services = Services::new(control, attendance).with_workloads(workloads);
+        let requests = Requests::new(self.identity.node_id, services, Limits::default());
+        self.member = Some(Box::new(Membership {
+            held_up,
+            skew,
+            raft_id,
+            lineage,
+            store,
+            transfer,
+            jobs,
+            locksmith,
+            queries,
+            requests,
+        }));
         self.settling = Some(monotonic() + SETTLING);
     }
 
@@ -400,6 +437,8 @@ impl Handler for NodeHandler {
             self.fetch_replied(reply);
         } else if let Some((about, failed)) = self.resolving.remove(&token) {
             self.resolved(about, failed.as_deref(), reply, out);
+        } else if let Some(read) = self.relaying.remove(&token) {
+            self.relayed_logs(read, reply, out);
         } else if self.moving == Some(token) {
             self.moving = None;
             if let Reply::Refused(status) = reply {
@@ -481,10 +520,12 @@ impl Handler for NodeHandler {
         if let Some(changes) = self.take_nearby_changes() {
             self.drive(now, Event::WrittenNearby(changes), out);
         }
+        self.end_workload_turn(now, out);
         self.drive(now, Event::TurnEnded, out);
         self.wake_raft();
         if let Some(member) = &self.member
             && !member.requests.wants_news()
+            && member.requests.service().workloads.assignments().is_empty()
         {
             self.watched.store(false, Relaxed);
         }
@@ -504,7 +545,14 @@ impl Handler for NodeHandler {
         let requests = self.member.as_ref().and_then(|member| member.requests.next_deadline());
         let fetch = self.fetching.as_ref().and_then(|fetching| fetching.retry_at);
         let lost = self.addresses.next_deadline();
-        parting.into_iter().chain(requests).chain(self.settling).chain(fetch).chain(lost).min()
+        parting
+            .into_iter()
+            .chain(requests)
+            .chain(self.settling)
+            .chain(fetch)
+            .chain(lost)
+            .chain(self.logs.next_deadline())
+            .min()
     }
 
     fn http(&mut self, path: &str) -> (u16, &'static str, String) {

@@ -18,7 +18,7 @@ use crate::agent::run::{News, Swarm};
 use crate::client::{Client, ClientError};
 use crate::codec::envelope;
 use crate::dispatcher;
-use crate::dispatcher::presence::{Attendance, VOUCH};
+use crate::dispatcher::presence::{Attendance, heartbeat};
 use crate::net::NetHandle;
 use crate::raft::run::Handle;
 use crate::store::{State, Store};
@@ -68,8 +68,8 @@ pub struct Inside {
     pub wanted: bool,
     /// Who keeps a session with this manager.
     pub attendance: Attendance,
-    /// The leader hears of them at this time.
-    pub vouch_at: Instant,
+    /// When the leader was last told of them.
+    pub vouched_at: Option<Instant>,
 }
 
 /// The managers, and the time with them, are written down so often at least.
@@ -132,17 +132,19 @@ impl Inside {
     }
 
     /// Tells the leader who is here. One that does not hear of it has none of them down by that: it takes several rounds.
-    fn vouch(&mut self) {
-        let now = monotonic();
-        if now < self.vouch_at {
-            return;
+    /// Returns when to call again.
+    fn vouch(&mut self) -> Instant {
+        let (now, period) = (monotonic(), self.store.view(heartbeat));
+        if let Some(due) = self.vouched_at.map(|at| at + period).filter(|due| now < *due) {
+            return due;
         }
-        self.vouch_at = now + VOUCH;
+        self.vouched_at = Some(now);
         // That nobody is here says something as well.
-        let here = envelope::encode(&self.attendance.here());
+        let here = envelope::encode(&self.attendance.responsive(now, period));
         if let Err(status) = self.ask(Call::Vouch, &here.into()) {
             log::debug!("the leader did not hear who keeps a session here: {status}");
         }
+        now + period
     }
 
     /// Asks this manager's own services, as the node that it is.
@@ -200,12 +202,12 @@ impl Swarm for Inside {
         if self.is_stopping() {
             return News::Stop;
         }
-        self.vouch();
+        let vouch_at = self.vouch();
         match self.look() {
             News::Nothing => {}
             news => return news,
         }
-        match self.stop.recv_until(deadline.min(monotonic() + LOOK)) {
+        match self.stop.recv_until(deadline.min(vouch_at).min(monotonic() + LOOK)) {
             Received::TimedOut => News::Nothing,
             Received::Item(()) | Received::Closed => {
                 self.stopped = true;

@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::raft::run::Handle;
 use crate::raft::{self, Leadership, Order, OrderResult, Reply};
 use crate::store::{Cursor, State, Store};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::Metrics;
+use crate::sys::metrics::{Gauge, Metrics};
 use crate::sys::queue::{self, Bell, Latest, Receiver, Sender, Waiter};
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic, wall_ms};
@@ -28,9 +29,10 @@ use crate::types::limits::MAX_CHANGE_BYTES;
 use crate::types::log::Command;
 use crate::types::{Change, Code, Member, NodeId, Outcome, Status, Term};
 
-/// Tokens of this thread's requests: from here up to those of the net thread's own.
-pub const FIRST_TOKEN: u64 = 1 << 62;
-const END_TOKEN: u64 = 1 << 63;
+/// Tokens of this thread's requests. Those of the requests machine are below.
+const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;
+/// Tokens of the `controllers` thread. Those of the net thread's own calls are above.
+pub const CONTROLLER_TOKENS: Range<u64> = 3 << 61..4 << 61;
 /// Between two looks at a store that changes all the time.
 const PAUSE: Duration = Duration::from_millis(100);
 /// While someone waits for a moment by the wall clock, it is compared with the monotonic one this often at least.
@@ -45,15 +47,34 @@ const EVENTS: usize = 256;
 /// Makes the services of a term.
 pub type Services = Box<dyn Fn(Term) -> Vec<Box<dyn Service>> + Send>;
 
-/// Where others reach the thread. It ends when the last of these is gone.
+/// Where others reach a thread that works for the leader. It ends when the last of these is gone.
 #[derive(Clone, Debug)]
 pub struct LeaderHandle {
+    tokens: Range<u64>,
     leadership: Latest<Leadership>,
     outcomes: Sender<(u64, Ended)>,
     /// A look is wanted when the store moves.
     armed: Arc<AtomicBool>,
     bell: Bell,
     notices: Notices,
+}
+
+/// The thread's end of a [`LeaderHandle`].
+pub struct Mailbox {
+    pub leadership: Latest<Leadership>,
+    pub outcomes: Receiver<(u64, Ended)>,
+    /// Set, it has the store's next move ring the bell.
+    pub armed: Arc<AtomicBool>,
+    pub waiter: Waiter,
+}
+
+/// Both ends for a thread whose requests to raft have these tokens.
+pub fn mailbox(tokens: Range<u64>, depth: Gauge) -> (LeaderHandle, Mailbox) {
+    let (outcomes, outcomes_in) = queue::bounded(OUTCOMES, depth);
+    let (bell, waiter) = queue::bell();
+    let (leadership, armed) = (Latest::default(), Arc::new(AtomicBool::new(false)));
+    let mailbox = Mailbox { leadership: leadership.clone(), outcomes: outcomes_in, armed: armed.clone(), waiter };
+    (LeaderHandle { tokens, leadership, outcomes, armed, bell, notices: Notices::default() }, mailbox)
 }
 
 /// What the services of a leader cannot do now, and why; empty on a follower. Clones share it.
@@ -83,6 +104,11 @@ impl LeaderHandle {
         self.bell.ring();
     }
 
+    /// There is work that did not come through the store.
+    pub fn wake(&self) {
+        self.bell.ring();
+    }
+
     /// The store moved.
     pub fn moved(&self) {
         // Most of the time there is nobody to ring for.
@@ -93,6 +119,7 @@ impl LeaderHandle {
 
     /// Takes the outcomes of this thread's changes, and gives back the others.
     pub fn take_outcomes(&self, mut outcomes: Vec<(u64, Outcome)>) -> Vec<(u64, Outcome)> {
+        let is_ours = |token| self.tokens.contains(&token);
         if outcomes.iter().any(|(token, _)| is_ours(*token)) {
             outcomes.retain(|(token, outcome)| {
                 let ours = is_ours(*token);
@@ -108,6 +135,7 @@ impl LeaderHandle {
 
     /// Takes raft's answers to this thread's requests, and gives back the others.
     pub fn take_replies(&self, replies: Vec<Reply>) -> Vec<Reply> {
+        let is_ours = |token| self.tokens.contains(&token);
         if !replies.iter().any(|reply| token(reply).is_some_and(is_ours)) {
             return replies;
         }
@@ -127,10 +155,6 @@ impl LeaderHandle {
             thread::abort("the leader thread does not take what became of its requests: it is stuck");
         }
     }
-}
-
-fn is_ours(token: u64) -> bool {
-    (FIRST_TOKEN..END_TOKEN).contains(&token)
 }
 
 fn token(reply: &Reply) -> Option<u64> {
@@ -173,7 +197,7 @@ fn answered(reply: Reply) -> Option<(u64, Ended)> {
     })
 }
 
-fn overloaded() -> Ended {
+pub fn overloaded() -> Ended {
     Ended::Declined(Status::new(Code::ResourceExhausted, "too many requests wait for raft"))
 }
 
@@ -185,24 +209,19 @@ pub fn spawn(
     services: Services,
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
-    let (outcomes, outcomes_in) = queue::bounded(OUTCOMES, metrics.queue("leader"));
-    let (bell, waiter) = queue::bell();
-    let leadership = Latest::default();
-    let armed = Arc::new(AtomicBool::new(false));
-    let notices = Notices::default();
-    let handle =
-        LeaderHandle { leadership: leadership.clone(), outcomes, armed: armed.clone(), bell, notices: notices.clone() };
+    let (handle, Mailbox { leadership, outcomes, armed, waiter }) = mailbox(LEADER_TOKENS, metrics.queue("leader"));
+    let notices = handle.notices();
     let mut leader = Leader {
         node_id,
         store,
         raft,
         services,
         leadership,
-        outcomes: outcomes_in,
+        outcomes,
         armed,
         waiter,
         current: None,
-        next_token: FIRST_TOKEN,
+        next_token: LEADER_TOKENS.start,
         notices,
     };
     Ok((handle, thread::spawn("leader", move || leader.run())?))

@@ -26,8 +26,9 @@
 //! worker.rs     a worker's threads                      supervisor.rs from one role to the other
 //! inside.rs     how a manager's agent reaches the swarm keeper.rs     what the agent writes down
 //! keys.rs       the key file                            locksmith.rs  new data keys, and the lock the swarm wants
-//! locked.rs     waiting for the unlock key
-//! outlived.rs   told that its history is over
+//! locked.rs     waiting for the unlock key              controllers.rs the leader's loops over services and tasks
+//! outlived.rs   told that its history is over           workloads.rs  the calls for services and tasks
+//! task_host.rs  the task manager, in either role        queries.rs    reads of services and tasks, off the net thread
 //! ```
 //!
 //! Not here: logic worth testing by itself, except the judgement of hellos, the beginning of a new history (`rebuild`),
@@ -39,6 +40,7 @@
 
 mod addresses;
 mod assemble;
+mod controllers;
 mod dir;
 mod found;
 #[doc(hidden)]
@@ -59,6 +61,7 @@ mod options;
 mod outlet;
 mod outlived;
 mod pace;
+mod queries;
 pub mod rebuild;
 pub mod recover;
 pub mod repair;
@@ -70,7 +73,9 @@ mod space;
 mod start;
 mod stop;
 mod supervisor;
+mod task_host;
 mod worker;
+mod workloads;
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -9,7 +9,7 @@ use crate::types::object::GenericResource;
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// What runs tasks here. Of several with one name the first counts.
+    /// What runs tasks here. Each has a name of its own.
     pub executors: Vec<Arc<dyn Executor>>,
     /// What tasks can reserve besides processors and memory.
     pub generic_resources: Vec<GenericResource>,

@@ -71,6 +71,13 @@ pub enum Completion {
         /// Why.
         status: Status,
     },
+    /// A read was answered on another thread.
+    Answered {
+        /// Where to.
+        stream: StreamId,
+        /// The answer's envelope, or why there is none.
+        result: Result<Bytes, Status>,
+    },
     /// So many bytes of a fetched snapshot are written: the sender may go on.
     Taken(Position, u32),
     /// The fetch of the snapshot of this place is over, one way or the other.
@@ -94,6 +101,8 @@ pub struct Post {
     pub snapshots: Sender<Job>,
     /// Runs the services of a leader.
     pub leader: LeaderHandle,
+    /// Runs its controllers.
+    pub controllers: LeaderHandle,
     /// This node.
     pub node_id: NodeId,
     /// Its store.
@@ -125,15 +134,16 @@ impl Outlet for Post {
     }
 
     fn replies(&self, replies: Vec<Reply>) {
-        let replies = self.leader.take_replies(replies);
+        let replies = self.controllers.take_replies(self.leader.take_replies(replies));
         if !replies.is_empty() {
             self.send(Completion::Replies(replies));
         }
     }
 
     fn outcomes(&self, outcomes: Vec<(u64, Outcome)>) {
+        let outcomes = self.controllers.take_outcomes(self.leader.take_outcomes(outcomes));
         self.leader.moved();
-        let outcomes = self.leader.take_outcomes(outcomes);
+        self.controllers.moved();
         if outcomes.is_empty() {
             self.tell_watchers();
         } else {
@@ -143,6 +153,7 @@ impl Outlet for Post {
 
     fn moved(&self) {
         self.leader.moved();
+        self.controllers.moved();
         self.tell_watchers();
     }
 
@@ -152,6 +163,7 @@ impl Outlet for Post {
 
     fn leadership(&self, leadership: Leadership) {
         self.leader.leadership(leadership);
+        self.controllers.leadership(leadership);
         self.send(Completion::Leadership(leadership));
     }
 

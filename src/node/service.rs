@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::workloads::{AssignmentFeed, Workloads};
 use crate::ca::{self, Decision, Gate, Wish};
+use crate::codec::envelope;
 use crate::control::{self, Control};
 use crate::dispatcher;
 use crate::dispatcher::presence::Attendance;
@@ -25,6 +27,8 @@ pub struct Services {
     gate: Gate,
     /// Who keeps a session here, and whom managers vouch for while this one leads.
     pub attendance: Attendance,
+    /// Serves the calls of version 2.
+    pub workloads: Workloads,
 }
 
 /// A stream of answers of one of them.
@@ -34,6 +38,8 @@ pub enum Feed {
     Control(control::Feed),
     /// A node's session.
     Session(Box<dispatcher::Session>),
+    /// A node's tasks.
+    Assignments(AssignmentFeed),
 }
 
 /// A step of one service as a step of all.
@@ -54,7 +60,12 @@ fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
 impl Services {
     /// The services of a manager.
     pub fn new(control: Control, attendance: Attendance) -> Self {
-        Self { control, gate: Gate::default(), attendance }
+        Self { control, gate: Gate::default(), attendance, workloads: Workloads::default() }
+    }
+
+    /// Connects them to the controllers.
+    pub fn with_workloads(self, workloads: Workloads) -> Self {
+        Self { workloads, ..self }
     }
 
     fn store(&self) -> &Arc<Store> {
@@ -138,6 +149,10 @@ impl Service for Services {
 
     fn decide(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Feed> {
         match request.call {
+            _ if envelope::is_v2(&request.body) => {
+                let decided = self.workloads.decide(&self.control, &self.attendance, request, attempt, confirmed);
+                decided.map_or_else(Step::Refuse, |decided| step(decided, Feed::Assignments))
+            }
             Call::GetRoot | Call::Issue | Call::CertificateStatus => self.certificate(request, attempt, confirmed),
             Call::Session => {
                 let begun = dispatcher::session(monotonic(), self.store(), &self.attendance, request, confirmed);
@@ -168,6 +183,7 @@ impl Service for Services {
 
     fn ended(&mut self, request: &Incoming, _: u32, object: Option<ObjectId>, outcome: &Outcome) -> Step<Feed> {
         match request.call {
+            _ if envelope::is_v2(&request.body) => Workloads::ended(self.store(), request, object, outcome),
             Call::Issue => match decode(request) {
                 Ok(issue) => issued(&self.store().snapshot(), &request.caller, &issue, outcome),
                 Err(status) => Step::Refuse(status),
@@ -184,7 +200,7 @@ impl Service for Services {
     fn holds(&self, stream: &Feed) -> bool {
         match stream {
             Feed::Control(feed) => feed.holds(),
-            Feed::Session(_) => false,
+            Feed::Session(_) | Feed::Assignments(_) => false,
         }
     }
 
@@ -201,6 +217,8 @@ impl Service for Services {
             Feed::Control(feed) => feed.has_news(news),
             // It looks twice a second, whatever happens: thousands of them would look at every change.
             Feed::Session(_) => false,
+            // The handler wakes those that an event concerns.
+            Feed::Assignments(_) => false,
         }
     }
 
@@ -208,13 +226,14 @@ impl Service for Services {
         match stream {
             Feed::Control(feed) => self.control.pull(now, feed, room),
             Feed::Session(session) => session.pull(now, room),
+            Feed::Assignments(feed) => feed.pull(now, self.control.store(), &self.attendance, room),
         }
     }
 }
 
 fn decode<T: serde::de::DeserializeOwned>(request: &Incoming) -> Result<T, Status> {
     let body: &Bytes = &request.body;
-    crate::codec::envelope::decode(body, body.len()).map_err(|error| {
+    envelope::decode(body, body.len()).map_err(|error| {
         Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"))
             .with_hint("use the same version of skep on both sides")
     })

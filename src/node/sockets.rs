@@ -61,7 +61,7 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
         // The name may be known in a moment, such as when the network is up.
         .map_err(|error| StartError::new(StartFailure::Internal, &what, error, format!("give {flag} an IP address")))?
         .collect();
-    TcpListener::bind(&addresses[..]).map_err(|error| {
+    TcpListener::bind(&addresses[..]).and_then(with_system_backlog).map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => {
                 format!("another process listens there: see `ss -ltnp`, or choose another port with {flag}")
@@ -79,6 +79,12 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
         };
         StartError::new(StartFailure::Internal, &what, why, hint)
     })
+}
+
+/// The standard library listens with a backlog of 128, which the nodes of a rack that comes back overflow. The kernel lowers a
+/// larger number to its own limit.
+fn with_system_backlog(listener: TcpListener) -> io::Result<TcpListener> {
+    socket2::SockRef::from(&listener).listen(i32::MAX).map(|()| listener)
 }
 
 /// Port 0 in what is advertised means the port listened on; no advertised address means the one listened on.

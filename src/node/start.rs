@@ -8,6 +8,7 @@ use super::lobby::{Joiner, Lobby, Progress};
 use super::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
 use super::sockets::{self, Sockets};
 use super::supervisor::{self, Engine, House};
+use super::task_host::TaskHost;
 use super::worker::{self, Worker};
 use super::{Config, Node, Options, StartError, StartFailure, found, join, locked};
 use crate::agent::Own;
@@ -118,12 +119,14 @@ pub fn start(
     let own = Own::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
     let clock_unset = mind_the_clock(&own, worker::remembered_ms(&dir));
     let listen = sockets.listen.take();
+    let metrics = Metrics::default();
+    let tasks = TaskHost::start(&config, options, &own, &metrics).map_err(internal)?;
     let house = House {
         config,
-        options,
+        tasks,
         dir: Arc::new(dir),
         sockets,
-        metrics: Metrics::default(),
+        metrics,
         own,
         keys: opened.keys.clone(),
         progress,
@@ -236,13 +239,18 @@ fn begin(config: &Config, dir: &DataDir) -> Result<NodeFile, StartError> {
 pub(super) fn describe(name: Option<&str>) -> NodeDescription {
     let system = rustix::system::uname();
     let text = |name: &std::ffi::CStr| name.to_string_lossy().into_owned();
-    NodeDescription {
+    let (memory, cores) = (rustix::system::sysinfo(), std::thread::available_parallelism().map_or(1, usize::from));
+    let mut description = NodeDescription {
+        nano_cpus: cores as i64 * 1_000_000_000,
+        memory_bytes: memory.totalram as i64 * i64::from(memory.mem_unit),
         hostname: name.map(str::to_owned).unwrap_or_else(|| text(system.nodename())),
         architecture: text(system.machine()),
         os: text(system.sysname()).to_lowercase(),
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
         ..NodeDescription::default()
-    }
+    };
+    description.state_feature_level();
+    description
 }
 
 fn join_begin(

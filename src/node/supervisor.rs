@@ -17,9 +17,11 @@ use super::open::Opened;
 use super::sockets::{self, Sockets};
 use super::start::internal;
 use super::stop::{StopCell, Stopped};
+use super::task_host::TaskHost;
 use super::worker::{self, Worker, WorkerEnd};
 use super::{Config, StartError, StartFailure};
 use crate::agent::Own;
+use crate::executor::Detach;
 use crate::sys::metrics::Metrics;
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic, wall_ms};
@@ -86,7 +88,7 @@ impl Shared {
 #[derive(Debug)]
 pub struct House {
     pub config: Config,
-    pub options: super::Options,
+    pub tasks: TaskHost,
     pub dir: Arc<DataDir>,
     pub sockets: Sockets,
     pub metrics: Metrics,
@@ -145,6 +147,7 @@ struct Supervisor {
 impl Supervisor {
     fn run(mut self) {
         let reason = self.follow();
+        self.house.tasks.stop(if reason == Stopped::Removed { Detach::RemoveTasks } else { Detach::KeepTasks });
         // Whoever asks for the node's end next finds nobody.
         *self.shared.lock() = Engine::Changing;
         let _ = std::fs::remove_file(&self.house.sockets.path);

@@ -16,9 +16,10 @@ use super::dir::{DataDir, NodeFile, Phase};
 use super::keeper::Keeper;
 use super::keys::KeyStore;
 use super::lobby::{Lobby, Porter};
-use super::start::{describe, internal};
+use super::start::internal;
 use super::stop::StopCell;
 use super::supervisor::{House, unseal};
+use super::task_host::{Source, TaskHost};
 use crate::agent::outside::{LEFT_OUT, Outside, Parts};
 use crate::agent::run::{Agent, Follow};
 use crate::agent::{Link, Own, run};
@@ -34,6 +35,7 @@ use crate::sys::queue::{Sender, bounded};
 use crate::sys::thread::Thread;
 use crate::sys::time::wall_ms;
 use crate::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
+use crate::types::object::NodeDescription;
 use crate::types::{ClusterId, Code, Lineage, NodeId, Role, Status};
 
 /// Why a worker is one no longer.
@@ -68,7 +70,7 @@ impl Worker {
     pub fn start(house: &House, file: &NodeFile, in_doubt: bool) -> Result<Self, StartError> {
         let end = Arc::new(StopCell::default());
         let link = Link::default();
-        let description = describe(house.config.name.as_deref());
+        let description = house.tasks.describe();
         let identity = house.own.identity();
         let attendant = Attendant {
             node_id: identity.node_id,
@@ -85,18 +87,21 @@ impl Worker {
             dir: house.dir.clone(),
             keys: house.keys.store.clone(),
             file: file.clone(),
+            tasks: house.tasks.clone(),
         };
         let sockets = &house.sockets;
         let lobby = Lobby::open(&sockets.unix, sockets.of_group, sockets.http.as_ref(), attendant).map_err(internal)?;
         let (stop, stopped) = bounded(1, Gauge::default());
         let remembering = house.dir.clone();
         let given = house.config.peers.iter().cloned().chain(file.join.clone()).collect();
+        let hello = hello_without_place(&identity, file.boot, OsEntropy.next_u64(), "");
+        house.tasks.follow(Source::Session { link: link.clone(), hello: Box::new(hello.clone()) });
         let outside = Outside::new(Parts {
             own: house.own.clone(),
             description: description.clone(),
             known: all_remembered(&house.dir),
             given,
-            hello: hello_without_place(&identity, file.boot, OsEntropy.next_u64(), ""),
+            hello,
             lineage: file.lineage.or_else(|| remembered_lineage(&house.dir)),
             stop: stopped,
             link,
@@ -140,6 +145,7 @@ struct Follower {
     dir: Arc<DataDir>,
     keys: KeyStore,
     file: NodeFile,
+    tasks: TaskHost,
 }
 
 impl Follow for Follower {
@@ -166,6 +172,10 @@ impl Follow for Follower {
     fn removed(&mut self, why: &Status) {
         log::error!("{why}");
         self.end.stop(WorkerEnd::Removed);
+    }
+
+    fn description(&mut self) -> Option<NodeDescription> {
+        Some(self.tasks.describe())
     }
 }
 

@@ -72,7 +72,8 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
         let hint = "start it on an empty data directory with a join token: `skep token show --role manager` prints one";
         return Step::RefuseIfConfirmed(Status::new(Code::PermissionDenied, message).with_hint(hint));
     }
-    Step::Raft(Order::Join { node_id, addr, feature_level: join.feature_level })
+    // Raft knows only the level of this build. A swarm that is still at a lower one admits managers of that level.
+    Step::Raft(Order::Join { node_id, addr, feature_level: join.feature_level.max(crate::types::api::FEATURE_LEVEL) })
 }
 
 pub(super) fn leave(request: &Incoming, leave: LeaveRequest) -> Step<Feed> {

@@ -74,6 +74,7 @@ mod rotate;
 mod tokens;
 mod validate;
 mod watch;
+pub(crate) mod workload;
 mod write;
 
 #[cfg(test)]
@@ -334,7 +335,7 @@ impl Control {
     /// A node that is not in the store may ask for nothing, whatever its certificate says. That one was removed is certain
     /// for managers, which are written down; of anybody else a manager that lags would say the same of one that it has not
     /// heard of yet, and so a round must prove it. Managers talk among themselves before they know each other.
-    fn stranger(&self, request: &Incoming, confirmed: bool) -> Option<Step<Feed>> {
+    pub(crate) fn stranger<W>(&self, request: &Incoming, confirmed: bool) -> Option<Step<W>> {
         let node_id = request.caller.node_id()?;
         let removed = || {
             Status::removed(node_id).with_hint("to join again, start it on an empty data directory with a join token")

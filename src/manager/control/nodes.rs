@@ -42,6 +42,11 @@ pub(super) fn update(
     if role == Some(Role::Worker) && node.spec.desired_role == Role::Manager {
         operations.extend(guard(state, &node, "demote", reachable)?);
     }
+    let is_outdated = node.description.feature_level().is_some_and(|level| level < state.feature_level());
+    if role == Some(Role::Manager) && node.spec.desired_role == Role::Worker && is_outdated {
+        let message = format!("node {name} runs an older skep, which cannot read this swarm's log");
+        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint("upgrade it, then promote it")));
+    }
     node.spec.desired_role = role.unwrap_or(node.spec.desired_role);
     node.spec.availability = availability.unwrap_or(node.spec.availability);
     let labels = &mut node.spec.annotations.labels;

@@ -58,7 +58,7 @@ pub(super) fn hidden_bytes(object: &Object) -> usize {
     }
 }
 
-fn redact_task_spec(spec: &mut TaskSpec) {
+pub(super) fn redact_task_spec(spec: &mut TaskSpec) {
     if let Runtime::Container(container) = &mut spec.runtime {
         container.registry_auth = Sensitive::default();
     }

@@ -130,7 +130,14 @@ pub(super) fn name(state: &State, kind: Kind, id: ObjectId) -> String {
 
 fn listed(kind: Kind) -> String {
     match kind {
-        Kind::Node | Kind::Secret | Kind::Config | Kind::Extension | Kind::Resource | Kind::Token => {
+        Kind::Node
+        | Kind::Service
+        | Kind::Task
+        | Kind::Secret
+        | Kind::Config
+        | Kind::Extension
+        | Kind::Resource
+        | Kind::Token => {
             format!("`skep {kind} ls` lists them")
         }
         _ => String::new(),

@@ -385,7 +385,7 @@ pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std:
 /// The beginning of an id that is enough to change something by.
 const SHORTEST_ID: usize = 6;
 
-fn expect_version(stored: &Stored, reference: &str, expected: Option<Revision>) -> Result<(), No> {
+pub(super) fn expect_version(stored: &Stored, reference: &str, expected: Option<Revision>) -> Result<(), No> {
     let found = stored.object.meta().version;
     match expected {
         Some(expected) if expected != found => {
@@ -396,7 +396,7 @@ fn expect_version(stored: &Stored, reference: &str, expected: Option<Revision>) 
     }
 }
 
-fn cluster_id(state: &State) -> Result<ObjectId, No> {
+pub(super) fn cluster_id(state: &State) -> Result<ObjectId, No> {
     state.cluster().map(|cluster| cluster.id.into()).ok_or_else(|| {
         No::Now(
             Status::new(Code::FailedPrecondition, "the swarm's settings are not there yet")

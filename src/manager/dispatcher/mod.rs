@@ -14,10 +14,13 @@
 //! - What a session costs does not grow with the swarm's changes: it looks at the store twice a second (and once more right after it has told of a change of role), and not at all
 //!   when nothing was applied since.
 //! - A report that says nothing new writes nothing.
-//! - A worker that no manager has a session with is written down as down after half a minute, see [`presence`]. A manager
-//!   without a leader keeps none: its workers go to another one.
+//! - A node that no manager has heard of for six heartbeat periods is written down as down, see [`presence`]. A manager
+//!   without a leader keeps no sessions: its workers go to another one.
 //!
-//! Not here: tasks, and what the silence of a node means for those it has. Who may call (`net::routes`). That a session
+//! A node that runs tasks has a second stream, of its `assignments` and the `routes` of published ports, and reports their
+//! `status`.
+//!
+//! Not here: what the silence of a node means for its tasks (`orchestrator`). Who may call (`net::routes`). That a session
 //! whose node says nothing any more is closed (`net`): the node pings its manager, and so either side notices.
 
 use std::sync::Arc;
@@ -35,7 +38,10 @@ use crate::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
 use crate::types::object::{IssuanceState, MembershipState, Node, NodeState};
 use crate::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
 
+pub(crate) mod assignments;
 pub mod presence;
+mod routes;
+pub(crate) mod status;
 
 use presence::{Attendance, Place};
 

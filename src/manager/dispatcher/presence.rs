@@ -1,7 +1,7 @@
-//! Which workers are there.
+//! Which nodes are there.
 //!
-//! Every manager knows who keeps a session with it. It vouches for those nodes to the leader every [`VOUCH`], and the
-//! leader's service writes down as down a worker that nobody vouched for in [`MISSED`] rounds, and as ready again one that
+//! Every manager knows who keeps a session with it. It vouches for those nodes and itself to the leader once in a heartbeat period, and the
+//! leader's service writes down as down a node that nobody vouched for in [`MISSED`] rounds, and as ready again one that
 //! somebody does vouch for. A round is over when all managers that the leader reaches have spoken, so that nobody is down
 //! because a manager is busy, or of a version that does not vouch. All of it is in memory and begins anew with each term, so
 //! that a new leader first waits; what the store holds is the state alone, written when it changes. A thousand workers cost
@@ -19,15 +19,15 @@ use crate::store::State;
 use crate::sys::time::Instant;
 use crate::term::{Effect, Event, MAX_UNDER_WAY, Service};
 use crate::types::object::{Node, NodeState};
-use crate::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Role, Status, Timestamp};
+use crate::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
 
-/// Managers vouch so often; the period of swarmkit's heartbeats.
+/// The default heartbeat period, as in SwarmKit.
 pub const VOUCH: Duration = Duration::from_secs(5);
 /// A worker that was not vouched for in so many rounds one after another is down. One whose manager lost its power notices
 /// after 15 seconds, looks for another, and that one may have spoken a moment before and again a round later: 28 seconds.
 pub const MISSED: u32 = 6;
 
-/// A node with two sessions in so many rounds one after another is two machines. One that was moved to another address leaves a
+/// A node with two sessions for so many rounds of the default period is two machines. One that was moved to another address leaves a
 /// session behind that lasts a minute at most.
 const SHARED: u32 = 18;
 
@@ -42,6 +42,9 @@ pub struct Attendance(Arc<Mutex<Lists>>);
 struct Lists {
     /// Sessions of each node: while it moves to a new connection it has two.
     here: BTreeMap<NodeId, u32>,
+    /// When the task manager of each node was last heard. It speaks twice in a heartbeat period, so it shows a cut much sooner
+    /// than the end of the session does.
+    heard: BTreeMap<NodeId, Instant>,
     vouched: BTreeSet<NodeId>,
     /// The last word of each manager that has said whom it vouches for.
     spoken: BTreeMap<NodeId, Vec<NodeId>>,
@@ -63,7 +66,10 @@ impl Attendance {
 
     /// A node begins a session.
     pub fn enter(&self, node_id: NodeId) -> Place {
-        *self.lists().here.entry(node_id).or_default() += 1;
+        let mut lists = self.lists();
+        *lists.here.entry(node_id).or_default() += 1;
+        // It may have started again, without a task manager.
+        lists.heard.remove(&node_id);
         Place { attendance: self.clone(), node_id }
     }
 
@@ -71,6 +77,22 @@ impl Attendance {
     pub fn here(&self) -> Vec<NodeId> {
         let twice = |(id, sessions): (&NodeId, &u32)| std::iter::repeat_n(*id, (*sessions).min(2) as usize);
         self.lists().here.iter().flat_map(twice).collect()
+    }
+
+    /// A node's task manager has spoken.
+    pub(crate) fn heard(&self, node_id: NodeId, now: Instant) {
+        let mut lists = self.lists();
+        if lists.here.contains_key(&node_id) {
+            lists.heard.insert(node_id, now);
+        }
+    }
+
+    /// [`Self::here`] without the nodes whose task manager has been silent for two heartbeat periods.
+    pub(crate) fn responsive(&self, now: Instant, period: Duration) -> Vec<NodeId> {
+        let mut nodes = self.here();
+        let lists = self.lists();
+        nodes.retain(|node| lists.heard.get(node).is_none_or(|at| now.since(*at) <= 2 * period));
+        nodes
     }
 
     /// Whether this manager knows a leader now. After a while without one its sessions end, so that their nodes look for
@@ -115,6 +137,7 @@ impl Drop for Place {
             *sessions -= 1;
             if *sessions == 0 {
                 lists.here.remove(&self.node_id);
+                lists.heard.remove(&self.node_id);
             }
         }
     }
@@ -124,12 +147,12 @@ impl Drop for Place {
 #[derive(Debug)]
 pub struct Presence {
     attendance: Attendance,
-    /// Rounds without a word of each worker that should be there. In rounds and not in time: a clock that is set forward by
+    /// Rounds without a word of each node that should be there. In rounds and not in time: a clock that is set forward by
     /// an hour makes nobody silent.
     missed: BTreeMap<NodeId, u32>,
     /// Rounds in which each node had two sessions, one after another.
     shared: BTreeMap<NodeId, u32>,
-    /// When this round ends at the earliest, wall clock; `None` while there are no workers.
+    /// When this round ends at the earliest, wall clock; `None` while the swarm has one node.
     round_ends_ms: Option<u64>,
     /// What is to be written down of whom.
     due: BTreeMap<NodeId, Says>,
@@ -154,22 +177,23 @@ impl Presence {
     }
 
     fn look(&mut self, now_ms: u64, state: &State, reachable: &[NodeId]) -> Vec<Effect> {
-        let next_ms = now_ms.saturating_add(VOUCH.as_millis() as u64);
+        let period_ms = heartbeat(state).as_millis() as u64;
+        let next_ms = (state.count(Kind::Node) > 1).then_some(now_ms.saturating_add(period_ms));
         match self.round_ends_ms {
-            None => self.round_ends_ms = workers(state).next().map(|_| next_ms),
-            // The clock may have been set back.
-            Some(ends_ms) if now_ms < ends_ms.min(next_ms) => self.round_ends_ms = Some(ends_ms.min(next_ms)),
+            None => self.round_ends_ms = next_ms,
+            // The clock may have been set back, or the period shortened.
+            Some(ends_ms) if now_ms < ends_ms => self.round_ends_ms = next_ms.map(|next_ms| ends_ms.min(next_ms)),
             Some(_) if reachable.iter().all(|manager| self.attendance.lists().spoken.contains_key(manager)) => {
-                self.end_round(state);
-                self.round_ends_ms = workers(state).next().map(|_| next_ms);
+                self.end_round(state, reachable);
+                self.round_ends_ms = next_ms;
             }
-            Some(_) => self.round_ends_ms = Some(now_ms.saturating_add(WAIT_MS)),
+            Some(_) => self.round_ends_ms = Some(now_ms.saturating_add(period_ms / LOOKS_PER_ROUND)),
         }
         let mut effects = Vec::new();
         while self.under_way.len() < MAX_UNDER_WAY
             && let Some((id, says)) = self.due.pop_first()
         {
-            let stored = state.get(Kind::Node, id.into()).and_then(|stored| keeps_session(state, &stored.object));
+            let stored = state.node(id).filter(|node| is_watched(node));
             if let Some(node) = stored.filter(|node| (node.status.state, &*node.status.message) != says) {
                 effects.push(self.write_down(now_ms, state, node, says));
             }
@@ -177,23 +201,26 @@ impl Presence {
         effects
     }
 
-    fn end_round(&mut self, state: &State) {
-        let (vouched, words) = {
+    fn end_round(&mut self, state: &State, reachable: &[NodeId]) {
+        let (mut vouched, words) = {
             let mut lists = self.attendance.lists();
             (std::mem::take(&mut lists.vouched), std::mem::take(&mut lists.spoken))
         };
+        // A manager needs no session. One that has become a worker has no link any more.
+        vouched.extend(words.keys().chain(reachable).filter(|node| state.member_of(**node).is_some()));
+        let shared_rounds = SHARED.max((SHARED * VOUCH).div_duration_f64(heartbeat(state)) as u32);
         let mut once = BTreeSet::new();
         let twice: BTreeSet<NodeId> = words.into_values().flatten().filter(|node| !once.insert(*node)).collect();
         self.shared = twice.into_iter().map(|id| (id, self.shared.get(&id).map_or(1, |rounds| rounds + 1))).collect();
         let mut missed = BTreeMap::new();
-        for node in workers(state) {
+        for node in state.nodes().filter(|node| is_watched(node)) {
             let is_there = vouched.contains(&node.id);
             let rounds = if is_there { 0 } else { self.missed.get(&node.id).map_or(1, |rounds| rounds + 1) };
             let is_ready = node.status.state == NodeState::Ready;
             if is_ready && rounds > 0 {
                 missed.insert(node.id, rounds);
             }
-            let is_shared = self.shared.get(&node.id).is_some_and(|rounds| *rounds >= SHARED);
+            let is_shared = self.shared.get(&node.id).is_some_and(|rounds| *rounds >= shared_rounds);
             match is_ready {
                 true if rounds >= MISSED => self.due.insert(node.id, (NodeState::Down, SILENT)),
                 true if is_shared => self.due.insert(node.id, (NodeState::Ready, TWO_MACHINES)),
@@ -234,8 +261,8 @@ impl Service for Presence {
     }
 
     fn concerns(&self, kind: Kind) -> bool {
-        // The first worker begins the rounds.
-        kind == Kind::Node && self.round_ends_ms.is_none()
+        // The second node begins the rounds.
+        kind == Kind::Cluster || kind == Kind::Node && self.round_ends_ms.is_none()
     }
 
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect> {
@@ -255,20 +282,18 @@ impl Service for Presence {
     }
 }
 
-/// A node that should keep a session: members of the managers' group are seen by their links, and who has not reported yet has
-/// no state to lose.
-fn keeps_session<'a>(state: &State, object: &'a Object) -> Option<&'a Node> {
-    let Object::Node(node) = object else { return None };
-    let is_watched = matches!(node.status.state, NodeState::Ready | NodeState::Down);
-    (is_watched && (node.role == Role::Worker || state.member_of(node.id).is_none())).then_some(node)
+/// The swarm's heartbeat period.
+pub(crate) fn heartbeat(state: &State) -> Duration {
+    state.cluster().map_or(VOUCH, |cluster| Duration::from_millis(cluster.spec.heartbeat_period_ms.max(1)))
 }
 
-fn workers(state: &State) -> impl Iterator<Item = &Node> {
-    state.iter(Kind::Node).filter_map(|stored| keeps_session(state, &stored.object))
+/// A node that has not reported yet has no state to lose.
+fn is_watched(node: &Node) -> bool {
+    matches!(node.status.state, NodeState::Ready | NodeState::Down)
 }
 
-/// A round that a manager has not spoken in is looked at again after this.
-const WAIT_MS: u64 = 1000;
+/// A round that a manager has not spoken in is looked at again so often in a period.
+const LOOKS_PER_ROUND: u64 = 5;
 
 /// A node's state, and why for people.
 type Says = (NodeState, &'static str);
@@ -281,7 +306,7 @@ const TWO_MACHINES: &str = "two machines use its certificate, as when a disk was
 mod tests {
     use super::*;
     use crate::term::Ended;
-    use crate::types::{Lineage, Outcome, Position, Term};
+    use crate::types::{Lineage, Outcome, Position, Role, Term};
 
     const ROUND_MS: u64 = VOUCH.as_millis() as u64;
 

@@ -33,6 +33,7 @@ use crate::term::{Effect, Ended, Event, Service};
 use crate::types::object::{IssuanceState, MembershipState, Node};
 use crate::types::{Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp};
 
+pub(crate) mod level;
 mod phase;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

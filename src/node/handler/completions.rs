@@ -49,6 +49,8 @@ impl NodeHandler {
                 self.serving.remove(&stream);
                 out.refuse(stream, status);
             }
+            Completion::Answered { stream, result: Ok(body) } => out.answer(stream, body),
+            Completion::Answered { stream, result: Err(status) } => out.refuse(stream, status),
             Completion::Taken(position, bytes) => {
                 if let Some(fetching) = self.fetching.as_ref().filter(|f| f.fetch.mark.position == position) {
                     out.commands.push(Command::Grant { token: fetching.token, bytes });

@@ -1,6 +1,7 @@
 //! What the links to other managers tell: who is there, how far away, and who turns this node away.
 
 use super::*;
+use crate::roles::level;
 
 /// A verdict of a manager that is known by its address only is believed after so long without a leader.
 const DOUBTED_MS: u64 = 10_000;
@@ -19,6 +20,8 @@ impl NodeHandler {
             }
             Verdict::Refused(status) => return Err(status),
         }
+        member.store.view(|state| level::admit(state, hello.feature_level))?;
+        member.requests.service().workloads.levels.note(hello.node_id, hello.feature_level);
         let known = self.peers.iter().find(|peer| peer.node_id == hello.node_id);
         if known.is_some_and(|peer| peer.addr != hello.advertise) && !hello.advertise.is_empty() {
             self.met.insert(hello.node_id, hello.advertise.clone());

@@ -1,6 +1,7 @@
 //! Between the requests machine and everybody else: carries out what it asks for, and tells it what raft answered.
 
 use super::*;
+use crate::codec::envelope;
 
 /// Effects of one event that room is kept for: a round of reads ends with an answer for each caller.
 const EFFECTS_KEPT: usize = 256;
@@ -30,13 +31,16 @@ impl NodeHandler {
         }
         self.refresh(now);
         self.look_at_certificate(now, out);
-        if request.call == Call::Issue && request.caller == Caller::Local && !request.forwarded {
-            // Whoever may use this socket may act for this node: it asks for a new certificate. The leader must hear for whom.
+        let is_for_tasks = matches!(request.call, Call::Session | Call::Report) && envelope::is_v2(&request.body);
+        if (request.call == Call::Issue || is_for_tasks) && request.caller == Caller::Local && !request.forwarded {
+            // Whoever may use this socket may act for this node: it asks for a new certificate, or for the node's tasks. The leader
+            // must hear for whom.
             let (node_id, cluster_id) = (self.identity.node_id, self.identity.cluster_id);
             request.caller = Caller::Node { node_id, role: Role::Manager, cluster_id, expired: false };
         }
         match request.call {
             Call::Watch => self.watched.store(true, Relaxed),
+            Call::Session if is_for_tasks => self.watched.store(true, Relaxed),
             Call::Admin => {
                 let admin: Result<Admin, _> = crate::codec::envelope::decode(&request.body, request.body.len());
                 if matches!(admin, Ok(Admin::Leave { .. })) && request.caller == Caller::Local {
@@ -141,6 +145,7 @@ impl NodeHandler {
                     body,
                 });
             }
+            Effect::Elsewhere(request) if request.call != Call::Snapshot => self.serve_workload(&request, out),
             Effect::Elsewhere(request) => self.serve_snapshot(&request, out),
         }
     }

@@ -65,6 +65,8 @@ impl Node {
             locksmith,
             advertise: addr(1),
             attendance: Attendance::default(),
+            workloads: Default::default(),
+            queries: bounded(1, Default::default()).0,
         });
         let mut node = Self {
             handler,

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
@@ -41,6 +41,7 @@ impl std::fmt::Debug for Connection {
 trait Transport: Read + Write + Send {
     /// What is read and written from now on fails at this moment.
     fn until(&mut self, deadline: Option<Instant>);
+    fn socket(&self) -> BorrowedFd<'_>;
 }
 
 /// A socket that waits until a deadline and no longer, however little at a time the other side sends or takes: a timeout of the
@@ -82,11 +83,19 @@ impl Transport for Timed<UnixStream> {
     fn until(&mut self, deadline: Option<Instant>) {
         self.deadline = deadline;
     }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
 }
 
 impl Transport for rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream>> {
     fn until(&mut self, deadline: Option<Instant>) {
         self.sock.deadline = deadline;
+    }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.sock.socket.as_fd()
     }
 }
 
@@ -163,6 +172,26 @@ impl Connection {
                 FrameKind::Error if header.stream == 0 => return Err(ClientError::refusal(&body)),
                 _ => return Ok((header, body)),
             }
+        }
+    }
+
+    pub(super) fn socket(&self) -> BorrowedFd<'_> {
+        self.transport.socket()
+    }
+
+    /// Reads once from a socket that is readable. Part of a TLS record is no error.
+    pub(super) fn read_available(&mut self) -> Result<(), ClientError> {
+        match self.fill(Some(monotonic() + 4 * SHORTEST_WAIT)) {
+            Err(error) if error.status().code == Code::DeadlineExceeded => Ok(()),
+            result => result,
+        }
+    }
+
+    /// The next frame that needs no read from the socket: it has arrived, or waits decrypted in the TLS session.
+    pub(super) fn try_receive(&mut self) -> Result<Option<(Header, Vec<u8>)>, ClientError> {
+        match self.receive(Some(Instant::default())) {
+            Err(ClientError::Lost(status)) if status.code == Code::DeadlineExceeded => Ok(None),
+            result => result.map(Some),
         }
     }
 

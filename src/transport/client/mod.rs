@@ -36,6 +36,7 @@ use crate::types::api::{Answer, Call, FORGOTTEN, Filter, Hello, Query, QueryKind
 use crate::types::limits::MAX_FRAME_BYTES;
 use crate::types::{ChangeId, Code, Kind, NodeId, Object, ObjectId, Revision, Status};
 
+mod assignments;
 mod backup;
 mod connection;
 mod error;
@@ -46,6 +47,7 @@ mod services;
 mod session;
 mod watch;
 
+pub(crate) use assignments::AssignmentStream;
 pub use backup::Backup;
 pub use connection::Connection;
 pub use error::ClientError;

@@ -23,7 +23,7 @@ impl Client {
     }
 
     /// Replaces the spec of a service, if the service still has the version `if_version`. Empty registry credentials keep
-    /// the stored ones. Resumes a paused update, and runs a job again.
+    /// the stored ones. Resumes a paused update. A job runs again if its tasks change.
     pub fn update_service(
         &mut self,
         service: &str,
@@ -45,9 +45,15 @@ impl Client {
         self.write_workload(WorkloadWrite::RollbackService { service: service.to_owned() }, None, timeout)
     }
 
-    /// Replaces the tasks that [`Self::plan_rebalance`] names, in the service's update order.
-    pub fn rebalance_service(&mut self, service: &str, timeout: Duration) -> Result<Written, ClientError> {
-        self.write_workload(WorkloadWrite::RebalanceService { service: service.to_owned() }, None, timeout)
+    /// Replaces the tasks that [`Self::plan_rebalance`] has named, in the service's update order.
+    pub fn rebalance_service(
+        &mut self,
+        service: &str,
+        moves: &[TaskMove],
+        timeout: Duration,
+    ) -> Result<Written, ClientError> {
+        let tasks = moves.iter().map(|planned| planned.task).collect();
+        self.write_workload(WorkloadWrite::RebalanceService { service: service.to_owned(), tasks }, None, timeout)
     }
 
     /// Removes a service. Its name is free at once, and its tasks stop afterwards.
@@ -130,7 +136,7 @@ impl Client {
         self.explain(WorkloadRead::ExplainTask(task.to_owned()), stale, timeout)
     }
 
-    /// The tasks that a rebalance would replace now.
+    /// The tasks that a rebalance would replace now. A plan ends after about 1,000 tasks.
     pub fn plan_rebalance(
         &mut self,
         service: &str,

@@ -23,6 +23,8 @@ pub struct Session {
     heard: Instant,
     ping_at: Instant,
     clock_offset_ms: Option<i64>,
+    /// Between two pings.
+    period: Duration,
 }
 
 impl Session {
@@ -32,7 +34,15 @@ impl Session {
         let body = request::encode(Call::Session, u32::MAX, None, &envelope::encode(request));
         let stream = client.connection(deadline)?.open(&body, deadline)?;
         let now = monotonic();
-        Ok(Self { client, stream, ungranted: 0, heard: now, ping_at: now, clock_offset_ms: None })
+        Ok(Self { client, stream, ungranted: 0, heard: now, ping_at: now, clock_offset_ms: None, period: PING })
+    }
+
+    /// Follows a heartbeat period of the swarm that is shorter than the default.
+    pub(crate) fn set_heartbeat(&mut self, period: Duration) {
+        if self.period != period.min(PING) {
+            // The last ping may be a longer period ago.
+            (self.period, self.heard, self.ping_at) = (period.min(PING), monotonic(), monotonic());
+        }
     }
 
     /// What the manager said of itself.
@@ -46,15 +56,15 @@ impl Session {
     }
 
     /// The next item, or `None` once the deadline has passed. The manager is pinged meanwhile: one that says nothing for
-    /// `SILENCE` is given up.
+    /// three heartbeat periods is given up.
     pub fn next_until(&mut self, deadline: Instant) -> Result<Option<SessionItem>, ClientError> {
         loop {
             let now = monotonic();
-            if now.since(self.ping_at) > PING {
+            if now.since(self.ping_at) > self.period {
                 // Nobody has listened for so long: what was said meanwhile lies there.
                 self.heard = now;
             }
-            if now.since(self.heard) > SILENCE {
+            if now.since(self.heard) > 3 * self.period {
                 return Err(lost("the manager has fallen silent"));
             }
             let stream = self.stream;
@@ -64,7 +74,7 @@ impl Session {
             if now >= self.ping_at {
                 let ping = Ping { sent_ns: now.as_nanos(), wall_ms: wall_ms(), ..Ping::default() };
                 connection.send(FrameKind::Ping, 0, &ping.encode(), now + SILENCE)?;
-                self.ping_at = now + PING;
+                self.ping_at = now + self.period;
             }
             let (header, body) = match connection.receive(Some(deadline.min(self.ping_at))) {
                 Ok(frame) => frame,

@@ -205,6 +205,11 @@ impl<S: Service> Requests<S> {
         self.len() > self.streams.sessions()
     }
 
+    /// A session has something to send: it is pulled at the end of the turn.
+    pub(crate) fn wake(&mut self, stream: StreamId) {
+        self.streams.wake(stream);
+    }
+
     /// Whether nothing is under way.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

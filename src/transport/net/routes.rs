@@ -84,8 +84,9 @@ pub const fn route(call: Call) -> Route {
         Call::GetRoot           => (ANYONE,          Leader, KIB,      10, true,  false, true),
         Call::Issue             => (ANYONE,          Leader, CSR,      30, true,  false, true),
         Call::CertificateStatus => (ANYONE,          Leader, KIB,      10, true,  false, true),
-        Call::Report            => (WORKER | MANAGER, Leader, 32 * KIB, 10, true, false, true),
-        Call::Session           => (WORKER | MANAGER, Here,  32 * KIB, 10, false, false, true),
+        // A manager's own task manager makes these two on the local socket. A page of logs goes up as a session's call.
+        Call::Report            => (LOCAL | WORKER | MANAGER, Leader, 32 * KIB, 10, true, false, true),
+        Call::Session           => (LOCAL | WORKER | MANAGER, Here, 512 * KIB, 10, false, false, true),
         // Ids of 16 bytes of as many nodes as may have a session.
         Call::Vouch             => (MANAGER,         Leader, 512 * KIB,  5, true, false, true),
         Call::GetUnlockKey      => (MANAGER,         Leader, KIB,      10, true,  false, true),
@@ -237,8 +238,8 @@ pub(super) mod tests {
         (Call::GetRoot, "lawme", true),
         (Call::Issue, "lawme", true),
         (Call::CertificateStatus, "lawme", true),
-        (Call::Report, "wm", true),
-        (Call::Session, "wm", false),
+        (Call::Report, "lwm", true),
+        (Call::Session, "lwm", false),
         (Call::Vouch, "m", true),
         (Call::GetUnlockKey, "m", true),
     ];

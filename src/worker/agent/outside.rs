@@ -7,6 +7,7 @@ use super::own::Own;
 use super::remotes::Remotes;
 use super::run::{News, Swarm};
 use crate::client::{Client, ClientError, Session};
+use crate::dispatcher::presence::VOUCH;
 use crate::pki;
 use crate::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
 use crate::sys::queue::{Received, Receiver};
@@ -24,7 +25,7 @@ const TURN: Duration = Duration::from_millis(500);
 /// The pause before the next session, and what it grows by each time: to twice as much and this (swarmkit's
 /// `agent/session.go`).
 const MORE_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause.
+/// The longest pause, at the default heartbeat period.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// In a session the managers are written down so often at least, for the time that is written with them: a machine without a
 /// battery for its clock begins there, and takes no certificate that is newer by more than a day.
@@ -47,7 +48,7 @@ pub type Remember = Box<dyn FnMut(&[(NodeId, String)], Option<Lineage>) + Send>;
 
 /// The manager that a worker is in touch with, or why there is none. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Link(Arc<Mutex<LinkState>>);
+pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>);
 
 /// What `skep status` says of a worker's connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,6 +65,15 @@ impl Link {
     /// As it is now.
     pub fn state(&self) -> LinkState {
         self.0.lock().expect("no code panics while it holds this lock").clone()
+    }
+
+    /// Pings and the pauses between attempts follow the swarm's heartbeat period from now on.
+    pub(crate) fn set_heartbeat(&self, period: Duration) {
+        *self.1.lock().expect("no code panics while it holds this lock") = Some(period);
+    }
+
+    fn heartbeat(&self) -> Duration {
+        self.1.lock().expect("no code panics while it holds this lock").unwrap_or(VOUCH)
     }
 
     fn set(&self, state: LinkState) {
@@ -267,7 +277,8 @@ impl Outside {
             false => format!("{}; {}", status.message, status.hint),
         };
         self.link.set(LinkState { manager: None, clock_offset_ms: None, trouble });
-        self.pause = (self.pause * 2 + MORE_PAUSE).min(LONGEST_PAUSE);
+        self.pause =
+            (self.pause * 2 + MORE_PAUSE).min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().div_duration_f64(VOUCH)));
         let millis = u64::try_from(self.pause.as_millis()).unwrap_or(u64::MAX);
         self.retry_at = now + Duration::from_millis(self.jitter.below(millis));
     }
@@ -282,6 +293,7 @@ impl Outside {
             (self.session, self.retry_at) = (None, monotonic());
             return News::Nothing;
         }
+        current.session.set_heartbeat(self.link.heartbeat());
         let heard = current.session.next_until(deadline.min(monotonic() + TURN));
         let (addr, &Hello { node_id: manager, lineage, .. }) = (current.addr.clone(), current.session.hello());
         let clock_offset_ms = current.session.clock_offset_ms();

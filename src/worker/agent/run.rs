@@ -65,6 +65,10 @@ pub trait Follow: Send {
     fn told(&mut self, identity: &Identity, item: &SessionItem);
     /// The node was removed from the swarm.
     fn removed(&mut self, why: &Status);
+    /// The node's description, if it can change while the node runs. The agent reports each new one.
+    fn description(&mut self) -> Option<NodeDescription> {
+        None
+    }
 }
 
 /// What an agent is made of.
@@ -93,6 +97,8 @@ impl<S> std::fmt::Debug for Agent<S> {
 const LOOK: Duration = Duration::from_secs(5);
 /// A certificate that the swarm cannot sign at the moment is waited for so long within one attempt.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// Before a new description is reported again.
+const DESCRIBE_PAUSE: Duration = Duration::from_secs(2);
 /// Between two questions for it.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -106,12 +112,14 @@ struct Runner<S> {
     machine: Machine,
     /// What the swarm wanted last.
     item: Option<Box<SessionItem>>,
+    /// When to report a description that has changed.
+    describe_at: Option<Instant>,
 }
 
 impl<S: Swarm> Runner<S> {
     fn new(agent: Agent<S>) -> Self {
         let machine = Machine::new(facts(&agent.own.identity()), agent.own.roots(), OsEntropy.next_u64());
-        Self { agent, machine, item: None }
+        Self { agent, machine, item: None, describe_at: None }
     }
 
     fn run(mut self) {
@@ -119,6 +127,7 @@ impl<S: Swarm> Runner<S> {
         self.agent.follow.holds(&self.agent.own.identity());
         self.handle(Event::Tick);
         loop {
+            self.report_new_description();
             let latest = monotonic() + LOOK;
             let deadline = self.machine.next_deadline().map_or(latest, |due| due.min(latest));
             match self.agent.swarm.wait(deadline) {
@@ -135,6 +144,17 @@ impl<S: Swarm> Runner<S> {
                 News::Removed(why) => return self.agent.follow.removed(&why),
                 News::Stop => return,
             }
+        }
+    }
+
+    fn report_new_description(&mut self) {
+        if let Some(description) = self.agent.follow.description().filter(|new| *new != self.agent.description) {
+            self.agent.description = description;
+            self.describe_at.get_or_insert_default();
+        }
+        // Until the swarm has spoken there is nobody to tell, and the machine's own first report follows then.
+        if self.item.is_some() && self.describe_at.is_some_and(|at| at <= monotonic()) {
+            self.describe_at = self.report().err().map(|_| monotonic() + DESCRIBE_PAUSE);
         }
     }
 

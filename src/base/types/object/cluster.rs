@@ -30,7 +30,7 @@ pub struct Cluster {
     pub subnet_size: u32,
     /// UDP port of VXLAN traffic; zero means 4789.
     pub vxlan_udp_port: u32,
-    /// The newest format of the build that founded the swarm: whoever joins must understand it at least.
+    /// The newest format that the swarm may write. Every manager must understand it; the leader raises it when all do.
     pub feature_level: u32,
 }
 

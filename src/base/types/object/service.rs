@@ -11,7 +11,7 @@ pub struct Service {
     pub meta: Meta,
     /// What was asked for.
     pub spec: ServiceSpec,
-    /// The revision that last changed the spec.
+    /// Changes whenever the task spec or the ports do; tasks carry the value that they were made from.
     pub spec_version: Option<Revision>,
     /// The spec before the last update, to roll back to.
     pub previous_spec: Option<Box<ServiceSpec>>,
@@ -83,7 +83,7 @@ pub struct UpdateConfig {
     pub delay_ms: u64,
     /// What to do when one fails.
     pub failure_action: FailureAction,
-    /// How long a new task is watched for failure, milliseconds; `None` means the default of 30 s.
+    /// How long a new task is watched for failure, milliseconds; `None` means the default of 5 s.
     pub monitor_ms: Option<u64>,
     /// The share of failures that is still a success, 0 to 1.
     pub max_failure_ratio: f32,

@@ -29,7 +29,7 @@ pub(crate) struct WorkloadWriteRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum WorkloadWrite {
     CreateService(Box<ServiceSpec>),
-    /// Empty registry credentials keep the stored ones. Resumes a paused update, and runs a job again.
+    /// Empty registry credentials keep the stored ones. Resumes a paused update. A job runs again if its tasks change.
     UpdateService {
         service: String,
         spec: Box<ServiceSpec>,
@@ -42,8 +42,10 @@ pub(crate) enum WorkloadWrite {
     RollbackService {
         service: String,
     },
+    /// Marks these tasks of the service to be replaced.
     RebalanceService {
         service: String,
+        tasks: Vec<ObjectId>,
     },
     RemoveService {
         service: String,

@@ -4,6 +4,7 @@
 use super::*;
 use crate::types::Operation;
 use crate::types::log::Command;
+use crate::types::workload::change::TaskChange;
 
 impl Machine {
     pub(super) fn on_disk_space(&mut self, space: DiskSpace) {
@@ -109,7 +110,7 @@ pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
 
 /// Whether a command is a change that removes objects and does nothing else.
 fn only_removes(command: &[u8]) -> bool {
-    if let Ok(change) = envelope::decode_v2::<crate::types::workload::change::TaskChange>(command) {
+    if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
         return change.only_removes();
     }
     let Ok(Command::Change(change)) = crate::apply::decode(command) else { return false };

@@ -85,7 +85,8 @@ pub fn rebalance(session: &mut Session, service: &str, dry_run: bool, args: &Cha
         session.out.flush()?;
         return Ok(());
     }
-    let writes = vec![(service, WorkloadWrite::RebalanceService { service: service.to_owned() })];
+    let tasks = moves.iter().map(|planned| planned.task).collect();
+    let writes = vec![(service, WorkloadWrite::RebalanceService { service: service.to_owned(), tasks })];
     let goal = Goal::Replaced(moves.iter().map(|planned| planned.task).collect());
     write_and_wait(session, "rebalance service", writes, &goal, args)
 }

@@ -318,7 +318,7 @@ pub struct Limits {
     pub strangers: usize,
     /// Open streams but for nodes' sessions.
     pub streams: usize,
-    /// Nodes' sessions.
+    /// Nodes' sessions. A node that runs tasks has two.
     pub sessions: usize,
 }
 
@@ -331,7 +331,7 @@ impl Default for Limits {
             requests: 32_768,
             strangers: 1024,
             streams: 1024,
-            sessions: 16_384,
+            sessions: 32_768,
         }
     }
 }

@@ -46,7 +46,7 @@ const STALLED: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Streams<W> {
     open: BTreeMap<StreamId, Streaming<W>>,
-    /// Nodes' sessions, which wait for their time and for nothing else: they are not looked at when the store moves.
+    /// Nodes' sessions, which wait for their time or to be woken: they are not looked at when the store moves.
     sessions: BTreeMap<StreamId, Streaming<W>>,
     /// How many each node has.
     by_node: BTreeMap<NodeId, usize>,
@@ -158,6 +158,12 @@ impl<W> Streams<W> {
         if let Some(streaming) = self.get_mut(stream) {
             streaming.credit = available;
             (streaming.is_full, streaming.stalled) = (false, None);
+            self.ready.insert(stream);
+        }
+    }
+
+    pub fn wake(&mut self, stream: StreamId) {
+        if self.get_mut(stream).is_some_and(|streaming| !streaming.is_full) {
             self.ready.insert(stream);
         }
     }

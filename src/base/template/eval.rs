@@ -1,0 +1,183 @@
+//! From a parsed template to its output.
+
+use super::parse::{Node, Operand, Pipeline};
+use super::{Lookup, TemplateError, Value};
+
+pub(super) fn run(
+    nodes: &[Node<'_>],
+    root: &Value,
+    lookup: Lookup<'_>,
+    limit: usize,
+) -> Result<Vec<u8>, TemplateError> {
+    let mut evaluator =
+        Evaluator { root, lookup, limit, work_left: WORK_PER_OUTPUT * limit.max(1), output: Vec::new() };
+    evaluator.nodes(nodes)?;
+    Ok(evaluator.output)
+}
+
+struct Evaluator<'a> {
+    root: &'a Value,
+    lookup: Lookup<'a>,
+    limit: usize,
+    /// Bytes of intermediate values that may still be made.
+    work_left: usize,
+    output: Vec<u8>,
+}
+
+impl Evaluator<'_> {
+    fn nodes(&mut self, nodes: &[Node<'_>]) -> Result<(), TemplateError> {
+        for node in nodes {
+            match node {
+                Node::Text(text) => self.output.extend_from_slice(text),
+                Node::Action(pipeline) => {
+                    let text = self.pipeline(pipeline).and_then(|value| value.text());
+                    self.output.extend(text.map_err(|message| TemplateError { line: pipeline.line, message })?);
+                }
+                Node::If { condition, then, otherwise } => {
+                    let value =
+                        self.pipeline(condition).map_err(|message| TemplateError { line: condition.line, message });
+                    self.nodes(if value?.is_true() { then } else { otherwise })?;
+                }
+            }
+            if self.output.len() > self.limit {
+                return Err(TemplateError { line: 1, message: self.too_large() });
+            }
+        }
+        Ok(())
+    }
+
+    fn pipeline(&mut self, pipeline: &Pipeline) -> Result<Value, String> {
+        let mut piped = None;
+        for command in &pipeline.commands {
+            let (first, rest) = command.split_first().expect("the parser makes no empty command");
+            piped = Some(match first {
+                Operand::Function(name) => {
+                    let mut arguments = rest.iter().map(|it| self.operand(it)).collect::<Result<Vec<_>, _>>()?;
+                    arguments.extend(piped);
+                    let result = self.call(name, &arguments)?;
+                    self.charge(result)?
+                }
+                value => self.operand(value)?,
+            });
+        }
+        Ok(piped.expect("the parser makes no empty pipeline"))
+    }
+
+    fn operand(&mut self, operand: &Operand) -> Result<Value, String> {
+        match operand {
+            Operand::Literal(value) => Ok(value.clone()),
+            Operand::Nested(pipeline) => self.pipeline(pipeline),
+            Operand::Function(name) => Err(format!("{name} needs parentheses here")),
+            Operand::Field(path) => {
+                let field = path.iter().try_fold(self.root, |value, name| match value {
+                    Value::Map(fields) => fields.get(name).ok_or_else(|| {
+                        let known: Vec<&str> = fields.keys().map(String::as_str).take(8).collect();
+                        format!("there is no field .{:.80}; there are {}", path.join("."), known.join(", "))
+                    }),
+                    _ => Err(format!("there is no field .{:.80}", path.join("."))),
+                })?;
+                self.charge(field.clone())
+            }
+        }
+    }
+
+    fn call(&mut self, name: &str, arguments: &[Value]) -> Result<Value, String> {
+        let texts = |values: &[Value]| values.iter().map(Value::text).collect::<Result<Vec<_>, _>>();
+        Ok(match (name, arguments) {
+            ("index", [Value::Map(map), Value::Text(key)]) => {
+                map.get(&*String::from_utf8_lossy(key)).cloned().unwrap_or(Value::Text(Vec::new()))
+            }
+            ("join", [Value::Text(separator), parts @ ..]) => {
+                if separator.len().saturating_mul(parts.len()) > self.limit {
+                    return Err(self.too_large());
+                }
+                Value::Text(texts(parts)?.join(separator.as_slice()))
+            }
+            ("print", parts) => Value::Text(texts(parts)?.concat()),
+            ("printf", [Value::Text(format), values @ ..]) => Value::Text(printf(format, values)?),
+            ("len", [Value::Text(text)]) => Value::Integer(text.len() as i64),
+            ("len", [Value::Map(map)]) => Value::Integer(map.len() as i64),
+            ("eq", [first, others @ ..]) if !others.is_empty() => Value::Boolean(equals_any(first, others)?),
+            ("ne", [first, others @ ..]) if others.len() == 1 => Value::Boolean(!equals_any(first, others)?),
+            ("not", [value]) => Value::Boolean(!value.is_true()),
+            ("and", [.., last]) => arguments.iter().find(|value| !value.is_true()).unwrap_or(last).clone(),
+            ("or", [.., last]) => arguments.iter().find(|value| value.is_true()).unwrap_or(last).clone(),
+            ("secret" | "config" | "env", [Value::Text(key)]) => {
+                Value::Text((self.lookup)(name, &String::from_utf8_lossy(key))?)
+            }
+            _ => return Err(format!("{name} has the wrong number or type of arguments")),
+        })
+    }
+
+    fn charge(&mut self, value: Value) -> Result<Value, String> {
+        self.work_left = self.work_left.checked_sub(value.size()).ok_or_else(|| self.too_large())?;
+        Ok(value)
+    }
+
+    fn too_large(&self) -> String {
+        format!("it expands to more than {} bytes", self.limit)
+    }
+}
+
+impl Value {
+    fn text(&self) -> Result<Vec<u8>, String> {
+        match self {
+            Self::Text(text) => Ok(text.clone()),
+            Self::Integer(number) => Ok(number.to_string().into()),
+            Self::Boolean(value) => Ok(value.to_string().into()),
+            Self::Map(_) => Err("a group of fields is not text; name one of them".to_owned()),
+        }
+    }
+
+    fn is_true(&self) -> bool {
+        match self {
+            Self::Text(text) => !text.is_empty(),
+            Self::Integer(number) => *number != 0,
+            Self::Boolean(value) => *value,
+            Self::Map(map) => !map.is_empty(),
+        }
+    }
+
+    fn size(&self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            Self::Integer(_) | Self::Boolean(_) => 0,
+            Self::Map(map) => map.iter().map(|(key, value)| key.len() + value.size()).sum(),
+        }
+    }
+}
+
+fn equals_any(first: &Value, others: &[Value]) -> Result<bool, String> {
+    if others.iter().any(|other| std::mem::discriminant(other) != std::mem::discriminant(first)) {
+        return Err("values of different types are compared; .Task.Slot is a string".to_owned());
+    }
+    Ok(others.contains(first))
+}
+
+/// Go's `%s`, `%v`, `%d`, `%q` and `%%`, with a width and the flags `-` and `0`.
+fn printf(format: &[u8], values: &[Value]) -> Result<Vec<u8>, String> {
+    let (mut output, mut values, mut bytes) = (Vec::new(), values.iter(), format.iter().copied().peekable());
+    while let Some(byte) = bytes.next() {
+        if byte != b'%' || bytes.next_if_eq(&b'%').is_some() {
+            output.push(byte);
+            continue;
+        }
+        let pads_right = bytes.next_if_eq(&b'-').is_some();
+        let fill = bytes.next_if_eq(&b'0').filter(|_| !pads_right).unwrap_or(b' ');
+        let mut width = 0;
+        while let Some(digit) = bytes.next_if(|byte| byte.is_ascii_digit() && width < 100) {
+            width = 10 * width + usize::from(digit - b'0');
+        }
+        let text = match (bytes.next(), values.next().ok_or("printf has too few values")?) {
+            (Some(b's' | b'v'), value) | (Some(b'd'), value @ Value::Integer(_)) => value.text()?,
+            (Some(b'q'), Value::Text(text)) => format!("{:?}", String::from_utf8_lossy(text)).into(),
+            _ => return Err("printf knows %s, %v and %q, and %d for numbers; .Task.Slot is a string".to_owned()),
+        };
+        let padding = vec![fill; width.saturating_sub(text.len())];
+        output.extend(if pads_right { [text, padding] } else { [padding, text] }.concat());
+    }
+    if values.next().is_some() { Err("printf has too many values".to_owned()) } else { Ok(output) }
+}
+
+/// Intermediate values may take this many times the output's limit.
+const WORK_PER_OUTPUT: usize = 8;

@@ -1,0 +1,147 @@
+//! `service why` and `task why`. Counts and ages are computed here, on reading.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use super::read::{node_name, short_name};
+use crate::allocator::port_name;
+use crate::orchestrator::progress::{self, Holdup};
+use crate::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
+use crate::settings::short_duration;
+use crate::store::State;
+use crate::types::object::{NodeState, PublishMode, Service, Task, TaskState};
+use crate::types::workload::{Convergence, Explanation, Reason};
+use crate::types::{NodeId, Revision};
+
+pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
+    let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
+    let mut summary = match service.spec.mode.is_job() {
+        true => format!("{name}: {} of {} completed, {} running", counts.completed, counts.desired, counts.running),
+        false => format!("{name}: {} of {} tasks running", counts.running, counts.desired),
+    };
+    let mut explainer = Explainer::new(state, now_ms);
+    match counts.update {
+        Convergence::Converging { .. } => summary.push_str(&format!(", {} updated", counts.up_to_date)),
+        Convergence::Failed { reason, .. } => explainer.add(None, reason),
+        Convergence::Converged => {}
+    }
+    if service.spec.mode.is_global() && counts.desired == 0 {
+        let text = explainer.placement(&Task { spec: service.spec.task.clone(), ..Task::default() });
+        explainer.add(None, text);
+    }
+    for (task, holdup) in progress::holdups(now_ms, state, service) {
+        explainer.add_holdup(task, holdup);
+    }
+    explainer.add_port_errors(service);
+    explainer.finish(summary)
+}
+
+pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explanation {
+    let (status, node) = (&task.status, node_name(state, task.node_id));
+    let age = short_duration(now_ms.saturating_sub(status.applied_at.unwrap_or(status.timestamp).0));
+    let place = if node.is_empty() { node } else { format!(" on {node}") };
+    let summary = format!("{}: {}{place} for {age}", short_name(task), status.state.name());
+    let mut explainer = Explainer::new(state, now_ms);
+    let service = task.service_id.and_then(|id| state.service(id));
+    let holdups = service.map(|service| progress::holdups(now_ms, state, service)).unwrap_or_default();
+    // A task that is being replaced is held up by its successor.
+    let is_related = |other: &Task| other.id == task.id || task.is_wanted() && other.slot_name() == task.slot_name();
+    for (other, holdup) in holdups.into_iter().filter(|(other, _)| is_related(other)) {
+        explainer.add_holdup(other, holdup);
+    }
+    let is_down = task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.status.state == NodeState::Down);
+    let text = match status.state {
+        _ if !explainer.reasons.is_empty() => String::new(),
+        _ if !status.error.is_empty() => status.error.clone(),
+        state if state.is_terminal() => status.message.clone(),
+        _ if is_down => "its node is down; it is stopped when the node is back".to_owned(),
+        _ if task.desired_state == TaskState::Remove => "is stopping, because its service was removed".to_owned(),
+        _ => String::new(),
+    };
+    if !text.is_empty() {
+        explainer.add(Some(task), text);
+    }
+    explainer.finish(summary)
+}
+
+struct Explainer<'a> {
+    state: &'a State,
+    now_ms: u64,
+    loads: OnceCell<Loads>,
+    /// Tasks with one spec, and for one node or for any, have one explanation.
+    placements: BTreeMap<(Option<Revision>, Option<NodeId>), String>,
+    reasons: BTreeMap<String, Reason>,
+}
+
+impl<'a> Explainer<'a> {
+    const fn new(state: &'a State, now_ms: u64) -> Self {
+        Self { state, now_ms, loads: OnceCell::new(), placements: BTreeMap::new(), reasons: BTreeMap::new() }
+    }
+
+    fn add_holdup(&mut self, task: &Task, holdup: Holdup) {
+        let text = match holdup {
+            Holdup::Unplaced if task.status.message == NEEDS_STOP_FIRST => format!("is {NEEDS_STOP_FIRST}"),
+            Holdup::Unplaced => self.placement(task),
+            Holdup::Waiting(text) | Holdup::Failed(text) | Holdup::Leaving(text) => text,
+        };
+        self.add(Some(task), text);
+    }
+
+    fn add_port_errors(&mut self, service: &Service) {
+        let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        for port in ports.filter(|port| port.publish_mode == PublishMode::Ingress).map(port_name) {
+            for node in self.state.nodes().filter(|node| node.status.state == NodeState::Ready) {
+                if let Some(error) = node.description.port_error(&port) {
+                    self.add(None, format!("node {} cannot serve port {port}: {error}", node.description.hostname));
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, task: Option<&Task>, text: String) {
+        let reason = self.reasons.entry(text.clone()).or_insert_with(|| Reason { text, ..Reason::default() });
+        reason.count += u64::from(task.is_some());
+        if reason.tasks.len() < NAMED_TASKS {
+            reason.tasks.extend(task.map(short_name));
+        }
+    }
+
+    /// Such as `0 of 5 nodes: 3 lack node.labels.disk==ssd, 2 are drained`.
+    fn placement(&mut self, task: &Task) -> String {
+        let (state, now_ms) = (self.state, self.now_ms);
+        let loads = self.loads.get_or_init(|| Loads::of_state(state));
+        let explain = || {
+            let needs = Needs::of(task);
+            let (mut total, mut groups) = (0, BTreeMap::<String, (usize, Obstacle<'_>)>::new());
+            for node in needs.nodes(state) {
+                total += 1;
+                let Some(obstacle) = needs.obstacle(node, loads.of(node.id)) else { continue };
+                let (count, closest) = groups.entry(obstacle.group_key()).or_insert((0, obstacle.clone()));
+                *count += 1;
+                if obstacle.closeness() > closest.closeness() {
+                    *closest = obstacle;
+                }
+            }
+            let mut groups = Vec::from_iter(groups.into_values());
+            groups.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+            if groups.iter().map(|(count, _)| count).sum::<usize>() < total {
+                return "is being scheduled".to_owned();
+            }
+            let parts: Vec<String> =
+                groups.iter().take(REASONS).map(|(count, it)| it.describe(*count, now_ms)).collect();
+            format!("0 of {total} {}: {}", if total == 1 { "node" } else { "nodes" }, parts.join(", "))
+        };
+        self.placements.entry((task.spec_version, task.node_id)).or_insert_with(explain).clone()
+    }
+
+    /// What concerns the whole service comes first, then what concerns the most tasks.
+    fn finish(self, summary: String) -> Explanation {
+        let mut reasons = Vec::from_iter(self.reasons.into_values());
+        reasons.sort_by_key(|reason| (reason.count > 0, std::cmp::Reverse(reason.count)));
+        reasons.truncate(REASONS);
+        Explanation { summary, reasons }
+    }
+}
+
+const NAMED_TASKS: usize = 5;
+const REASONS: usize = 20;

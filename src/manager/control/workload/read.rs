@@ -1,0 +1,177 @@
+//! Reads of services and tasks.
+
+use super::super::redact::redact_task_spec;
+use super::super::{filter, refusal};
+use super::explain;
+use crate::orchestrator::progress;
+use crate::orchestrator::record::Record;
+use crate::scheduler::rebalance;
+use crate::store::{ResolveError, State, Stored};
+use crate::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
+use crate::types::object::{Service, ServiceMode, Task};
+use crate::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
+use crate::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use crate::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
+
+/// Answers from `state`. May look at every task of the swarm.
+pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
+    Ok(match what {
+        WorkloadRead::Services { filter, after } => WorkloadAnswer::Services(services(state, now_ms, filter, *after)?),
+        WorkloadRead::Service(reference) => {
+            let items = vec![service_summary(state, now_ms, find_service(state, reference)?)];
+            WorkloadAnswer::Services(Page { items, after: None })
+        }
+        WorkloadRead::Tasks { filter, after } => WorkloadAnswer::Tasks(tasks(state, filter, *after)?),
+        WorkloadRead::Task(reference) => {
+            WorkloadAnswer::Tasks(Page { items: vec![task_summary(state, find_task(state, reference)?)], after: None })
+        }
+        WorkloadRead::ExplainService(reference) => {
+            WorkloadAnswer::Explanation(explain::service(state, now_ms, find_service(state, reference)?))
+        }
+        WorkloadRead::ExplainTask(reference) => {
+            WorkloadAnswer::Explanation(explain::task(state, now_ms, find_task(state, reference)?))
+        }
+        WorkloadRead::PlanRebalance(reference) => {
+            WorkloadAnswer::Moves(moves(state, now_ms, find_service(state, reference)?)?)
+        }
+    })
+}
+
+fn services(
+    state: &State,
+    now_ms: u64,
+    wanted: &Filter,
+    after: Option<ObjectId>,
+) -> Result<Page<ServiceSummary>, Status> {
+    filter::check(Kind::Service, wanted)?;
+    Ok(page(state, Kind::Service, &filter::selectors(wanted), after, |stored| match &stored.object {
+        Object::Service(service) if filter::matches(wanted, &stored.object) => {
+            Some(service_summary(state, now_ms, service))
+        }
+        _ => None,
+    }))
+}
+
+fn tasks(state: &State, wanted: &TaskFilter, after: Option<ObjectId>) -> Result<Page<TaskSummary>, Status> {
+    let ids =
+        |kind, references: &[String]| references.iter().map(|it| find(state, kind, it)).collect::<Result<Vec<_>, _>>();
+    let (services, nodes) = (ids(Kind::Service, &wanted.services)?, ids(Kind::Node, &wanted.nodes)?);
+    let selectors = [
+        wanted.id_prefixes.iter().cloned().map(Selector::IdPrefix).collect(),
+        nodes.iter().copied().map(Selector::Node).collect(),
+        services.iter().copied().map(Selector::Service).collect(),
+        vec![Selector::All],
+    ];
+    let selectors: Vec<Selector> = selectors.into_iter().find(|it: &Vec<Selector>| !it.is_empty()).unwrap_or_default();
+    let has_label = |task: &Task, (key, value): (&String, &Option<String>)| {
+        task.service_annotations.labels.get(key).is_some_and(|own| value.as_ref().is_none_or(|value| value == own))
+    };
+    Ok(page(state, Kind::Task, &selectors, after, |stored| {
+        let Object::Task(task) = &stored.object else { return None };
+        let matches = any(&services, |id| task.service_id == Some(*id))
+            && any(&nodes, |id| task.node_id == Some(NodeId::from(*id)))
+            && any(&wanted.states, |state| task.status.state == *state)
+            && any(&wanted.desired_states, |state| task.desired_state == *state)
+            && any(&wanted.id_prefixes, |prefix| stored.object.has_id_prefix(prefix))
+            && any(&wanted.name_prefixes, |prefix| task.full_name().to_lowercase().starts_with(&prefix.to_lowercase()))
+            && wanted.labels.iter().all(|label| has_label(task, label));
+        matches.then(|| task_summary(state, task))
+    }))
+}
+
+/// Whether one of the values matches, or there are none.
+fn any<T>(values: &[T], matches: impl Fn(&T) -> bool) -> bool {
+    values.is_empty() || values.iter().any(matches)
+}
+
+fn page<T>(
+    state: &State,
+    kind: Kind,
+    selectors: &[Selector],
+    after: Option<ObjectId>,
+    mut take: impl FnMut(&Stored) -> Option<T>,
+) -> Page<T> {
+    let mut page = Page { items: Vec::new(), after: None };
+    let Some(from) = after.map_or(Some(0), |after| after.0.checked_add(1)).map(ObjectId) else { return page };
+    let (search, mut bytes) = (state.search(kind, selectors, from), 0);
+    for stored in state.candidates(kind, &search, from) {
+        let Some(item) = take(stored) else { continue };
+        page.items.push(item);
+        bytes += stored.bytes as usize;
+        if page.items.len() >= PAGE_OBJECTS || bytes >= PAGE_BYTES {
+            page.after = Some(stored.object.id());
+            break;
+        }
+    }
+    page
+}
+
+fn moves(state: &State, now_ms: u64, service: &Service) -> Result<Vec<TaskMove>, Status> {
+    if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
+        let message = format!("a {} service cannot be rebalanced", service.spec.mode.name());
+        return Err(
+            Status::new(Code::InvalidArgument, message).with_hint("only a replicated service has tasks to move")
+        );
+    }
+    let describe = |(task, to): (&Task, NodeId)| TaskMove {
+        task: task.id,
+        name: short_name(task),
+        from: node_name(state, task.node_id),
+        to: node_name(state, Some(to)),
+    };
+    let mut bytes = 0;
+    let fits = |(task, _): &(&Task, NodeId)| {
+        bytes += crate::codec::envelope::encoded_len(task);
+        bytes <= MOVED_BYTES
+    };
+    Ok(rebalance::plan(state, service, now_ms).into_iter().take_while(fits).map(describe).collect())
+}
+
+fn service_summary(state: &State, now_ms: u64, service: &Service) -> ServiceSummary {
+    let mut summary = progress::summary(now_ms, state, service);
+    let Service { spec, previous_spec, .. } = &mut summary.service;
+    std::iter::once(spec).chain(previous_spec.as_deref_mut()).for_each(|spec| redact_task_spec(&mut spec.task));
+    summary
+}
+
+fn task_summary(state: &State, task: &Task) -> TaskSummary {
+    let (name, node_name, sequence) = (short_name(task), node_name(state, task.node_id), Record::of(task).sequence);
+    let mut task = task.clone();
+    redact_task_spec(&mut task.spec);
+    TaskSummary { task, name, node_name, sequence }
+}
+
+pub(super) fn short_name(task: &Task) -> String {
+    format!("{}.{}", task.service_annotations.name, task.slot_name())
+}
+
+pub(super) fn node_name(state: &State, node: Option<NodeId>) -> String {
+    node.and_then(|id| state.node(id)).map(|node| node.description.hostname.clone()).unwrap_or_default()
+}
+
+fn find(state: &State, kind: Kind, reference: &str) -> Result<ObjectId, Status> {
+    let found = state.resolve(kind, reference).map(|stored| stored.object.id());
+    found.map_err(|error| refusal::unresolved(state, kind, reference, &error))
+}
+
+fn find_service<'a>(state: &'a State, reference: &str) -> Result<&'a Service, Status> {
+    state.service(find(state, Kind::Service, reference)?).ok_or_else(|| refusal::not_found(Kind::Service, reference))
+}
+
+/// By id or its prefix; as `SERVICE.SLOT` the newest task of the slot; or as `SERVICE.SLOT.ID`.
+fn find_task<'a>(state: &'a State, reference: &str) -> Result<&'a Task, Status> {
+    let found = match reference.split('.').collect::<Vec<_>>()[..] {
+        [service, slot] => {
+            let tasks = state.tasks(Selector::Service(find_service(state, service)?.id));
+            let is_in_slot =
+                |task: &&Task| task.slot_name() == slot || task.is_global() && node_name(state, task.node_id) == slot;
+            tasks.filter(is_in_slot).max_by_key(|task| Record::of(task).sequence)
+        }
+        [id] | [_, _, id] => state.task(find(state, Kind::Task, id)?),
+        _ => None,
+    };
+    found.ok_or_else(|| refusal::unresolved(state, Kind::Task, reference, &ResolveError::NotFound))
+}
+
+/// The change that marks the tasks holds them whole. Another rebalance moves the rest.
+const MOVED_BYTES: usize = 640 << 10;

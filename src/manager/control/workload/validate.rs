@@ -1,0 +1,283 @@
+//! What a service's spec may say, whatever the state is. Every message names the field.
+
+use std::collections::BTreeSet;
+
+use super::super::validate::attributes;
+use crate::codec::envelope;
+use crate::constraint::{self, Constraint, Key};
+use crate::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
+use crate::settings::{self, Settings};
+use crate::template::{Context, NodeFields};
+use crate::types::object::*;
+use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::types::{Code, NodeId, Status};
+
+/// Every task holds a copy of the spec, and a service holds two.
+const MAX_SPEC_BYTES: usize = 128 << 10;
+/// Each takes room among the service's indices, and a socket on every node.
+const MAX_PORTS: usize = 256;
+const MAX_NAME_LENGTH: usize = 63;
+/// Sums of reservations must not overflow.
+const MAX_QUANTITY: i64 = 1 << 50;
+const MIN_MEMORY_BYTES: i64 = 4 << 20;
+const MIN_NANO_CPUS: i64 = 1_000_000;
+const HEARTBEAT_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
+
+type Checked = Result<(), Status>;
+
+fn demand(holds: bool, message: impl FnOnce() -> String, hint: &str) -> Checked {
+    if holds { Ok(()) } else { Err(invalid(message(), hint)) }
+}
+
+fn invalid(message: String, hint: &str) -> Status {
+    Status::new(Code::InvalidArgument, message).with_hint(hint)
+}
+
+pub(super) fn heartbeat(period_ms: u64) -> Checked {
+    let message = || "--heartbeat must be from 100ms to 1h".to_owned();
+    demand(HEARTBEAT_MS.contains(&period_ms), message, "a node is down after six periods; the default is 5s")
+}
+
+pub(super) fn service(spec: &ServiceSpec) -> Checked {
+    let bytes = envelope::encoded_len(spec);
+    let message = || format!("the spec has {bytes} bytes, and the limit is {MAX_SPEC_BYTES}");
+    demand(bytes <= MAX_SPEC_BYTES, message, "put large data into a config: `skep config create NAME FILE`")?;
+    name(&spec.annotations.name)?;
+    attributes([&spec.annotations.labels])?;
+    let settings = Settings::parse(&spec.annotations.labels)
+        .map_err(|why| invalid(why, &format!("the labels under skep. are {}", settings::LABELS)))?;
+    let message = || format!("label {}: only a job can have a schedule", settings::SCHEDULE_LABEL);
+    demand(settings.schedule.is_none() || spec.mode.is_job(), message, "add `--mode replicated-job`")?;
+    let has_update = spec.update.is_some() || spec.rollback.is_some();
+    let message = || "a job has no update or rollback settings".to_owned();
+    demand(!(spec.mode.is_job() && has_update), message, "leave out the --update-* and --rollback-* flags")?;
+    update_config("update", spec.update)?;
+    update_config("rollback", spec.rollback)?;
+    spec.endpoint.as_ref().map_or(Ok(()), endpoint)?;
+    spec.task.resources.as_ref().map_or(Ok(()), resources)?;
+    spec.task.placement.as_ref().map_or(Ok(()), placement)?;
+    let restart = spec.task.restart.unwrap_or_default();
+    let message = || format!("restart-max-attempts: at most {MAX_ATTEMPTS_IN_WINDOW} with a window");
+    demand(restart.window_ms == 0 || restart.max_attempts <= MAX_ATTEMPTS_IN_WINDOW, message, "0 means no limit")?;
+    let message = || "resource references are not supported".to_owned();
+    demand(spec.task.resource_references.is_empty(), message, "use secrets and configs")?;
+    runtime(spec)
+}
+
+/// Docker's rule: a component of a DNS name, in which `_` is allowed too.
+fn name(name: &str) -> Checked {
+    let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    let has_ends =
+        [name.bytes().next(), name.bytes().last()].iter().all(|end| end.is_some_and(|it| it.is_ascii_alphanumeric()));
+    let message = || format!("name: {name:.80?} is not a valid service name");
+    let hint = "use at most 63 letters, digits, - and _, with a letter or digit at both ends";
+    demand(has_ends && name.len() <= MAX_NAME_LENGTH && name.bytes().all(is_inner), message, hint)
+}
+
+fn update_config(what: &str, config: Option<UpdateConfig>) -> Checked {
+    let Some(config) = config else { return Ok(()) };
+    let message = || format!("{what}-max-failure-ratio must be from 0 to 1");
+    demand((0.0..=1.0).contains(&config.max_failure_ratio), message, "0.2 tolerates one failed slot in five")?;
+    let message = || "rollback-failure-action cannot be rollback".to_owned();
+    demand(what == "update" || config.failure_action != FailureAction::Rollback, message, "use pause or continue")
+}
+
+fn endpoint(endpoint: &EndpointSpec) -> Checked {
+    let message = || format!("publish: {} ports, and the limit is {MAX_PORTS} for a service", endpoint.ports.len());
+    demand(
+        endpoint.ports.len() <= MAX_PORTS,
+        message,
+        "publish fewer; a process can bind further ports of its node itself",
+    )?;
+    let mut published = BTreeSet::new();
+    for port in &endpoint.ports {
+        let is_port = (1..=65_535).contains(&port.target_port) && port.published_port <= 65_535;
+        demand(is_port, || "publish: a port is a number from 1 to 65535".to_owned(), "such as `--publish 8080:80`")?;
+        let is_ingress = port.publish_mode == PublishMode::Ingress;
+        let message = || "publish: SCTP is not supported in ingress mode".to_owned();
+        demand(!is_ingress || port.protocol != Protocol::Sctp, message, "publish it with mode=host")?;
+        let message = || "publish: a port in ingress mode cannot be used with endpoint-mode dnsrr".to_owned();
+        demand(!is_ingress || endpoint.mode == ResolutionMode::VirtualIp, message, "publish it with mode=host")?;
+        let is_new = port.published_port == 0 || published.insert((port.protocol, port.published_port));
+        demand(is_new, || format!("publish: port {} is published twice", port.published_port), "remove one of them")?;
+    }
+    Ok(())
+}
+
+fn resources(resources: &ResourceRequirements) -> Checked {
+    let (limits, none) = (resources.limits.unwrap_or_default(), ResourceReservations::default());
+    let reserved = resources.reservations.as_ref().unwrap_or(&none);
+    for (field, value, least, shown) in [
+        ("limit-cpu", limits.nano_cpus, MIN_NANO_CPUS, "0.001"),
+        ("reserve-cpu", reserved.nano_cpus, MIN_NANO_CPUS, "0.001"),
+        ("limit-memory", limits.memory_bytes, MIN_MEMORY_BYTES, "4MiB"),
+        ("reserve-memory", reserved.memory_bytes, MIN_MEMORY_BYTES, "4MiB"),
+        ("limit-pids", limits.pids, 1, "1"),
+    ] {
+        demand(value == 0 || value >= least, || format!("{field} must be at least {shown}"), "0 means none")?;
+        demand(value <= MAX_QUANTITY, || format!("{field} is more than any node has"), "check its unit")?;
+    }
+    let mut kinds = BTreeSet::new();
+    for resource in &reserved.generic {
+        let is_valid = matches!(resource, GenericResource::Discrete { kind, value }
+            if !kind.is_empty() && (1..=MAX_QUANTITY).contains(value) && kinds.insert(kind));
+        let message = || "generic-resource: a service asks for each kind once, with a count above 0".to_owned();
+        demand(is_valid, message, "such as `--generic-resource gpu=1`")?;
+    }
+    Ok(())
+}
+
+fn placement(placement: &Placement) -> Checked {
+    for text in &placement.constraints {
+        let hint = format!("write KEY==VALUE or KEY!=VALUE; the keys are {}", constraint::KEYS);
+        Constraint::parse(text).map_err(|why| invalid(format!("constraint {text:.120}: {why}"), &hint))?;
+    }
+    let message = || "placement-pref: at most 8 preferences".to_owned();
+    demand(placement.preferences.len() <= 8, message, "spread over fewer labels")?;
+    for text in &placement.preferences {
+        let is_label = matches!(Key::parse(text), Ok(Key::NodeLabel(_) | Key::EngineLabel(_)));
+        let message = || format!("placement-pref: {text:.120} is not a label of nodes");
+        demand(is_label, message, "such as `--placement-pref spread=node.labels.zone`")?;
+    }
+    Ok(())
+}
+
+fn runtime(spec: &ServiceSpec) -> Checked {
+    match &spec.task.runtime {
+        Runtime::Container(it) => {
+            container(it)?;
+            templates(spec, it)?;
+            if it.is_host() { process(&spec.task, it) } else { Ok(()) }
+        }
+        Runtime::Generic { kind, .. } => {
+            let is_reserved = ["container", "attachment", PROCESS_EXECUTOR, DOCKER_EXECUTOR].contains(&kind.as_str());
+            let message = || format!("runtime: {kind:.80?} cannot be the kind of a generic runtime");
+            demand(kind.len() >= 3 && !is_reserved, message, "name an executor that the nodes have")
+        }
+        Runtime::Attachment { .. } => {
+            Err(invalid("runtime: a service cannot be an attachment".to_owned(), "name an image"))
+        }
+    }
+}
+
+fn container(spec: &ContainerSpec) -> Checked {
+    let is_reference = |c: char| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c);
+    let is_image =
+        spec.image.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '[') && spec.image.chars().all(is_reference);
+    let message = || format!("image: {:.120?} is not a valid image reference", spec.image);
+    demand(is_image, message, "the image `host` runs the command as a process on the node")?;
+    let words = [("command", &spec.command), ("args", &spec.args), ("env", &spec.env)];
+    for (field, words) in words {
+        demand(!words.iter().any(|word| word.contains('\0')), || format!("{field} contains a zero byte"), "remove it")?;
+    }
+    let is_named = |entry: &String| !entry.is_empty() && !entry.starts_with('=');
+    demand(spec.env.iter().all(is_named), || "env: a variable has no name".to_owned(), "write NAME=VALUE")?;
+    distinct("mount", spec.mounts.iter().map(|mount| mount.target.as_str()))?;
+    let secrets = spec.secrets.iter().map(|it| (&it.secret_name, it.target.as_ref()));
+    files("secret", secrets, spec.is_host())?;
+    // A config without a target is for the engine alone.
+    let configs = spec.configs.iter().filter(|it| spec.is_host() || it.target.is_some());
+    files("config", configs.map(|it| (&it.config_name, it.target.as_ref())), spec.is_host())?;
+    let test = spec.healthcheck.as_ref().map_or(&[][..], |check| &check.test);
+    let is_test = match test.split_first() {
+        None => true,
+        Some((kind, words)) => {
+            kind == "NONE" || kind == "CMD" && !words.is_empty() || kind == "CMD-SHELL" && words.len() == 1
+        }
+    };
+    demand(
+        is_test,
+        || "health-cmd: a test is NONE, CMD with arguments, or CMD-SHELL with a line".to_owned(),
+        "see --help",
+    )?;
+    let message = || "oom-score-adj must be from -1000 to 1000".to_owned();
+    demand((-1000..=1000).contains(&spec.oom_score_adj), message, "0 is the default")?;
+    for limit in &spec.ulimits {
+        let is_ordered = limit.hard == -1 || (0..=limit.hard).contains(&limit.soft);
+        let message = || format!("ulimit {:.40}: the soft limit is above the hard limit", limit.name);
+        demand(is_ordered, message, "write NAME=SOFT:HARD; -1 means no limit")?;
+    }
+    Ok(())
+}
+
+/// A process finds its files under the base names of their targets.
+fn files<'a>(kind: &str, files: impl Iterator<Item = (&'a String, Option<&'a FileTarget>)>, is_host: bool) -> Checked {
+    let mut names = Vec::new();
+    for (source, target) in files {
+        let hint = format!("such as `--{kind} source=NAME,target=FILE,mode=0400`");
+        let target = target.ok_or_else(|| invalid(format!("{kind} {source:.80} has no target"), &hint))?;
+        let base = target.name.rsplit('/').next().unwrap_or_default();
+        let is_file = !["", ".", ".."].contains(&base) && base.len() <= 255 && !target.name.contains(char::is_control);
+        demand(is_file, || format!("{kind} {source:.80}: target {:.120?} is not a file name", target.name), &hint)?;
+        demand(target.mode <= 0o777, || format!("{kind} {source:.80}: mode must be at most 0777"), &hint)?;
+        let is_id = |id: &String| id.is_empty() || id.parse::<u32>().is_ok();
+        demand(
+            is_id(&target.uid) && is_id(&target.gid),
+            || format!("{kind} {source:.80}: uid and gid are numbers"),
+            &hint,
+        )?;
+        names.push(if is_host { base } else { &target.name });
+    }
+    distinct(kind, names.into_iter())
+}
+
+fn distinct<'a>(field: &str, mut targets: impl Iterator<Item = &'a str>) -> Checked {
+    let mut seen = BTreeSet::new();
+    match targets.find(|target| !seen.insert(*target)) {
+        Some(target) => {
+            Err(invalid(format!("{field}: two have the target {target:.120}"), "give each a target of its own"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Expands them for a task that the service could have.
+fn templates(spec: &ServiceSpec, container: &ContainerSpec) -> Checked {
+    let task = Task { slot: 1, service_annotations: spec.annotations.clone(), ..Task::default() };
+    let node = NodeFields { id: NodeId(1), hostname: "node".to_owned(), ..NodeFields::default() };
+    let hint =
+        "fields are such as {{.Task.Slot}}, {{.Service.Name}} and {{.Node.Hostname}}; {{\"{{\"}} writes two braces";
+    Context::new(&task, &node).expand_spec(&mut container.clone()).map_err(|why| invalid(why, hint))
+}
+
+/// A process has no container, so whatever would isolate it or give it files cannot be honoured.
+fn process(task: &TaskSpec, spec: &ContainerSpec) -> Checked {
+    let message = || "command: the image host has no command of its own".to_owned();
+    let has_program = spec.command.iter().chain(&spec.args).next().is_some_and(|program| !program.is_empty());
+    demand(has_program, message, "put it after the image, such as `host sleep 60`")?;
+    let privileges = spec.privileges.clone().unwrap_or_default();
+    let resources = task.resources.clone().unwrap_or_default();
+    let container_only = [
+        ("mount", !spec.mounts.is_empty()),
+        ("hostname", !spec.hostname.is_empty()),
+        ("init", spec.init == Some(true)),
+        ("tty", spec.tty),
+        ("stdin", spec.open_stdin),
+        ("read-only", spec.read_only),
+        ("host", !spec.hosts.is_empty()),
+        ("dns", spec.dns.as_ref().is_some_and(|dns| *dns != DnsConfig::default())),
+        ("isolation", spec.isolation != Isolation::Default),
+        ("sysctl", !spec.sysctls.is_empty()),
+        ("cap-add", !spec.capability_add.is_empty()),
+        ("cap-drop", !spec.capability_drop.is_empty()),
+        ("credential-spec", privileges.credential_spec.is_some()),
+        ("selinux", privileges.selinux.is_some_and(|context| context != SelinuxContext::default())),
+        ("seccomp", matches!(privileges.seccomp, Some(Seccomp::Custom(_)))),
+        ("memory-swap", resources.swap_bytes.is_some_and(|bytes| bytes != 0)),
+        ("memory-swappiness", resources.memory_swappiness.is_some_and(|value| value != -1)),
+    ];
+    if let Some((field, _)) = container_only.iter().find(|(_, is_set)| *is_set) {
+        let message = format!("{field} needs a container, and the image host runs a plain process");
+        return Err(invalid(message, "leave it out: a process has the files, network and host name of its node"));
+    }
+    let Some(driver) = &task.log_driver else { return Ok(()) };
+    let message = || format!("log-driver {:.80} is not available to a process", driver.name);
+    demand(
+        ["", "json-file", "local", "none"].contains(&driver.name.as_str()),
+        message,
+        "use local, json-file or none",
+    )?;
+    let unknown = driver.options.keys().find(|option| !["max-size", "max-file"].contains(&option.as_str()));
+    let message = || format!("log-opt {:.80} is not available to a process", unknown.map_or("", String::as_str));
+    demand(unknown.is_none(), message, "the options are max-size and max-file")
+}

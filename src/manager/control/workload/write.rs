@@ -1,0 +1,301 @@
+//! Writes of services, and the settings and templates that only services need.
+
+use super::super::write::{No, attempt_id, cluster_id, expect_version, object_id, resolve};
+use super::super::{encode, refusal, validate as validate_data};
+use super::validate;
+use crate::allocator::allocate_ports;
+use crate::net::requests::Step;
+use crate::orchestrator::record::Record;
+use crate::orchestrator::update;
+use crate::store::State;
+use crate::template;
+use crate::types::api::Answer;
+use crate::types::object::{
+    Annotations, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
+};
+use crate::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
+use crate::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL};
+use crate::types::{
+    Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
+};
+
+/// Decides on one attempt of a write. `outdated` names the managers that have not shown the workload level.
+pub(crate) fn decide<W>(
+    state: &State,
+    request: &WorkloadWriteRequest,
+    attempt: u32,
+    now_ms: u64,
+    outdated: impl FnOnce() -> Vec<NodeId>,
+) -> Step<W> {
+    let id = attempt_id(request.change, attempt);
+    if let Some(outcome) = state.remembered(id) {
+        return ended(state, request, None, &outcome);
+    }
+    if !state.covers(request.after) {
+        return Step::Refuse(refusal::forgotten());
+    }
+    if state.feature_level() < WORKLOAD_LEVEL {
+        return Step::RefuseIfConfirmed(not_upgraded(state, &outdated()));
+    }
+    match operations(state, request, now_ms) {
+        Ok(operations) => {
+            Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
+        }
+        Err(No::Never(status)) => Step::Refuse(status),
+        Err(No::Now(status)) => Step::RefuseIfConfirmed(status),
+    }
+}
+
+/// The answer to a write whose attempt ended so. `object` is the one that it wrote, if that is known.
+pub(crate) fn ended<W>(
+    state: &State,
+    request: &WorkloadWriteRequest,
+    object: Option<ObjectId>,
+    outcome: &Outcome,
+) -> Step<W> {
+    match outcome {
+        Outcome::Committed(revision) => {
+            let object = object.filter(|_| !matches!(request.write, WorkloadWrite::RebalanceService { .. }));
+            let id = object.unwrap_or_else(|| subject(state, request, *revision));
+            Step::Answer(encode(&Answer::Written { id, revision: *revision }))
+        }
+        Outcome::Refused(refused @ (Refusal::Invalid(_) | Refusal::Exists { .. })) => {
+            Step::Refuse(refusal::other(refused))
+        }
+        // Another write came between. The next attempt sees it, and names the conflict if there still is one.
+        Outcome::Refused(_) => Step::Rebuild,
+        Outcome::Forgotten => Step::Refuse(refusal::forgotten()),
+    }
+}
+
+/// The object that a write was about, or 0 if it is gone.
+fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) -> ObjectId {
+    use WorkloadWrite::*;
+    match &request.write {
+        CreateService(_) => object_id(request.change, Kind::Service),
+        CreateSecret(_) => object_id(request.change, Kind::Secret),
+        CreateConfig(_) => object_id(request.change, Kind::Config),
+        UpdateCluster { .. } => cluster_id(state).unwrap_or_default(),
+        RemoveService { .. } => ObjectId(0),
+        UpdateService { service, .. } | ScaleService { service, .. } | RollbackService { service } => {
+            let found = state.resolve(Kind::Service, service).ok();
+            found.filter(|it| it.object.meta().version >= revision).map_or(ObjectId(0), |it| it.object.id())
+        }
+        RebalanceService { service, .. } => {
+            state.resolve(Kind::Service, service).map_or(ObjectId(0), |it| it.object.id())
+        }
+    }
+}
+
+fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Result<Vec<Operation>, No> {
+    match &request.write {
+        WorkloadWrite::CreateService(spec) => create(state, object_id(request.change, Kind::Service), spec, now_ms),
+        WorkloadWrite::UpdateService { service, spec, if_version } => {
+            let old = find(state, service, *if_version)?;
+            let spec = updated_spec(state, old, spec)?;
+            rewrite(state, old, update::begin(state, old, spec, true, now_ms))
+        }
+        WorkloadWrite::ScaleService { service, replicas } => {
+            let old = find(state, service, None)?;
+            let spec = ServiceSpec { mode: scaled(old.spec.mode, *replicas).map_err(No::Now)?, ..old.spec.clone() };
+            rewrite(state, old, update::begin(state, old, spec, false, now_ms))
+        }
+        WorkloadWrite::RollbackService { service } => {
+            let old = find(state, service, None)?;
+            rewrite(state, old, update::roll_back(state, old, now_ms))
+        }
+        WorkloadWrite::RebalanceService { service, tasks } => {
+            Ok(mark_to_move(state, find(state, service, None)?, tasks))
+        }
+        WorkloadWrite::RemoveService { service, if_version } => {
+            let id = find(state, service, *if_version)?.id;
+            Ok(vec![Operation::Remove { kind: Kind::Service, id, version: *if_version }])
+        }
+        WorkloadWrite::CreateSecret(spec) => {
+            validate_data::secret_data(&spec.data.0)?;
+            check_file(Kind::Secret, &spec.annotations, spec.templating.as_ref(), &spec.data.0)?;
+            if spec.driver.is_some() {
+                return Err(No::Never(Status::new(Code::InvalidArgument, "secret drivers are not supported")));
+            }
+            let id = object_id(request.change, Kind::Secret);
+            create_named(state, Secret { id, meta: Meta::default(), spec: (**spec).clone(), internal: false }.into())
+        }
+        WorkloadWrite::CreateConfig(spec) => {
+            validate_data::config_data(&spec.data)?;
+            check_file(Kind::Config, &spec.annotations, spec.templating.as_deref(), &spec.data)?;
+            let id = object_id(request.change, Kind::Config);
+            create_named(state, Config { id, meta: Meta::default(), spec: (**spec).clone() }.into())
+        }
+        WorkloadWrite::UpdateCluster { heartbeat_period_ms, task_history_limit, if_version } => {
+            heartbeat_period_ms.map_or(Ok(()), validate::heartbeat)?;
+            let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
+            expect_version(&stored, "default", *if_version)?;
+            let mut object = stored.object.clone();
+            if let Object::Cluster(cluster) = &mut object {
+                let spec = &mut cluster.spec;
+                spec.heartbeat_period_ms = heartbeat_period_ms.unwrap_or(spec.heartbeat_period_ms);
+                spec.task_history_retention_limit = task_history_limit.unwrap_or(spec.task_history_retention_limit);
+            }
+            Ok(vec![Operation::Update(object)])
+        }
+    }
+}
+
+fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, No> {
+    let spec = checked_spec(state, spec)?;
+    let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution: Some(Timestamp(now_ms)) });
+    let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
+    check_name_is_free(state, Kind::Service, &service.spec.annotations.name)?;
+    check_task_limit(state, None, &service)?;
+    let mut operations = update::require_files(state, &service).map_err(No::Now)?;
+    operations.extend(allocate_ports(state, &mut service).map_err(No::Now)?);
+    operations.push(Operation::Create(service.into()));
+    Ok(operations)
+}
+
+fn rewrite(state: &State, old: &Service, new: Result<(Service, Vec<Operation>), Status>) -> Result<Vec<Operation>, No> {
+    let (service, mut operations) = new.map_err(No::Now)?;
+    check_task_limit(state, Some(old), &service)?;
+    operations.push(Operation::Update(service.into()));
+    Ok(operations)
+}
+
+fn find<'a>(state: &'a State, reference: &str, if_version: Option<Revision>) -> Result<&'a Service, No> {
+    let stored = resolve(state, Kind::Service, reference)?;
+    expect_version(&stored, reference, if_version)?;
+    state.service(stored.object.id()).ok_or_else(|| No::Now(refusal::not_found(Kind::Service, reference)))
+}
+
+/// A valid spec in which secrets and configs have their ids.
+fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, No> {
+    let mut spec = spec.clone();
+    // They are the allocator's, and come back with a spec that was read.
+    spec.annotations.indices.clear();
+    validate::service(&spec)?;
+    if let Runtime::Container(container) = &mut spec.task.runtime {
+        let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_id, &it.secret_name));
+        let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_id, &it.config_name));
+        for (kind, id, name) in secrets.chain(configs).filter(|(_, id, _)| **id == ObjectId(0)) {
+            *id = state.by_name(kind, name).map_or(ObjectId(0), |stored| stored.object.id());
+        }
+    }
+    let mut networks = spec.networks.iter().chain(&spec.task.networks).map(|network| network.target);
+    match networks.find(|id| state.get(Kind::Network, *id).is_none()) {
+        Some(id) => Err(No::Now(Status::new(Code::InvalidArgument, format!("network not found: {id}")))),
+        None => Ok(spec),
+    }
+}
+
+fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<ServiceSpec, No> {
+    let mut spec = checked_spec(state, spec)?;
+    let unchangeable = |what: &str| {
+        let status = Status::new(Code::InvalidArgument, format!("the {what} of a service cannot be changed"));
+        Err(No::Now(status.with_hint("create another service, and remove this one")))
+    };
+    if spec.annotations.name != old.spec.annotations.name {
+        return unchangeable("name");
+    }
+    if std::mem::discriminant(&spec.mode) != std::mem::discriminant(&old.spec.mode) {
+        return unchangeable("mode");
+    }
+    // Reads do not show the credentials, so a spec that was read and edited has none.
+    if let (Runtime::Container(new), Some(old)) = (&mut spec.task.runtime, old.spec.task.container())
+        && new.registry_auth.0.is_empty()
+    {
+        new.registry_auth = old.registry_auth.clone();
+    }
+    Ok(spec)
+}
+
+fn scaled(mode: ServiceMode, replicas: u64) -> Result<ServiceMode, Status> {
+    match mode {
+        ServiceMode::Replicated { .. } => Ok(ServiceMode::Replicated { replicas }),
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            let max_concurrent = if max_concurrent == total_completions { replicas } else { max_concurrent };
+            Ok(ServiceMode::ReplicatedJob { max_concurrent, total_completions: replicas })
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            Err(Status::new(Code::InvalidArgument, format!("a {} service has no replicas to scale", mode.name()))
+                .with_hint("it runs on every node that suits it: change its constraints with `skep service update`"))
+        }
+    }
+}
+
+/// A task that has ended or moved meanwhile is passed over.
+fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Operation> {
+    let is_movable = matches!(service.spec.mode, ServiceMode::Replicated { .. });
+    let tasks = tasks.iter().filter_map(|id| state.task(*id));
+    let marked =
+        tasks.filter(|task| is_movable && task.service_id == Some(service.id) && task.is_wanted()).map(|task| {
+            let mut task = task.clone();
+            task.annotations.labels = Record { must_move: true, ..Record::of(&task) }.labels();
+            Operation::Update(task.into())
+        });
+    let exists = Operation::Require { kind: Kind::Service, id: service.id, expect: crate::types::Expect::Present };
+    std::iter::once(exists).chain(marked).collect()
+}
+
+/// A write that asks for no more tasks than before is always allowed.
+fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Result<(), No> {
+    let desired = |service: &Service| match service.spec.mode {
+        ServiceMode::Replicated { replicas } | ServiceMode::ReplicatedJob { total_completions: replicas, .. } => {
+            replicas
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => state.count(Kind::Node) as u64,
+    };
+    if desired(new) <= old.map_or(0, desired) {
+        return Ok(());
+    }
+    let others = state.services().filter(|service| service.id != new.id).map(desired).fold(0, u64::saturating_add);
+    if others.saturating_add(desired(new)) <= MAX_DESIRED_TASKS {
+        return Ok(());
+    }
+    let message = format!(
+        "replicas: {} tasks beside the {others} of other services exceed the swarm's limit of {MAX_DESIRED_TASKS}",
+        desired(new)
+    );
+    Err(No::Now(Status::new(Code::InvalidArgument, message).with_hint("ask for fewer, or scale other services down")))
+}
+
+fn check_file(kind: Kind, annotations: &Annotations, templating: Option<&Driver>, data: &[u8]) -> Result<(), Status> {
+    validate_data::data_name(kind, &annotations.name)?;
+    validate_data::attributes([&annotations.labels, &annotations.indices])?;
+    let invalid = |message: String, hint: &str| Status::new(Code::InvalidArgument, message).with_hint(hint);
+    match templating {
+        None => Ok(()),
+        Some(driver) if driver.name != "golang" => {
+            Err(invalid(format!("template driver {:.80} is unknown", driver.name), "use `--template-driver golang`"))
+        }
+        Some(_) => template::check(data).map_err(|error| {
+            // The parser's message may quote the data.
+            let why = if kind == Kind::Secret { format!("line {}", error.line) } else { error.to_string() };
+            invalid(format!("the template is broken: {why}"), "correct it, or leave out --template-driver")
+        }),
+    }
+}
+
+fn create_named(state: &State, object: Object) -> Result<Vec<Operation>, No> {
+    check_name_is_free(state, object.kind(), object.name().unwrap_or_default())?;
+    Ok(vec![Operation::Create(object)])
+}
+
+fn check_name_is_free(state: &State, kind: Kind, name: &str) -> Result<(), No> {
+    state
+        .by_name(kind, name)
+        .map_or(Ok(()), |holder| Err(No::Now(refusal::already_exists(kind, name, holder.object.id()))))
+}
+
+fn not_upgraded(state: &State, outdated: &[NodeId]) -> Status {
+    if outdated.is_empty() {
+        return Status::new(Code::Unavailable, "the swarm is raising its feature level")
+            .with_hint("try again in a moment");
+    }
+    let names: Vec<String> = outdated.iter().map(|id| refusal::name(state, Kind::Node, (*id).into())).collect();
+    let message = format!(
+        "services need this version of skep on every manager; not upgraded or not reached: {}",
+        names.join(", ")
+    );
+    Status::new(Code::FailedPrecondition, message).with_hint(
+        "upgrade and start these managers one at a time, or remove one that is gone: `skep node rm --force NODE`",
+    )
+}

@@ -1,0 +1,170 @@
+//! Runs the controllers of one term. The daemon and the simulator share it.
+
+use bytes::Bytes;
+
+use super::{Batch, Changed, Controller};
+use crate::codec::{digest128, envelope};
+use crate::store::{Cursor, State, Store};
+use crate::term::Ended;
+use crate::types::workload::WORKLOAD_LEVEL;
+use crate::types::workload::change::TaskChange;
+use crate::types::{Change, ChangeId, Revision, Term, Timestamp};
+
+/// Shows store events to the controllers and turns their batches into log entries.
+pub struct Machine {
+    term: Term,
+    /// Random for the term, so that nobody can guess the id of a change or of a task.
+    salt: u128,
+    loops: Vec<Loop>,
+    /// The events up to here have been shown; `None` before the first step.
+    cursor: Option<Cursor>,
+    next_token: u64,
+    /// The wall clock at the last step.
+    last_ms: u64,
+}
+
+/// A log entry to propose. Its outcome goes to [`Machine::ended`].
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    pub token: u64,
+    pub command: Bytes,
+}
+
+struct Loop {
+    controller: Box<dyn Controller>,
+    phase: Phase,
+    /// Nothing is proposed before this time.
+    paused_until_ms: u64,
+    /// Changes in a row that were not committed.
+    failures: u32,
+}
+
+enum Phase {
+    /// May reconcile once the state has this revision.
+    Idle(Revision),
+    /// `in_doubt`: an earlier attempt may have been committed.
+    Proposed { proposal: Proposal, in_doubt: bool },
+    /// The outcome of this command is not known.
+    InDoubt(Bytes),
+}
+
+impl Machine {
+    /// `first_token` and its successors name the proposals; no two terms of a process may share one.
+    pub fn new(term: Term, first_token: u64, salt: u128, controllers: Vec<Box<dyn Controller>>) -> Self {
+        let idle = |controller| Loop { controller, phase: Phase::Idle(Revision(0)), paused_until_ms: 0, failures: 0 };
+        Self {
+            term,
+            salt,
+            loops: controllers.into_iter().map(idle).collect(),
+            cursor: None,
+            next_token: first_token,
+            last_ms: 0,
+        }
+    }
+
+    pub const fn next_token(&self) -> u64 {
+        self.next_token
+    }
+
+    /// When to step although the store has not moved and no outcome has come, by the wall clock.
+    pub fn next_deadline(&self) -> Option<u64> {
+        let deadline = |it: &Loop| match it.phase {
+            Phase::Idle(_) => it.controller.next_deadline().map(|at_ms| at_ms.max(it.paused_until_ms)),
+            Phase::Proposed { .. } => None,
+            Phase::InDoubt(_) => Some(it.paused_until_ms),
+        };
+        self.loops.iter().filter_map(deadline).min()
+    }
+
+    /// Takes the store's new events and returns what to propose.
+    pub fn step(&mut self, now_ms: u64, store: &Store) -> Vec<Proposal> {
+        if now_ms.saturating_add(CLOCK_SET_MS) < std::mem::replace(&mut self.last_ms, now_ms) {
+            // The clock was set back, so every timer is wrong.
+            self.cursor = None;
+            self.loops.iter_mut().for_each(|it| it.paused_until_ms = 0);
+        }
+        let state = self.catch_up(store);
+        (0..self.loops.len()).filter_map(|index| self.propose(index, now_ms, &state)).collect()
+    }
+
+    /// A proposal ended. An unknown token belongs to a former term.
+    pub fn ended(&mut self, now_ms: u64, token: u64, result: &Ended) {
+        let has_token =
+            |it: &&mut Loop| matches!(&it.phase, Phase::Proposed { proposal, .. } if proposal.token == token);
+        let Some(it) = self.loops.iter_mut().find(has_token) else { return };
+        let Phase::Proposed { proposal, in_doubt } = std::mem::replace(&mut it.phase, Phase::Idle(Revision(0))) else {
+            return;
+        };
+        match result {
+            Ended::Committed(revision) => {
+                (it.phase, it.failures) = (Phase::Idle(*revision), 0);
+                return;
+            }
+            Ended::Uncertain => it.phase = Phase::InDoubt(proposal.command),
+            Ended::Declined(_) if in_doubt => it.phase = Phase::InDoubt(proposal.command),
+            Ended::Declined(_) | Ended::Refused(_) | Ended::Done => it.controller.retry(),
+        }
+        // A first refusal is an ordinary conflict with a user's write.
+        it.paused_until_ms = now_ms + ((1 << it.failures.min(10)) - 1).min(LONGEST_PAUSE_MS);
+        it.failures += 1;
+    }
+
+    /// Returns the present state, after showing the controllers exactly the events that lead to it.
+    fn catch_up(&mut self, store: &Store) -> State {
+        let (state, at_state) = store.view_and_watch();
+        let is_shown = self.cursor.replace(at_state).is_some_and(|cursor| self.show_events(store, cursor, &state));
+        if !is_shown {
+            self.loops.iter_mut().for_each(|it| it.controller.rebuild(&state));
+        }
+        state
+    }
+
+    /// False if the watch ring no longer has all events.
+    fn show_events(&mut self, store: &Store, mut cursor: Cursor, state: &State) -> bool {
+        while cursor.seen() < state.revision() {
+            let behind = usize::try_from(state.revision().0 - cursor.seen().0).unwrap_or(usize::MAX);
+            let batches = store.poll(&mut cursor, behind.min(EVENT_BATCHES)).unwrap_or_default();
+            if batches.is_empty() {
+                return false;
+            }
+            for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
+                self.loops.iter_mut().for_each(|it| it.controller.changed(state, change));
+            }
+        }
+        true
+    }
+
+    fn propose(&mut self, index: usize, now_ms: u64, state: &State) -> Option<Proposal> {
+        let (token, it) = (self.next_token, &mut self.loops[index]);
+        if now_ms < it.paused_until_ms {
+            return None;
+        }
+        let (command, in_doubt) = match &it.phase {
+            Phase::InDoubt(command) => (command.clone(), true),
+            Phase::Idle(revision) if *revision <= state.revision() => {
+                it.controller.next_deadline().filter(|at_ms| *at_ms <= now_ms)?;
+                let seed = digest128(&[&self.salt.to_le_bytes(), &token.to_le_bytes()]);
+                let mut batch = Batch { seed, ..Batch::default() };
+                it.controller.reconcile(now_ms, state, &mut batch);
+                // An older manager would stop at the entry. Below that level no service can have been created.
+                if batch.is_empty() || state.feature_level() < WORKLOAD_LEVEL {
+                    return None;
+                }
+                let (id, after, time, term) = (ChangeId(seed), state.revision(), Timestamp(now_ms), Some(self.term));
+                let change = Change { id, after, time, term, operations: batch.objects };
+                (envelope::encode_v2(&TaskChange { change, tasks: batch.tasks }).into(), false)
+            }
+            Phase::Idle(_) | Phase::Proposed { .. } => return None,
+        };
+        self.next_token += 1;
+        let proposal = Proposal { token, command };
+        it.phase = Phase::Proposed { proposal: proposal.clone(), in_doubt };
+        Some(proposal)
+    }
+}
+
+/// Changes that are read under one lock of the store.
+const EVENT_BATCHES: usize = 256;
+const LONGEST_PAUSE_MS: u64 = 1000;
+/// A wall clock that went back by more than this was set.
+const CLOCK_SET_MS: u64 = 1000;

@@ -1,0 +1,201 @@
+//! The leader's loops over services and tasks, and the machine that runs them for one term.
+//!
+//! A [`Controller`] compares what should be with what is and writes the difference. It hears of every store event and marks
+//! keys dirty, so its work follows what changed and not the size of the swarm.
+//!
+//! What a controller may rely on:
+//!
+//! - It has one change under way at most. The state of its next [`Controller::reconcile`] includes that change, so it needs no
+//!   record of what it has asked for. Whatever becomes dirty meanwhile goes into one batch.
+//! - That state is exactly the result of the events that it has been shown.
+//! - A change whose outcome is unknown is proposed again under the same id until the outcome is known.
+//! - Its changes carry the term, so a deposed leader writes nothing.
+//!
+//! Not here: the thread and the clock (`node::controllers`), and the controllers (`scheduler`, `orchestrator`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::codec::envelope;
+use crate::store::{Event, State};
+use crate::types::api::Action;
+use crate::types::object::{Node, Service, Task};
+use crate::types::workload::change::{TaskEdit, TaskOperation};
+use crate::types::{Object, ObjectId, Operation};
+
+mod machine;
+
+pub use machine::{Machine, Proposal};
+
+/// A function of its events: no clock, no I/O, no randomness.
+pub trait Controller: Send {
+    /// Forgets everything and marks all of `state` dirty. Called first, and whenever events were missed.
+    fn rebuild(&mut self, state: &State);
+
+    /// Takes one event. `state` includes it, and perhaps later events that follow before the next `reconcile`.
+    fn changed(&mut self, state: &State, change: Changed<'_>);
+
+    /// Adds the operations of dirty keys to `batch` until it is full. `now_ms` is the wall clock.
+    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch);
+
+    /// The last batch was not committed: its keys are dirty again.
+    fn retry(&mut self);
+
+    /// When `reconcile` has work, by the wall clock: `Some(0)` is at once, and `None` not before the next event.
+    fn next_deadline(&self) -> Option<u64>;
+}
+
+/// An object before and after an event; `None` where it does not exist.
+#[derive(Clone, Copy, Debug)]
+pub enum Changed<'a> {
+    Task { old: Option<&'a Task>, new: Option<&'a Task> },
+    Service { old: Option<&'a Service>, new: Option<&'a Service> },
+    Node { old: Option<&'a Node>, new: Option<&'a Node> },
+    Cluster,
+}
+
+impl<'a> Changed<'a> {
+    /// `None` for the kinds that workloads do not depend on.
+    pub fn of(event: &'a Event) -> Option<Self> {
+        let (old, new) = match event.action {
+            Action::Remove => (Some(&event.object.object), None),
+            Action::Create | Action::Update => (event.old.as_ref().map(|old| &old.object), Some(&event.object.object)),
+        };
+        macro_rules! both {
+            ($kind:ident) => {{
+                let typed = |object: &'a Object| if let Object::$kind(inner) = object { Some(&**inner) } else { None };
+                Self::$kind { old: old.and_then(typed), new: new.and_then(typed) }
+            }};
+        }
+        Some(match &event.object.object {
+            Object::Task(_) => both!(Task),
+            Object::Service(_) => both!(Service),
+            Object::Node(_) => both!(Node),
+            Object::Cluster(_) => Self::Cluster,
+            _ => return None,
+        })
+    }
+}
+
+/// The operations of one change.
+#[derive(Debug, Default)]
+pub struct Batch {
+    objects: Vec<Operation>,
+    tasks: Vec<TaskOperation>,
+    /// The size of the objects that it writes, about.
+    bytes: usize,
+    /// Ids of new objects derive from this.
+    seed: u128,
+}
+
+impl Batch {
+    /// Whether nothing more should be added. What belongs together may still be completed.
+    pub const fn is_full(&self) -> bool {
+        self.bytes >= BATCH_BYTES
+    }
+
+    /// The id for the next object that it creates.
+    pub fn new_id(&self) -> ObjectId {
+        ObjectId(crate::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))
+    }
+
+    /// Adds an operation on an object. These are applied before all edits of tasks.
+    pub fn push(&mut self, operation: Operation) {
+        self.bytes += envelope::encoded_len(&operation);
+        self.objects.push(operation);
+    }
+
+    pub fn edit(&mut self, task: &Task, edit: TaskEdit) {
+        self.bytes += envelope::encoded_len(task) + envelope::encoded_len(&edit);
+        self.tasks.push(TaskOperation { task: task.id, edit });
+    }
+
+    const fn is_empty(&self) -> bool {
+        self.objects.is_empty() && self.tasks.is_empty()
+    }
+}
+
+/// An edit counts three times its task in the watch ring. The batches of all controllers together must fit the smallest
+/// ring, 2 MiB, or they would end the watches of clients.
+const BATCH_BYTES: usize = 128 << 10;
+
+/// Keys that need a look, now or at a time.
+#[derive(Debug)]
+pub struct Dirty<K> {
+    marked: BTreeSet<K>,
+    /// The key that was taken last. The next one follows it, so that a busy key does not starve the others.
+    last: Option<K>,
+    /// The keys of the batch under way.
+    taken: Vec<K>,
+    timers: BTreeSet<(u64, K)>,
+    timer_of: BTreeMap<K, u64>,
+}
+
+impl<K> Default for Dirty<K> {
+    fn default() -> Self {
+        Self {
+            marked: BTreeSet::new(),
+            last: None,
+            taken: Vec::new(),
+            timers: BTreeSet::new(),
+            timer_of: BTreeMap::new(),
+        }
+    }
+}
+
+impl<K: Copy + Ord> Dirty<K> {
+    pub fn mark(&mut self, key: K) {
+        self.marked.insert(key);
+    }
+
+    /// Replaces the time at which `key` becomes dirty by itself.
+    pub fn mark_at(&mut self, key: K, at_ms: Option<u64>) {
+        if let Some(former) = self.timer_of.remove(&key) {
+            self.timers.remove(&(former, key));
+        }
+        if let Some(at_ms) = at_ms {
+            self.timer_of.insert(key, at_ms);
+            self.timers.insert((at_ms, key));
+        }
+    }
+
+    /// Calls `reconcile` for dirty keys until `batch` is full. A key during which it became full stays dirty.
+    pub fn drain(&mut self, now_ms: u64, batch: &mut Batch, mut reconcile: impl FnMut(K, &mut Batch) -> Option<u64>) {
+        self.taken.clear();
+        while let Some(&(_, key)) = self.timers.first().filter(|(at_ms, _)| *at_ms <= now_ms) {
+            self.mark_at(key, None);
+            self.mark(key);
+        }
+        while !batch.is_full()
+            && let Some(key) = self.next()
+        {
+            self.last = Some(key);
+            self.taken.push(key);
+            let again_at_ms = reconcile(key, batch);
+            self.mark_at(key, again_at_ms);
+            if !batch.is_full() {
+                self.marked.remove(&key);
+            }
+        }
+    }
+
+    /// See [`Controller::retry`].
+    pub fn retry(&mut self) {
+        self.marked.extend(self.taken.drain(..));
+    }
+
+    /// See [`Controller::next_deadline`].
+    pub fn next_deadline(&self) -> Option<u64> {
+        if self.marked.is_empty() { self.timers.first().map(|(at_ms, _)| *at_ms) } else { Some(0) }
+    }
+
+    fn next(&self) -> Option<K> {
+        let after = self.last.and_then(|last| self.marked.range(last..).find(|key| **key != last));
+        after.or(self.marked.first()).copied()
+    }
+}
+
+impl<K: Copy + Ord> Extend<K> for Dirty<K> {
+    fn extend<I: IntoIterator<Item = K>>(&mut self, keys: I) {
+        self.marked.extend(keys);
+    }
+}

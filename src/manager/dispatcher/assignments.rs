@@ -1,0 +1,304 @@
+//! Streams each node its tasks, their secrets and configs, and the routes of published ports.
+//!
+//! Any manager serves a stream from its own store, after a linearizable read. Store events only mark what is dirty for each
+//! stream. The records are made from the present state when the receiver has credit, so a slow node costs one set of ids
+//! and gets the newest facts. A node gets only the secrets and configs of its own tasks that have yet to start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+
+use super::routes::routes_of;
+use crate::codec::envelope;
+use crate::controller::Changed;
+use crate::store::{Cursor, State, Store};
+use crate::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
+use crate::types::workload::Route;
+use crate::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
+use crate::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
+
+/// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
+#[derive(Debug)]
+pub struct Assignments<K> {
+    /// The events up to here have been routed; `None` while there is no stream.
+    cursor: Option<Cursor>,
+    streams: BTreeMap<K, Stream>,
+    /// The streams of each node, oldest first.
+    by_node: BTreeMap<NodeId, Vec<K>>,
+    /// The routes of each service that has any, as the streams send them.
+    routes: BTreeMap<ObjectId, Arc<Vec<Route>>>,
+    /// Streams that have become worth a pull.
+    woken: BTreeSet<K>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    node: NodeId,
+    sent: BTreeMap<ObjectId, Sent>,
+    dirty_tasks: BTreeSet<ObjectId>,
+    dirty_routes: BTreeSet<ObjectId>,
+    /// For each secret or config that the node holds, how many tasks need it.
+    files: BTreeMap<ObjectId, usize>,
+    heartbeat_ms: Option<u64>,
+    is_synced: bool,
+    /// Records that wait for credit.
+    outbox: BytesMut,
+}
+
+#[derive(Debug)]
+struct Sent {
+    progress: (TaskState, TaskState, Timestamp),
+    files: Vec<ObjectId>,
+}
+
+impl<K> Default for Assignments<K> {
+    fn default() -> Self {
+        Self {
+            cursor: None,
+            streams: BTreeMap::new(),
+            by_node: BTreeMap::new(),
+            routes: BTreeMap::new(),
+            woken: BTreeSet::new(),
+        }
+    }
+}
+
+impl<K: Copy + Ord> Assignments<K> {
+    pub fn is_empty(&self) -> bool {
+        self.streams.is_empty()
+    }
+
+    /// Begins a stream with everything that the store has for the node.
+    pub fn open(&mut self, key: K, node: NodeId, store: &Store) {
+        self.route_events(store);
+        let (state, cursor) = store.view_and_watch();
+        if self.cursor.is_none() {
+            self.cursor = Some(cursor);
+            self.refresh_routes(&state, state.services().map(|service| service.id).collect());
+        }
+        let stream = Stream {
+            node,
+            sent: BTreeMap::new(),
+            dirty_tasks: state.tasks(Selector::Node(node.into())).map(|task| task.id).collect(),
+            dirty_routes: self.routes.keys().copied().collect(),
+            files: BTreeMap::new(),
+            heartbeat_ms: None,
+            is_synced: false,
+            outbox: BytesMut::new(),
+        };
+        self.streams.insert(key, stream);
+        self.by_node.entry(node).or_default().push(key);
+    }
+
+    pub fn close(&mut self, key: K) {
+        let Some(stream) = self.streams.remove(&key) else { return };
+        let keys = self.by_node.entry(stream.node).or_default();
+        keys.retain(|other| *other != key);
+        if keys.is_empty() {
+            self.by_node.remove(&stream.node);
+        }
+        if self.streams.is_empty() {
+            *self = Self::default();
+        }
+    }
+
+    /// Marks what the store's new events have made dirty.
+    pub fn route_events(&mut self, store: &Store) {
+        let Some(mut cursor) = self.cursor.filter(|cursor| cursor.seen() != store.revision()) else { return };
+        let mut services = BTreeSet::new();
+        loop {
+            match store.poll(&mut cursor, EVENT_BATCHES) {
+                Ok(batches) if batches.is_empty() => break,
+                Ok(batches) => {
+                    let changes = batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of);
+                    changes.for_each(|change| self.route(change, &mut services));
+                }
+                Err(_) => return self.mark_everything(store),
+            }
+        }
+        self.cursor = Some(cursor);
+        if !services.is_empty() {
+            self.refresh_routes(&store.snapshot(), services);
+        }
+    }
+
+    /// The streams that have something new since the last call.
+    pub fn take_woken(&mut self) -> BTreeSet<K> {
+        std::mem::take(&mut self.woken)
+    }
+
+    /// Queues a record on the node's newest stream. False if it has none here, or does not read it.
+    pub fn send(&mut self, node: NodeId, record: &Assignment) -> bool {
+        let Some(key) = self.by_node.get(&node).and_then(|keys| keys.last()) else { return false };
+        let Some(stream) = self.streams.get_mut(key).filter(|stream| stream.outbox.len() < MAX_OUTBOX_BYTES) else {
+            return false;
+        };
+        stream.push(record);
+        self.woken.insert(*key);
+        true
+    }
+
+    /// The next bytes of a stream, at most `room`; `None` if there is nothing to send.
+    pub fn pull(&mut self, key: K, state: &State, room: usize) -> Option<Bytes> {
+        let stream = self.streams.get_mut(&key)?;
+        stream.fill(state, &self.routes);
+        let part = stream.outbox.split_to(stream.outbox.len().min(room).min(PART_BYTES)).freeze();
+        if stream.outbox.is_empty() {
+            // Thousands of idle streams keep no buffer.
+            stream.outbox = BytesMut::new();
+        }
+        (!part.is_empty()).then_some(part)
+    }
+
+    /// Collects in `services` those whose routes may have changed.
+    fn route(&mut self, change: Changed<'_>, services: &mut BTreeSet<ObjectId>) {
+        match change {
+            Changed::Task { old, new } => {
+                let Some(task) = new.or(old) else { return };
+                services.extend(
+                    task.service_id
+                        .filter(|id| self.routes.contains_key(id) && task.status.state >= TaskState::Running),
+                );
+                for key in task.node_id.and_then(|node| self.by_node.get(&node)).into_iter().flatten() {
+                    self.streams.entry(*key).and_modify(|stream| stream.dirty_tasks.extend([task.id]));
+                    self.woken.insert(*key);
+                }
+            }
+            Changed::Service { old, new } => {
+                services.extend(old.into_iter().chain(new).filter(|it| has_routes(it)).map(|it| it.id))
+            }
+            Changed::Node { old: Some(old), new: Some(new) } if old.status == new.status => {}
+            Changed::Node { old, .. } => services.extend(old.iter().flat_map(|_| self.routes.keys())),
+            Changed::Cluster => self.woken.extend(self.streams.keys()),
+        }
+    }
+
+    /// The watch ring has moved past the cursor.
+    fn mark_everything(&mut self, store: &Store) {
+        let (state, cursor) = store.view_and_watch();
+        self.cursor = Some(cursor);
+        for (key, stream) in &mut self.streams {
+            let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
+            stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
+            self.woken.insert(*key);
+        }
+        self.refresh_routes(
+            &state,
+            state.services().map(|service| service.id).chain(self.routes.keys().copied()).collect(),
+        );
+    }
+
+    fn refresh_routes(&mut self, state: &State, services: BTreeSet<ObjectId>) {
+        for id in services {
+            let routes = state.service(id).map(|service| routes_of(state, service)).unwrap_or_default();
+            if self.routes.get(&id).map_or(routes.is_empty(), |known| **known == routes) {
+                continue;
+            }
+            match routes.is_empty() {
+                true => self.routes.remove(&id),
+                false => self.routes.insert(id, Arc::new(routes)),
+            };
+            self.streams.values_mut().for_each(|stream| stream.dirty_routes.extend([id]));
+            self.woken.extend(self.streams.keys());
+        }
+    }
+}
+
+impl Stream {
+    /// Makes records until there is a part's worth. Routes come first: a node drops a backend before anything stops it.
+    fn fill(&mut self, state: &State, routes: &BTreeMap<ObjectId, Arc<Vec<Route>>>) {
+        let period_ms = super::presence::heartbeat(state).as_millis() as u64;
+        if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
+            self.push(&Assignment::HeartbeatPeriod { period_ms });
+        }
+        while self.outbox.len() < PART_BYTES {
+            if let Some(service) = self.dirty_routes.pop_first() {
+                let routes = routes.get(&service).map(|routes| routes.to_vec()).unwrap_or_default();
+                self.push(&Assignment::Routes { service, routes });
+            } else if let Some(id) = self.dirty_tasks.pop_first() {
+                self.sync_task(state, id);
+            } else {
+                if !std::mem::replace(&mut self.is_synced, true) {
+                    self.push(&Assignment::Synced { lineage: state.lineage(), revision: state.revision() });
+                }
+                return;
+            }
+        }
+    }
+
+    fn sync_task(&mut self, state: &State, id: ObjectId) {
+        let before = self.sent.remove(&id);
+        let Some(task) = state.task(id).filter(|task| task.status.state >= TaskState::Assigned) else {
+            if let Some(before) = before {
+                self.push(&Assignment::TaskRemoved(id));
+                self.release(before.files);
+            }
+            return;
+        };
+        let progress = (task.desired_state, task.status.state, task.status.timestamp);
+        let may_start = task.is_wanted() && task.status.state < TaskState::Starting;
+        let (is_new, is_changed) = (before.is_none(), before.as_ref().is_none_or(|before| before.progress != progress));
+        let mut files =
+            before.map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files);
+        if is_changed {
+            let (desired_state, state, timestamp) = progress;
+            let (executor, task) =
+                (task.spec.executor().to_owned(), (is_new && may_start).then(|| Box::new(task.clone())));
+            self.push(&Assignment::Task(AssignedTask { id, executor, desired_state, state, timestamp, task }));
+        }
+        if !may_start {
+            self.release(std::mem::take(&mut files));
+        }
+        self.sent.insert(id, Sent { progress, files });
+    }
+
+    /// Sends those that the node does not hold yet. One that was removed is left out, and the node rejects the task.
+    fn send_files(&mut self, state: &State, task: &Task) -> Vec<ObjectId> {
+        let Some(container) = task.spec.container() else { return Vec::new() };
+        let secrets = container.secrets.iter().map(|it| (Kind::Secret, it.secret_id));
+        let configs = container.configs.iter().map(|it| (Kind::Config, it.config_id));
+        let mut ids = Vec::new();
+        for stored in secrets.chain(configs).filter_map(|(kind, id)| state.get(kind, id)) {
+            let (id, data, is_template) = match &stored.object {
+                Object::Secret(secret) => (secret.id, &secret.spec.data.0, secret.spec.templating.is_some()),
+                Object::Config(config) => (config.id, &config.spec.data, config.spec.templating.is_some()),
+                _ => continue,
+            };
+            ids.push(id);
+            if *self.files.entry(id).and_modify(|count| *count += 1).or_insert(1) == 1 {
+                self.push(&Assignment::File(AssignedFile { id, data: Sensitive(data.clone()), is_template }));
+            }
+        }
+        ids
+    }
+
+    fn release(&mut self, files: Vec<ObjectId>) {
+        for id in files {
+            match self.files.get_mut(&id) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => {
+                    self.files.remove(&id);
+                    self.push(&Assignment::FileReleased(id));
+                }
+            }
+        }
+    }
+
+    fn push(&mut self, record: &Assignment) {
+        let bytes = envelope::encode_v2(record);
+        self.outbox
+            .put_u32_le(u32::try_from(bytes.len()).expect("a record holds one object, or the routes of one service"));
+        self.outbox.put_slice(&bytes);
+    }
+}
+
+fn has_routes(service: &Service) -> bool {
+    service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).any(|port| port.publish_mode == PublishMode::Ingress)
+}
+
+/// A part of a stream is one frame; larger records span several.
+const PART_BYTES: usize = 64 << 10;
+/// Above this, requests for logs are refused instead of queued.
+const MAX_OUTBOX_BYTES: usize = 4 << 20;
+const EVENT_BATCHES: usize = 256;

@@ -1,0 +1,42 @@
+//! Where the connections of a published port go.
+
+use crate::constraint::host;
+use crate::settings::Settings;
+use crate::store::State;
+use crate::types::Selector;
+use crate::types::object::{Node, NodeState, PortConfig, PublishMode, Service, Task, TaskState};
+use crate::types::workload::{Backend, Route};
+
+/// A route for each ingress port. Its backends are the tasks that run, are healthy, and are meant to go on.
+pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
+    let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports: Vec<&PortConfig> = ports.filter(|port| port.publish_mode == PublishMode::Ingress).collect();
+    if ports.is_empty() {
+        return Vec::new();
+    }
+    let serving =
+        state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.status.state == TaskState::Running);
+    let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
+    let reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.status.state != NodeState::Down).collect();
+    let proxy_protocol = Settings::of(&service.spec).proxy_protocol;
+    let route = |port: &PortConfig| Route {
+        service: service.id,
+        protocol: port.protocol,
+        published_port: port.published_port as u16,
+        proxy_protocol,
+        backends: reachable.iter().filter_map(|(task, node)| backend(port, task, node)).take(MAX_BACKENDS).collect(),
+    };
+    ports.into_iter().map(route).collect()
+}
+
+/// A task's status lists the port of its node that each target port was mapped to.
+fn backend(port: &PortConfig, task: &Task, node: &Node) -> Option<Backend> {
+    let is_mapping = |it: &&PortConfig| {
+        (it.protocol, it.target_port, it.publish_mode) == (port.protocol, port.target_port, port.publish_mode)
+    };
+    let mapped = u16::try_from(task.status.ports.iter().find(is_mapping)?.published_port).ok()?;
+    Some(Backend { task: task.id, node: node.id, host: host(node).to_owned(), port: mapped })
+}
+
+/// Every node gets every route whenever it changes.
+const MAX_BACKENDS: usize = 2000;

@@ -1,0 +1,96 @@
+//! What a change of a node means for its tasks, across services.
+//!
+//! Tasks that no longer fit are stopped, newest first. Tasks that nobody will ever report on are marked as orphaned, so that
+//! they can be reaped. Constraints are the orchestrator's: it sees them beside the service.
+
+use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::scheduler::{NodeLoad, holds_resources};
+use crate::store::State;
+use crate::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
+use crate::types::workload::capabilities::ExecutorState;
+use crate::types::workload::change::TaskEdit;
+use crate::types::{NodeId, Selector, Timestamp};
+
+#[derive(Debug, Default)]
+pub(super) struct Enforcer {
+    dirty: Dirty<NodeId>,
+}
+
+impl Controller for Enforcer {
+    fn rebuild(&mut self, state: &State) {
+        *self = Self::default();
+        self.dirty.extend(state.all_tasks().filter(|task| holds_resources(task)).filter_map(|task| task.node_id));
+    }
+
+    fn changed(&mut self, state: &State, change: Changed<'_>) {
+        match change {
+            Changed::Node { old, new } => self.dirty.extend(new.or(old).map(|node| node.id)),
+            Changed::Task { old, new: Some(new) } if holds_resources(new) => {
+                // The scheduler decided from a state that may be older than the node's last change.
+                let is_assignment = !old.is_some_and(holds_resources);
+                let is_down = |id: &NodeId| state.node(*id).is_none_or(|node| node.status.state == NodeState::Down);
+                self.dirty.extend(new.node_id.filter(|id| is_assignment || is_down(id)));
+            }
+            _ => {}
+        }
+    }
+
+    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+        self.dirty.drain(now_ms, batch, |node, batch| reconcile(now_ms, state, node, batch));
+    }
+
+    fn retry(&mut self) {
+        self.dirty.retry();
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.dirty.next_deadline()
+    }
+}
+
+fn reconcile(now_ms: u64, state: &State, id: NodeId, batch: &mut Batch) -> Option<u64> {
+    let mut tasks: Vec<&Task> = state.tasks(Selector::Node(id.into())).filter(|task| holds_resources(task)).collect();
+    tasks.sort_by_key(|task| task.meta.created_at);
+    let node = state.node(id);
+    let down = node.filter(|node| node.status.state == NodeState::Down);
+    let orphaned_at_ms = down.map(|node| node.meta.updated_at.0.saturating_add(ORPHAN_AFTER_MS));
+    let mut load = NodeLoad::default();
+    for task in tasks {
+        if batch.is_full() {
+            break;
+        }
+        match node {
+            None => orphan(now_ms, task, "its node was removed", batch),
+            Some(node) if node.description.executor(task.spec.executor()) == ExecutorState::Missing => {
+                orphan(now_ms, task, "its node no longer has the executor", batch);
+            }
+            // A task that is still wanted belongs to a service that waits for the node.
+            Some(_) if !task.is_wanted() && orphaned_at_ms.is_some_and(|at_ms| at_ms <= now_ms) => {
+                orphan(now_ms, task, "its node has been down for a day", batch);
+            }
+            Some(node) if task.is_wanted() && !fits(node, &mut load, task) => {
+                batch.edit(task, TaskEdit::SetDesiredState(TaskState::Shutdown));
+            }
+            Some(_) => {}
+        }
+    }
+    orphaned_at_ms.filter(|at_ms| *at_ms > now_ms)
+}
+
+/// Adds the task to `load` if the node has room for it.
+fn fits(node: &Node, load: &mut NodeLoad, task: &Task) -> bool {
+    load.claim(task, &task.assigned_generic_resources, 1);
+    let exceeds = load.exceeds(node);
+    if exceeds {
+        load.claim(task, &task.assigned_generic_resources, -1);
+    }
+    !exceeds
+}
+
+fn orphan(now_ms: u64, task: &Task, why: &str, batch: &mut Batch) {
+    let (timestamp, state, message) = (Timestamp(now_ms), TaskState::Orphaned, why.to_owned());
+    batch.edit(task, TaskEdit::SetStatus(TaskStatus { timestamp, state, message, ..TaskStatus::default() }.into()));
+}
+
+/// As in SwarmKit.
+const ORPHAN_AFTER_MS: u64 = 24 * 3_600_000;

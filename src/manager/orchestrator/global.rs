@@ -1,0 +1,30 @@
+//! The slots of a global service: one for each node that suits it.
+
+use super::plan::Plan;
+use super::update;
+use super::view::{Slot, SlotKey, View};
+use crate::types::object::{Task, TaskState};
+
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
+    let slots = plan.view.slots();
+    let mut kept = Vec::new();
+    for slot in slots.values() {
+        if !has_lost_its_node(plan.view, slot) {
+            kept.push(slot);
+        } else if !plan.is_full() {
+            plan.remove_slot(slot);
+        }
+    }
+    update::reconcile(plan, &kept);
+}
+
+pub(super) fn has_lost_its_node(view: &View<'_>, slot: &Slot<'_>) -> bool {
+    matches!(slot.key, SlotKey::Node(id) if view.state.node(id).is_none())
+}
+
+/// Whether a task of a global mode must leave its node. A paused node keeps a task that it has been given.
+pub(super) fn is_evicted(view: &View<'_>, slot: &Slot<'_>, task: &Task) -> bool {
+    let is_unsuited = view.node_of(task).is_some_and(|node| !view.suits(node));
+    let is_stranded = task.status.state < TaskState::Assigned && !view.is_open(slot);
+    view.service.spec.mode.is_global() && (view.is_drained(task) || is_unsuited || is_stranded)
+}

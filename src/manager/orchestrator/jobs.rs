@@ -1,0 +1,139 @@
+//! Jobs: slots that run until one task of the present iteration has completed.
+//!
+//! The completed task is the newest of its slot and stays so, because no successor is made for it. It is never reaped, and is
+//! the record that the slot is finished.
+
+use super::plan::Plan;
+use super::record::Record;
+use super::view::{Entry, Slot, SlotKey, View};
+use super::{global, restart};
+use crate::types::Timestamp;
+use crate::types::object::{JobStatus, ServiceMode, TaskState};
+
+/// How far a slot is in the present iteration.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Phase<'s, 'a> {
+    Unstarted,
+    /// This task runs, waits to, or is about to be replaced.
+    Active(&'s Entry<'a>),
+    Completed,
+    Failed(&'s Entry<'a>, restart::Exhausted),
+    /// The node of a global job is not available, and the job does not wait for it.
+    Skipped,
+}
+
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
+    let view = plan.view;
+    let slots = view.slots();
+    let (total, concurrent) = limits(view);
+    let (mut active, mut is_busy, mut unstarted) = (0, false, Vec::new());
+    for slot in slots.values() {
+        if plan.is_full() {
+            return;
+        }
+        is_busy |= end_former_iterations(plan, slot);
+        if global::has_lost_its_node(view, slot) || matches!(slot.key, SlotKey::Number(number) if number >= total) {
+            plan.remove_slot(slot);
+            continue;
+        }
+        match phase(view, slot) {
+            Phase::Unstarted => unstarted.push(slot.key),
+            Phase::Active(entry) => {
+                active += 1;
+                step(plan, slot, entry);
+            }
+            Phase::Completed | Phase::Failed(..) | Phase::Skipped => {
+                let given_up =
+                    slot.wanted().filter(|it| is_of_this_run(view, it) && it.task.status.state != TaskState::Complete);
+                given_up.for_each(|entry| plan.retire(entry.task));
+            }
+        }
+    }
+    // Runs do not overlap.
+    if is_busy {
+        return;
+    }
+    let empty = (0..total).map(SlotKey::Number).filter(|key| !slots.contains_key(key));
+    let mut unstarted = unstarted.into_iter().chain(empty).peekable();
+    if active == 0 && unstarted.peek().is_none() {
+        return run_again_if_due(plan);
+    }
+    for key in unstarted.take(concurrent.saturating_sub(active)) {
+        if plan.is_full() {
+            break;
+        }
+        plan.create(slots.get(&key).unwrap_or(&Slot::empty(key)), None, Record::default(), false);
+    }
+}
+
+pub(super) fn phase<'s, 'a>(view: &View<'_>, slot: &'s Slot<'a>) -> Phase<'s, 'a> {
+    let Some(newest) = slot.newest().filter(|entry| is_of_this_run(view, entry)) else {
+        return if view.is_open(slot) { Phase::Unstarted } else { Phase::Skipped };
+    };
+    let state = newest.task.status.state;
+    match restart::successor(view, newest) {
+        _ if state == TaskState::Complete => Phase::Completed,
+        _ if newest.task.is_wanted() && !state.is_terminal() || view.is_stopping(newest.task) => Phase::Active(newest),
+        Err(why) if restart::ended_by_itself(newest) || view.is_open(slot) => Phase::Failed(newest, why),
+        Ok(_) if view.is_open(slot) => Phase::Active(newest),
+        _ => Phase::Skipped,
+    }
+}
+
+/// The numbered slots, and how many slots may be active at once.
+pub(super) fn limits(view: &View<'_>) -> (u64, usize) {
+    match view.service.spec.mode {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            (total_completions, usize::try_from(max_concurrent).ok().filter(|it| *it > 0).unwrap_or(usize::MAX))
+        }
+        _ => (0, usize::MAX),
+    }
+}
+
+fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
+    let (view, task) = (plan.view, entry.task);
+    if !task.is_wanted() {
+        // Only now: once the task is unwanted, a late report can no longer complete it.
+        if let Some(record) = restart::successor(view, entry).ok().filter(|_| view.is_open(slot)) {
+            plan.create(slot, None, record, false);
+        }
+        return;
+    }
+    let must_leave = view.is_lost(task) || view.is_drained(task) || view.is_misplaced(task);
+    let has_old_placement = task.status.state < TaskState::Assigned && !view.is_current(task);
+    if task.status.state.is_terminal() || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
+        plan.retire(task);
+    } else {
+        plan.start_if_due(slot, entry);
+    }
+}
+
+/// Retires the tasks of former iterations. Returns whether one of them may still run.
+fn end_former_iterations(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
+    let (view, mut may_run) = (plan.view, false);
+    for Entry { task, .. } in slot.entries.iter().filter(|entry| !is_of_this_run(view, entry)) {
+        if task.is_wanted() {
+            plan.retire(task);
+        }
+        may_run |= task.is_wanted() || plan.view.is_stopping(task);
+    }
+    may_run
+}
+
+/// Begins the next iteration of a job that has ended. However many times of its schedule have passed, that is one run.
+fn run_again_if_due(plan: &mut Plan<'_, '_>) {
+    let view = plan.view;
+    let Some(job) = view.service.job_status else { return };
+    match view.settings.next_run_ms(job.last_execution.unwrap_or_default().0) {
+        Some(at_ms) if at_ms <= view.now_ms => {
+            let next = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(view.now_ms)) };
+            plan.service_mut().job_status = Some(next);
+        }
+        Some(at_ms) => view.look_again_at(at_ms),
+        None => {}
+    }
+}
+
+fn is_of_this_run(view: &View<'_>, entry: &Entry<'_>) -> bool {
+    entry.task.job_iteration == view.service.job_status.map(|job| job.iteration)
+}

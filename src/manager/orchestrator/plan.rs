@@ -1,0 +1,144 @@
+//! Turns the steps of a pass into operations.
+
+use super::record::Record;
+use super::view::{Entry, Slot, SlotKey, View};
+use crate::controller::Batch;
+use crate::types::object::{Annotations, Endpoint, Service, Task, TaskState, TaskStatus, UpdateState, UpdateStatus};
+use crate::types::workload::change::TaskEdit;
+use crate::types::{Expect, Kind, Operation, Timestamp};
+
+/// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
+pub(super) struct Plan<'p, 'a> {
+    pub view: &'p View<'a>,
+    batch: &'p mut Batch,
+    is_guarded: bool,
+    /// The service as the pass writes it.
+    service: Option<Service>,
+}
+
+impl<'p, 'a> Plan<'p, 'a> {
+    pub const fn new(view: &'p View<'a>, batch: &'p mut Batch) -> Self {
+        Self { view, batch, is_guarded: false, service: None }
+    }
+
+    /// Whether the pass should take no more steps. The service then stays dirty.
+    pub const fn is_full(&self) -> bool {
+        self.batch.is_full()
+    }
+
+    /// Returns when to look at the service again.
+    pub fn finish(self) -> Option<u64> {
+        if let Some(service) = self.service {
+            self.batch.push(Operation::Update(service.into()));
+        }
+        self.view.next_deadline_ms()
+    }
+
+    /// Creates the next task of a slot, from the service's spec or as a copy of `model`.
+    pub fn create(&mut self, slot: &Slot<'_>, model: Option<&Task>, mut record: Record, must_wait: bool) {
+        let (service, now) = (self.view.service, Timestamp(self.view.now_ms));
+        let (number, node_id) = match slot.key {
+            SlotKey::Number(number) => (number, None),
+            SlotKey::Node(node) => (0, Some(node)),
+        };
+        record.sequence = slot.entries.last().map_or(0, |last| last.record.sequence + 1);
+        record.is_global_job = node_id.is_some() && service.spec.mode.is_job();
+        let must_wait = must_wait || record.delay_ms > 0 || self.has_stopping_task(slot);
+        let endpoint = service.spec.endpoint.clone().map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }));
+        let spec = model.map_or(&service.spec.task, |model| &model.spec);
+        let default_log_driver = || self.view.state.cluster()?.spec.default_log_driver.clone();
+        self.guard();
+        let task = Task {
+            id: self.batch.new_id(),
+            spec: spec.clone(),
+            spec_version: model.map_or(service.spec_version, |model| model.spec_version),
+            endpoint: model.map_or(endpoint, |model| model.endpoint.clone()),
+            service_id: Some(service.id),
+            slot: number,
+            node_id,
+            annotations: Annotations { labels: record.labels(), ..Annotations::default() },
+            service_annotations: Annotations { indices: Default::default(), ..service.spec.annotations.clone() },
+            status: TaskStatus {
+                timestamp: now,
+                state: TaskState::Pending,
+                message: "waiting to be scheduled".to_owned(),
+                applied_at: Some(now),
+                ..TaskStatus::default()
+            },
+            desired_state: if must_wait { TaskState::Ready } else { self.goal() },
+            log_driver: spec.log_driver.clone().or_else(default_log_driver),
+            job_iteration: service.job_status.map(|job| job.iteration),
+            ..Task::default()
+        };
+        self.batch.push(Operation::Create(task.into()));
+    }
+
+    /// Lets a waiting task start if its delay is over and its predecessors have ended. Returns whether it did.
+    pub fn start_if_due(&mut self, slot: &Slot<'_>, entry: &Entry<'_>) -> bool {
+        let is_due = entry.task.desired_state == TaskState::Ready
+            && self.view.has_passed(entry.task.meta.created_at.0, entry.record.delay_ms)
+            && !self.has_stopping_task(slot);
+        if is_due {
+            self.edit(entry.task, TaskEdit::SetDesiredState(self.goal()));
+        }
+        is_due
+    }
+
+    /// Stops a task, and keeps it as history.
+    pub fn retire(&mut self, task: &Task) {
+        self.edit(task, TaskEdit::SetDesiredState(TaskState::Shutdown));
+    }
+
+    /// Stops and deletes all tasks of a slot.
+    pub fn remove_slot(&mut self, slot: &Slot<'_>) {
+        for entry in slot.entries.iter().filter(|entry| entry.task.desired_state < TaskState::Remove) {
+            self.edit(entry.task, TaskEdit::SetDesiredState(TaskState::Remove));
+        }
+    }
+
+    pub fn set_record(&mut self, task: &Task, record: &Record) {
+        self.edit(task, TaskEdit::SetLabels(record.labels()));
+    }
+
+    /// Sets the state of the update, and appends `note` to its message.
+    pub fn set_update_state(&mut self, state: UpdateState, note: &str) {
+        let now = Timestamp(self.view.now_ms);
+        let status = self.service_mut().update_status.get_or_insert_with(UpdateStatus::default);
+        status.state = state;
+        status.completed_at = matches!(state, UpdateState::Completed | UpdateState::RollbackCompleted).then_some(now);
+        if !status.message.contains(note) {
+            let separator = if status.message.is_empty() { "" } else { "; " };
+            status.message = format!("{}{separator}{note}", status.message);
+        }
+    }
+
+    pub fn service_mut(&mut self) -> &mut Service {
+        self.service.get_or_insert_with(|| self.view.service.clone())
+    }
+
+    /// Adds what must hold for the service to be written.
+    pub fn require(&mut self, demands: Vec<Operation>) {
+        demands.into_iter().for_each(|demand| self.batch.push(demand));
+    }
+
+    fn has_stopping_task(&self, slot: &Slot<'_>) -> bool {
+        slot.entries.iter().any(|entry| self.view.is_stopping(entry.task))
+    }
+
+    /// The desired state of a task that should start.
+    const fn goal(&self) -> TaskState {
+        if self.view.service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
+    }
+
+    fn edit(&mut self, task: &Task, edit: TaskEdit) {
+        self.guard();
+        self.batch.edit(task, edit);
+    }
+
+    fn guard(&mut self) {
+        if !std::mem::replace(&mut self.is_guarded, true) {
+            let (id, expect) = (self.view.service.id, Expect::Version(self.view.service.meta.version));
+            self.batch.push(Operation::Require { kind: Kind::Service, id, expect });
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! How far a service is, computed on reading from the same facts that the orchestrator decides from.
+
+use super::jobs::{self, Phase};
+use super::restart::{self, Exhausted};
+use super::update;
+use super::view::{Entry, Slot, SlotKey, View};
+use crate::settings::short_duration;
+use crate::store::State;
+use crate::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
+use crate::types::workload::{Convergence, ServiceSummary};
+
+/// Why a slot has no running task, or why its task is about to be replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holdup {
+    /// The scheduler has found no node for the task.
+    Unplaced,
+    /// The swarm is working on it.
+    Waiting(String),
+    /// The swarm has given up.
+    Failed(String),
+    /// The task runs, and is to be replaced or to stop.
+    Leaving(String),
+}
+
+/// The service with its counts.
+pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary {
+    let view = View::new(now_ms, state, service);
+    let slots = view.slots();
+    let (mut running, mut completed, mut up_to_date, mut occupied, mut is_settled) = (0, 0, 0, 0, true);
+    let (mut failed, mut obstacle) = (None, String::new());
+    for slot in slots.values() {
+        let serves = |task: &Task| task.status.state == TaskState::Running && !view.is_unreachable(task);
+        running += slot.wanted().filter(|entry| serves(entry.task)).count() as u64;
+        up_to_date += u64::from(slot.running().is_some_and(|task| serves(task) && view.is_current(task)));
+        is_settled &= !slot.entries.iter().any(|entry| view.is_stopping(entry.task));
+        if !is_counted(&view, slot) {
+            is_settled &= !slot.wanted().any(|entry| !entry.task.status.state.is_terminal());
+            continue;
+        }
+        occupied += 1;
+        let is_completed = service.spec.mode.is_job() && matches!(jobs::phase(&view, slot), Phase::Completed);
+        completed += u64::from(is_completed);
+        match holdup(&view, slot) {
+            Some((task, Holdup::Failed(reason))) => {
+                failed.get_or_insert_with(|| (format!("task {} {reason}", task.full_name()), task.id));
+            }
+            Some((task, holdup)) => {
+                is_settled = false;
+                if obstacle.is_empty() {
+                    obstacle = trouble(slot, task, holdup);
+                }
+            }
+            None if service.spec.mode.is_job() => is_settled &= is_completed,
+            None => is_settled &= slot.newest().is_some(),
+        }
+    }
+    let desired = match service.spec.mode {
+        ServiceMode::Replicated { replicas } | ServiceMode::ReplicatedJob { total_completions: replicas, .. } => {
+            replicas
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => occupied,
+    };
+    let is_settled = is_settled && occupied == desired;
+    let tasks = match failed {
+        // A job has failed only when its other slots have ended too.
+        Some((reason, task)) if is_settled || !service.spec.mode.is_job() => {
+            Convergence::Failed { reason, task: Some(task) }
+        }
+        _ if is_settled => Convergence::Converged,
+        _ => Convergence::Converging { obstacle: obstacle.clone() },
+    };
+    let update = update_convergence(&view, slots.values(), obstacle);
+    ServiceSummary { service: service.clone(), running, desired, completed, up_to_date, tasks, update }
+}
+
+/// Each slot that is not as it should be: the task that it is about, and why.
+pub fn holdups<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> Vec<(&'a Task, Holdup)> {
+    let view = View::new(now_ms, state, service);
+    let mut holdups = Vec::new();
+    for slot in view.slots().values() {
+        holdups.extend(is_counted(&view, slot).then(|| holdup(&view, slot)).flatten());
+        let stopping = slot.entries.iter().filter(|entry| view.is_stopping(entry.task));
+        holdups.extend(stopping.map(|entry| (entry.task, Holdup::Leaving("is stopping".to_owned()))));
+    }
+    holdups
+}
+
+/// Whether the slot is one of those that the service should fill.
+fn is_counted(view: &View<'_>, slot: &Slot<'_>) -> bool {
+    match (view.service.spec.mode, slot.key) {
+        (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number)) => number < total_completions,
+        (ServiceMode::GlobalJob, _) => !matches!(jobs::phase(view, slot), Phase::Skipped),
+        (ServiceMode::Global, _) => {
+            view.is_open(slot) || slot.running().is_some_and(|task| !super::global::is_evicted(view, slot, task))
+        }
+        _ => slot.newest().is_some(),
+    }
+}
+
+fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, Holdup)> {
+    if view.service.spec.mode.is_job() {
+        return match jobs::phase(view, slot) {
+            Phase::Active(entry) if entry.task.status.state != TaskState::Running => {
+                Some((entry.task, waiting(view, slot, entry)))
+            }
+            Phase::Failed(entry, why) => Some((entry.task, exhausted(view, entry.task, why))),
+            _ => None,
+        };
+    }
+    let live = slot.wanted().rfind(|entry| !entry.task.status.state.is_terminal());
+    let Some(entry) = live else {
+        let last = slot.newest()?;
+        return match restart::successor(view, last) {
+            _ if update::replacement_due(view, slot).is_some() => Some((last.task, waiting(view, slot, last))),
+            Ok(_) => Some((last.task, waiting(view, slot, last))),
+            Err(_) if last.task.status.state == TaskState::Complete => None,
+            Err(why) => Some((last.task, exhausted(view, last.task, why))),
+        };
+    };
+    if entry.task.status.state != TaskState::Running || view.is_unreachable(entry.task) {
+        // After a failed start-first update the old task serves, and that is no reason to wait.
+        let is_served = view.has_failed_update(entry) && slot.running().is_some() && !view.is_updating();
+        return (!is_served).then(|| (entry.task, waiting(view, slot, entry)));
+    }
+    let must_move = entry.record.must_move || view.is_drained(entry.task);
+    must_move.then(|| (entry.task, Holdup::Leaving("waits for its turn to move to another node".to_owned())))
+}
+
+/// Why a task does not run yet, or no longer.
+fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
+    let (task, status) = (entry.task, &entry.task.status);
+    let ago = |at_ms: u64| short_duration(view.now_ms.saturating_sub(at_ms));
+    let predecessor = slot.entries.iter().rev().find(|earlier| earlier.record.sequence < entry.record.sequence);
+    Holdup::Waiting(match view.node_of(task) {
+        _ if status.state.is_terminal() => format!("{}, and is about to be replaced", ending(view, task)),
+        Some(node) if view.is_unreachable(task) => {
+            format!("is on node {}, which is down for {}", node.description.hostname, ago(node.meta.updated_at.0))
+        }
+        _ if task.desired_state == TaskState::Ready => match predecessor {
+            _ if slot.entries.iter().any(|it| view.is_stopping(it.task)) => {
+                "waits for the task before it to stop".to_owned()
+            }
+            Some(last) => format!("waits for its restart delay; the task before it {}", ending(view, last.task)),
+            None => "waits for its restart delay".to_owned(),
+        },
+        _ if status.state == TaskState::Pending => return Holdup::Unplaced,
+        node => {
+            let node = node.map_or("its node", |node| &node.description.hostname);
+            format!("is {} on {node}: {}", status.state.name(), status.message)
+        }
+    })
+}
+
+fn exhausted(view: &View<'_>, task: &Task, why: Exhausted) -> Holdup {
+    let rule = match why {
+        Exhausted::Condition => "its restart condition allows no other".to_owned(),
+        Exhausted::Attempts(attempts) => format!("its {attempts} restarts are used up"),
+    };
+    Holdup::Failed(format!("{}; {rule}", ending(view, task)))
+}
+
+/// What became of a task that has ended or was given up, as a predicate.
+fn ending(view: &View<'_>, task: &Task) -> String {
+    let status = &task.status;
+    match status.state {
+        TaskState::Complete => "exited with code 0".to_owned(),
+        TaskState::Failed => format!("failed: {}", status.error),
+        TaskState::Rejected => format!("could not start: {}", status.error),
+        TaskState::Orphaned => format!("was given up: {}", status.message),
+        _ if view.is_unreachable(task) => "was lost with its node".to_owned(),
+        _ => "was stopped".to_owned(),
+    }
+}
+
+/// What someone who waits should be told; empty while the slot makes ordinary progress.
+fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
+    let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    let last_failure = slot.entries.iter().rev().take(2).map(|entry| entry.task).find(|task| has_failed(task));
+    let name = format!("{}.{}", task.service_annotations.name, task.slot_name());
+    match (holdup, last_failure) {
+        (Holdup::Unplaced, _) if !task.status.error.is_empty() => format!("{name}: {}", task.status.error),
+        (Holdup::Waiting(_) | Holdup::Unplaced, Some(failed)) if failed.spec_version == task.spec_version => {
+            format!("{name}: {}", failed.status.error)
+        }
+        _ => String::new(),
+    }
+}
+
+fn update_convergence<'s, 'a: 's>(
+    view: &View<'_>,
+    slots: impl Iterator<Item = &'s Slot<'a>>,
+    obstacle: String,
+) -> Convergence {
+    let Some(status) = &view.service.update_status else { return Convergence::Converged };
+    let was_automatic = status.state == UpdateState::RollbackCompleted && view.service.previous_spec.is_none();
+    if view.is_updating() {
+        Convergence::Converging { obstacle }
+    } else if view.is_paused() || was_automatic {
+        let failed = slots.flat_map(|slot| &slot.entries).filter(|entry| entry.record.failed_update.is_some());
+        let task = failed.map(|entry| entry.task.id).find(|id| status.message.contains(&id.to_string()));
+        Convergence::Failed { reason: status.message.clone(), task }
+    } else {
+        Convergence::Converged
+    }
+}

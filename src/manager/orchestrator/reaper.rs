@@ -1,0 +1,78 @@
+//! Deletes ended tasks: those that are to be removed, and the history of a slot beyond the swarm's limit.
+//!
+//! A task that may still run is never deleted, and neither is the newest task of a slot, which holds the slot's records.
+
+use super::record::Record;
+use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::scheduler::slot_tasks;
+use crate::store::State;
+use crate::types::ObjectId;
+use crate::types::object::{Task, TaskState};
+use crate::types::workload::change::TaskEdit;
+
+#[derive(Debug, Default)]
+pub(super) struct Reaper {
+    /// Tasks whose slots need a look.
+    dirty: Dirty<ObjectId>,
+    limit: Option<usize>,
+}
+
+impl Controller for Reaper {
+    fn rebuild(&mut self, state: &State) {
+        *self = Self { limit: history_limit(state), ..Self::default() };
+        self.dirty.extend(state.all_tasks().filter(|task| is_over(task)).map(|task| task.id));
+    }
+
+    fn changed(&mut self, state: &State, change: Changed<'_>) {
+        match change {
+            // A successor turns the task before it into history.
+            Changed::Task { old, new: Some(new) } if is_over(new) || old.is_none() && Record::of(new).sequence > 0 => {
+                self.dirty.mark(new.id);
+            }
+            Changed::Cluster if history_limit(state) != self.limit => self.rebuild(state),
+            _ => {}
+        }
+    }
+
+    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+        let limit = self.limit;
+        self.dirty.drain(now_ms, batch, |id, batch| {
+            for task in state.task(id).map(|task| surplus(state, task, limit)).unwrap_or_default() {
+                if !batch.is_full() {
+                    batch.edit(task, TaskEdit::Remove);
+                }
+            }
+            None
+        });
+    }
+
+    fn retry(&mut self) {
+        self.dirty.retry();
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.dirty.next_deadline()
+    }
+}
+
+/// The tasks to delete because of `task`. It comes last if it is among them, so that its slot is looked at until all are gone.
+fn surplus<'a>(state: &'a State, task: &'a Task, limit: Option<usize>) -> Vec<&'a Task> {
+    if task.desired_state == TaskState::Remove {
+        return Vec::from_iter(is_over(task).then_some(task));
+    }
+    let Some(limit) = limit else { return Vec::new() };
+    let mut history: Vec<&Task> = slot_tasks(state, task).filter(|it| it.desired_state != TaskState::Remove).collect();
+    history.sort_by_cached_key(|it| std::cmp::Reverse(Record::of(it).sequence));
+    let mut surplus: Vec<&Task> = history.into_iter().skip(limit.max(1)).filter(|it| is_over(it)).collect();
+    surplus.sort_by_key(|it| it.id == task.id);
+    surplus
+}
+
+fn is_over(task: &Task) -> bool {
+    task.status.state.is_terminal() && !task.is_wanted()
+}
+
+/// Tasks kept in a slot, the present one included; `None` keeps all.
+fn history_limit(state: &State) -> Option<usize> {
+    usize::try_from(state.cluster()?.spec.task_history_retention_limit).ok()
+}

@@ -1,0 +1,107 @@
+//! The orchestrator's records of a slot, kept in the labels of its tasks.
+//!
+//! A task inherits them from its predecessor in the change that creates it, so they need no object of their own and no
+//! cleanup. The first task of a slot has none. The label names are stored data: they never change.
+
+use std::collections::BTreeMap;
+
+use crate::types::Revision;
+use crate::types::object::Task;
+use crate::types::workload::GLOBAL_JOB_LABEL;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Record {
+    /// How many tasks the slot had before this one.
+    pub sequence: u64,
+    pub restarts: Restarts,
+    /// The task starts no earlier than this after its creation.
+    pub delay_ms: u64,
+    /// The task is part of a paced replacement, which began at this time.
+    pub replacement: Option<(Cause, u64)>,
+    /// The task was made by the update to this version, and its monitor period has not ended.
+    pub monitored: Option<Revision>,
+    /// The slot has failed in the update to this version.
+    pub failed_update: Option<Revision>,
+    /// A rebalance wants the task replaced.
+    pub must_move: bool,
+    pub is_global_job: bool,
+}
+
+/// The restarts of a slot with one task template.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restarts {
+    pub count: u64,
+    /// When the restarts within the policy's window were; empty without a window.
+    pub times_ms: Vec<u64>,
+    /// Tasks in a row that ended right after their start.
+    pub quick_failures: u64,
+}
+
+/// Why a task that may be healthy is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Update,
+    /// A drain or a rebalance.
+    Move,
+}
+
+impl Record {
+    pub fn of(task: &Task) -> Self {
+        let labels = &task.annotations.labels;
+        let number = |key: &str| labels.get(key).and_then(|value| value.parse::<u64>().ok());
+        let times = labels.get(RESTART_TIMES).into_iter().flat_map(|times| times.split(','));
+        let began = |key, cause| Some((cause, number(key)?));
+        Self {
+            sequence: number(SEQUENCE).unwrap_or(0),
+            restarts: Restarts {
+                count: number(RESTARTS).unwrap_or(0),
+                times_ms: times.filter_map(|time| time.parse().ok()).collect(),
+                quick_failures: number(QUICK_FAILURES).unwrap_or(0),
+            },
+            delay_ms: number(DELAY).unwrap_or(0),
+            replacement: began(UPDATE_BEGAN, Cause::Update).or_else(|| began(MOVE_BEGAN, Cause::Move)),
+            monitored: number(MONITORED).map(Revision),
+            failed_update: number(FAILED_UPDATE).map(Revision),
+            must_move: labels.contains_key(MUST_MOVE),
+            is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
+        }
+    }
+
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        let positive = |number: u64| (number > 0).then_some(number);
+        let began = |wanted| self.replacement.filter(|(cause, _)| *cause == wanted).map(|(_, at_ms)| at_ms);
+        let numbers = [
+            (SEQUENCE, positive(self.sequence)),
+            (RESTARTS, positive(self.restarts.count)),
+            (QUICK_FAILURES, positive(self.restarts.quick_failures)),
+            (DELAY, positive(self.delay_ms)),
+            (UPDATE_BEGAN, began(Cause::Update)),
+            (MOVE_BEGAN, began(Cause::Move)),
+            (MONITORED, self.monitored.map(|version| version.0)),
+            (FAILED_UPDATE, self.failed_update.map(|version| version.0)),
+            (MUST_MOVE, positive(self.must_move.into())),
+            (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
+        ];
+        let mut labels: BTreeMap<String, String> =
+            numbers.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.to_string()))).collect();
+        if !self.restarts.times_ms.is_empty() {
+            let times: Vec<String> = self.restarts.times_ms.iter().map(u64::to_string).collect();
+            labels.insert(RESTART_TIMES.to_owned(), times.join(","));
+        }
+        labels
+    }
+}
+
+/// The most attempts that a restart policy with a window may allow: their times must fit into a task's labels.
+pub const MAX_ATTEMPTS_IN_WINDOW: u64 = 1000;
+
+const SEQUENCE: &str = "skep.sequence";
+const RESTARTS: &str = "skep.restarts";
+const RESTART_TIMES: &str = "skep.restart-times";
+const QUICK_FAILURES: &str = "skep.quick-failures";
+const DELAY: &str = "skep.delay";
+const UPDATE_BEGAN: &str = "skep.update-began";
+const MOVE_BEGAN: &str = "skep.move-began";
+const MONITORED: &str = "skep.monitored";
+const FAILED_UPDATE: &str = "skep.failed-update";
+const MUST_MOVE: &str = "skep.must-move";

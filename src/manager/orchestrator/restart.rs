@@ -1,0 +1,82 @@
+//! The restart policy: whether and when a slot gets another task.
+
+use super::record::{Cause, Record, Restarts};
+use super::view::{Entry, View};
+use crate::settings;
+use crate::types::object::{RestartCondition, ServiceMode, TaskState};
+
+/// Why a slot gets no other task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exhausted {
+    Condition,
+    Attempts(u64),
+}
+
+/// The record of the successor of a task that has ended or was given up.
+pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exhausted> {
+    let (policy, state) = (settings::restart_policy(&view.service.spec), last.task.status.state);
+    let is_allowed = match policy.condition {
+        // These tasks did not get their one run, or lost it to a node that has come back.
+        _ if !ended_by_itself(last)
+            && (last.task.node_id.is_none() || view.service.spec.mode == ServiceMode::Global) =>
+        {
+            true
+        }
+        RestartCondition::None => false,
+        RestartCondition::OnFailure => state != TaskState::Complete,
+        RestartCondition::Any => true,
+    };
+    if !is_allowed {
+        return Err(Exhausted::Condition);
+    }
+    let mut record = retry(view, last);
+    if ended_by_itself(last) {
+        let (restarts, ended_ms) = (&mut record.restarts, ended_ms(last));
+        let has_window = policy.max_attempts > 0 && policy.window_ms > 0;
+        restarts.times_ms.retain(|at_ms| has_window && ended_ms.saturating_sub(*at_ms) < policy.window_ms);
+        let used = if has_window { restarts.times_ms.len() as u64 } else { restarts.count };
+        if policy.max_attempts > 0 && used >= policy.max_attempts {
+            return Err(Exhausted::Attempts(policy.max_attempts));
+        }
+        restarts.count += 1;
+        restarts.times_ms.extend(has_window.then_some(ended_ms));
+    }
+    Ok(record)
+}
+
+/// The record of another attempt after `last`, whatever the policy's limits are.
+pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
+    let Record { restarts, delay_ms, replacement, monitored, failed_update, .. } = last.record.clone();
+    let started_ms = last.task.meta.created_at.0.saturating_add(delay_ms);
+    let was_quick = last.task.status.state.is_terminal() && ended_ms(last).saturating_sub(started_ms) < QUICK_MS;
+    let quick_failures = if was_quick { restarts.quick_failures + 1 } else { 0 };
+    let policy_delay_ms = if ended_by_itself(last) { settings::restart_policy(&view.service.spec).delay_ms } else { 0 };
+    Record {
+        restarts: Restarts { quick_failures, ..restarts },
+        delay_ms: policy_delay_ms.max(backoff_ms(quick_failures)),
+        // A replacement that is under way goes on, and its deadline does not begin again.
+        replacement: replacement.filter(|(cause, _)| *cause == Cause::Move || monitored.is_some()),
+        monitored,
+        failed_update,
+        ..Record::default()
+    }
+}
+
+/// Whether the task's own program or spec ended it, and not its node or a decision of the swarm.
+pub(super) fn ended_by_itself(entry: &Entry<'_>) -> bool {
+    matches!(entry.task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+}
+
+fn ended_ms(entry: &Entry<'_>) -> u64 {
+    entry.task.status.applied_at.unwrap_or_default().0
+}
+
+/// The least delay, so that a crash loop with a delay of 0 does not flood the log. The first restart is immediate.
+fn backoff_ms(quick_failures: u64) -> u64 {
+    quick_failures.checked_sub(2).map_or(0, |doublings| (100 << doublings.min(6)).min(LONGEST_BACKOFF_MS))
+}
+
+/// A task that ends sooner after its start counts towards the backoff.
+const QUICK_MS: u64 = 1000;
+/// The default restart delay.
+const LONGEST_BACKOFF_MS: u64 = 5000;

@@ -1,0 +1,135 @@
+//! The next step in one slot of a replicated or global service, apart from beginning a paced replacement.
+
+use super::plan::Plan;
+use super::record::{Cause, Record};
+use super::view::{Entry, Slot, View};
+use super::{global, restart};
+use crate::scheduler::NEEDS_STOP_FIRST;
+use crate::types::object::{Task, TaskState};
+use crate::types::{Kind, Object};
+
+/// What was done in a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Nothing,
+    Taken,
+    /// The slot was marked as failed in the update.
+    Failed,
+}
+
+pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
+    let retired = slot.wanted().map(|entry| retire_if_over(plan, slot, entry)).max().unwrap_or(Step::Nothing);
+    if retired != Step::Nothing {
+        return retired;
+    }
+    let mut wanted = slot.wanted().rev();
+    let (newer, older) = (wanted.next(), wanted.next());
+    let is_taken = match (newer, older) {
+        (None, _) => refill(plan, slot),
+        (Some(newer), Some(older)) => hand_over(plan, older, newer) || plan.start_if_due(slot, newer),
+        (Some(only), None) => plan.start_if_due(slot, only) || retry_start_first(plan, slot, only),
+    };
+    match newer {
+        _ if is_taken => Step::Taken,
+        Some(newer) if plan.view.is_monitored(newer) => monitor(plan, newer),
+        _ => Step::Nothing,
+    }
+}
+
+/// Retires a task that has ended, or that cannot stay on its node.
+fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Step {
+    let (view, task) = (plan.view, entry.task);
+    let must_leave = view.is_lost(task) || view.is_misplaced(task) || global::is_evicted(view, slot, task);
+    if !task.status.state.is_terminal() && !must_leave {
+        return Step::Nothing;
+    }
+    plan.retire(task);
+    if view.is_monitored(entry) && restart::ended_by_itself(entry) { fail(plan, entry) } else { Step::Taken }
+}
+
+/// Gives a slot without a wanted task another one, if the restart policy allows it.
+fn refill(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
+    let view = plan.view;
+    if !view.is_open(slot) {
+        return false;
+    }
+    let Some(last) = slot.newest() else {
+        plan.create(slot, None, Record::default(), false);
+        return true;
+    };
+    let Ok(mut record) = restart::successor(view, last) else { return false };
+    let model = model(view, last.task);
+    if model.is_none() && !view.has_template(last.task) {
+        record.restarts = Default::default();
+    }
+    plan.create(slot, model, record, false);
+    true
+}
+
+/// The task to copy when `task` is replaced for another reason than an update. While an update is unfinished, a crash or a
+/// drain must not spread the new spec, which may be broken. An old spec whose secrets were removed cannot start any more.
+pub(super) fn model<'t>(view: &View<'_>, task: &'t Task) -> Option<&'t Task> {
+    if !view.is_updating() && !view.is_paused() || view.is_current(task) {
+        return None;
+    }
+    let object = Object::from(task.clone());
+    let has_files = object.referenced_secrets().all(|id| view.state.get(Kind::Secret, id).is_some())
+        && object.referenced_configs().all(|id| view.state.get(Kind::Config, id).is_some());
+    has_files.then_some(task)
+}
+
+/// Ends the overlap of a start-first replacement when it is time.
+fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> bool {
+    let view = plan.view;
+    let is_superseded = newer.task.spec_version != older.task.spec_version && !view.is_current(newer.task);
+    let loser = if is_superseded {
+        newer
+    } else if view.has_settled(newer.task) || is_overdue_move(view, newer) {
+        older
+    } else if newer.task.status.message == NEEDS_STOP_FIRST && !view.is_paused() {
+        if view.is_updating() {
+            plan.set_update_state(view.update_state(), FELL_BACK);
+        }
+        older
+    } else {
+        return false;
+    };
+    plan.retire(loser.task);
+    true
+}
+
+/// After a failed start-first update that goes on, tries the new spec again while the old task serves.
+fn retry_start_first(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, serving: &Entry<'_>) -> bool {
+    let view = plan.view;
+    let failed = slot.newest().filter(|newest| newest.task.id != serving.task.id && view.has_failed_update(newest));
+    let record =
+        failed.filter(|_| !view.is_paused() && view.is_open(slot)).and_then(|it| restart::successor(view, it).ok());
+    record.map(|record| plan.create(slot, None, record, false)).is_some()
+}
+
+/// Ends the monitor period of a new task, or fails the slot if the task has not started in time.
+fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> Step {
+    let view = plan.view;
+    if view.has_run_for(entry.task, view.update_config().monitor_ms.unwrap_or(0)) {
+        plan.set_record(entry.task, &Record { monitored: None, ..entry.record.clone() });
+        return Step::Taken;
+    }
+    let began_ms = entry.record.replacement.map_or(entry.task.meta.created_at.0, |(_, began_ms)| began_ms);
+    if entry.task.status.state < TaskState::Running && view.has_passed(began_ms, view.settings.update_deadline_ms) {
+        return fail(plan, entry);
+    }
+    Step::Nothing
+}
+
+fn fail(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> Step {
+    let record = Record { monitored: None, failed_update: entry.record.monitored, ..entry.record.clone() };
+    plan.set_record(entry.task, &record);
+    Step::Failed
+}
+
+/// Whether a drain or a rebalance has waited long enough for this task.
+pub(super) fn is_overdue_move(view: &View<'_>, entry: &Entry<'_>) -> bool {
+    matches!(entry.record.replacement, Some((Cause::Move, began_ms)) if view.has_passed(began_ms, view.settings.update_deadline_ms))
+}
+
+const FELL_BACK: &str = "start-first fell back to stop-first, because the old and the new task do not fit together";

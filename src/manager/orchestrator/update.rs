@@ -1,0 +1,256 @@
+//! Paced replacements: updates, rollbacks, drains and rebalances.
+//!
+//! All of them take the service's order, parallelism and delay, and share one budget of slots in flight. An update begins in
+//! control ([`begin`]) and ends here: completed, paused or rolled back.
+
+use super::plan::Plan;
+use super::record::{Cause, Record};
+use super::restart;
+use super::slot::{self, Step};
+use super::view::{Entry, Slot, View};
+use crate::allocator::allocate_ports;
+use crate::settings::{self, TaskTemplate, short_duration};
+use crate::store::State;
+use crate::types::object::{
+    FailureAction, JobStatus, Service, ServiceMode, ServiceSpec, TaskState, UpdateOrder, UpdateState, UpdateStatus,
+};
+use crate::types::{Code, Expect, Kind, Object, Operation, Status, Timestamp};
+
+/// Takes the next step in each slot, and begins as many replacements as the service allows.
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) {
+    let view = plan.view;
+    if view.is_updating() && stop_after_failures(plan, slots) {
+        return;
+    }
+    let (mut in_flight, mut is_unfinished, mut due) = (0, false, Vec::new());
+    let mut worst = Step::Nothing;
+    for slot in slots {
+        if plan.is_full() {
+            return;
+        }
+        let step = slot::step(plan, slot);
+        worst = worst.max(step);
+        let cause = replacement_due(view, slot);
+        // A step may be part of a replacement. The next pass shows whether it was.
+        if step != Step::Nothing || is_in_flight(view, slot) {
+            in_flight += 1;
+        } else if let Some(cause) = cause {
+            due.push((slot.running().is_some(), cause, *slot));
+        }
+        is_unfinished |= cause == Some(Cause::Update) || slot.wanted().any(|entry| view.is_monitored(entry));
+        is_unfinished |= slot.wanted().count() > 1 && !slot.newest().is_some_and(|it| view.has_failed_update(it));
+    }
+    if worst == Step::Nothing && !is_unfinished && view.is_updating() {
+        return complete(plan, slots);
+    }
+    // Slots that serve nobody go first.
+    due.sort_by_key(|(is_running, ..)| *is_running);
+    let parallelism = usize::try_from(view.update_config().parallelism).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
+    for (_, cause, slot) in due.into_iter().take(parallelism.saturating_sub(in_flight)) {
+        if plan.is_full() || worst == Step::Failed {
+            break;
+        }
+        replace(plan, slot, cause);
+    }
+}
+
+/// Why the slot's task should be replaced although it has not ended, or although the restart policy is exhausted.
+pub(super) fn replacement_due(view: &View<'_>, slot: &Slot<'_>) -> Option<Cause> {
+    let (newest, mut wanted) = (slot.newest().filter(|_| view.is_open(slot))?, slot.wanted());
+    let may_update = !view.is_paused() && !view.has_failed_update(newest);
+    match (wanted.next(), wanted.next()) {
+        (None, _) => (may_update && !view.has_template(newest.task)).then_some(Cause::Update),
+        // A task on a node that is waited for cannot be stopped.
+        (Some(only), None) if !view.is_unreachable(only.task) => {
+            let must_move = only.record.must_move || view.is_drained(only.task);
+            if may_update && !view.is_current(only.task) {
+                Some(Cause::Update)
+            } else {
+                must_move.then_some(Cause::Move)
+            }
+        }
+        _ => None,
+    }
+}
+
+/// Whether the slot counts against the parallelism.
+fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
+    let Some(entry) = slot.wanted().next_back() else { return false };
+    let (task, is_overlap) = (entry.task, slot.wanted().count() > 1);
+    let is_paced = match entry.record.replacement {
+        Some((Cause::Update, _)) => task.spec_version == view.service.spec_version && !view.has_failed_update(entry),
+        // If no node takes the task, waiting helps nobody: a drain must still empty its node.
+        Some((Cause::Move, _)) if task.status.state < TaskState::Running => {
+            let fits_nowhere = task.status.state == TaskState::Pending && !task.status.error.is_empty();
+            (is_overlap || !fits_nowhere) && !slot::is_overdue_move(view, entry)
+        }
+        Some((Cause::Move, _)) => true,
+        None => false,
+    };
+    is_paced && !(view.has_settled(task) && view.has_run_for(task, view.update_config().delay_ms))
+}
+
+fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
+    let view = plan.view;
+    let old = slot.wanted().next().map(|entry| entry.task);
+    let stops_first = view.update_config().order == UpdateOrder::StopFirst || slot.running().is_none();
+    let monitored = view.service.spec_version.filter(|_| cause == Cause::Update && view.is_updating());
+    let mut record = Record { replacement: Some((cause, view.now_ms)), monitored, ..Record::default() };
+    // An earlier attempt at this replacement has ended beside the old task.
+    let is_attempt = |entry: &&Entry<'_>| {
+        let has_cause = entry.record.replacement.is_some_and(|(earlier, _)| earlier == cause);
+        let has_goal = cause == Cause::Move || entry.task.spec_version == view.service.spec_version;
+        !entry.task.is_wanted() && has_cause && has_goal
+    };
+    if let Some(attempt) = slot.newest().filter(is_attempt) {
+        let retry = restart::retry(view, attempt);
+        record = Record { replacement: retry.replacement.or(record.replacement), monitored, ..retry };
+    }
+    // The old task goes on serving, so the slot's failure in the update must not be forgotten.
+    record.failed_update =
+        slot.newest().and_then(|newest| newest.record.failed_update).filter(|_| cause == Cause::Move);
+    if let Some(old) = old.filter(|_| stops_first) {
+        plan.retire(old);
+    }
+    let model = old.filter(|_| cause == Cause::Move).and_then(|old| slot::model(view, old));
+    plan.create(slot, model, record, stops_first && old.is_some());
+}
+
+fn failures<'s, 'a>(view: &View<'_>, slots: &[&'s Slot<'a>]) -> Vec<&'s Entry<'a>> {
+    slots.iter().filter_map(|slot| slot.newest()).filter(|newest| view.has_failed_update(newest)).collect()
+}
+
+/// Pauses or rolls back an update that has more failed slots than it tolerates. Returns whether it did.
+fn stop_after_failures(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) -> bool {
+    let (view, config) = (plan.view, plan.view.update_config());
+    let failed = failures(view, slots);
+    let is_tolerated = failed.len() as f32 / slots.len().max(1) as f32 <= config.max_failure_ratio;
+    if is_tolerated || config.failure_action == FailureAction::Continue {
+        return false;
+    }
+    // The others have been restarted, and their successors have no error to show.
+    let Some(culprit) = failed.iter().max_by_key(|entry| entry.task.status.state) else { return false };
+    let why = failure(view, culprit);
+    if view.update_state() == UpdateState::RollbackStarted {
+        plan.set_update_state(UpdateState::RollbackPaused, &format!("rollback paused: {why}"));
+    } else if config.failure_action == FailureAction::Pause {
+        plan.set_update_state(UpdateState::Paused, &format!("update paused: {why}"));
+    } else {
+        match roll_back(view.state, view.service, view.now_ms) {
+            Ok((mut service, demands)) => {
+                // No rollback may return to the broken spec. This also tells an automatic rollback from one that was asked for.
+                (service.previous_spec, service.previous_spec_version) = (None, None);
+                plan.require(demands);
+                *plan.service_mut() = service;
+                plan.set_update_state(UpdateState::RollbackStarted, &format!("update rolled back: {why}"));
+            }
+            Err(status) => {
+                plan.set_update_state(UpdateState::Paused, &format!("update paused: {why}; no rollback: {status}"))
+            }
+        }
+    }
+    true
+}
+
+fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
+    let (task, status) = (entry.task, &entry.task.status);
+    let what = match status.state {
+        TaskState::Complete => "exited during its monitor period".to_owned(),
+        state if state.is_terminal() => "failed".to_owned(),
+        _ => format!("did not start within {}", short_duration(view.settings.update_deadline_ms)),
+    };
+    let place = view.node_of(task).map(|node| format!(" on {}", node.description.hostname)).unwrap_or_default();
+    let error = if status.error.is_empty() { String::new() } else { format!(": {}", status.error) };
+    format!("task {}{place} {what}{error}", task.full_name())
+}
+
+fn complete(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) {
+    let (state, mut note) = match plan.view.update_state() {
+        UpdateState::RollbackStarted => (UpdateState::RollbackCompleted, "rollback completed".to_owned()),
+        _ => (UpdateState::Completed, "update completed".to_owned()),
+    };
+    let failed = failures(plan.view, slots);
+    if let Some(first) = failed.first() {
+        let attempts = slots.iter().flat_map(|slot| &slot.entries).filter(|it| plan.view.has_failed_update(it));
+        let culprit =
+            attempts.max_by_key(|it| (!it.task.status.error.is_empty(), it.task.status.state)).unwrap_or(first);
+        note = format!("{note} with {} of {} slots failed: {}", failed.len(), slots.len(), failure(plan.view, culprit));
+    }
+    plan.set_update_state(state, &note);
+}
+
+/// The service with a new spec, and what must hold when it is written. `resumes`: a paused update begins again.
+pub fn begin(
+    state: &State,
+    old: &Service,
+    spec: ServiceSpec,
+    resumes: bool,
+    now_ms: u64,
+) -> Result<(Service, Vec<Operation>), Status> {
+    let mut service = Service { spec, ..old.clone() };
+    let mut demands = allocate_ports(state, &mut service)?;
+    demands.extend(require_files(state, &service)?);
+    let was = old.update_status.as_ref().map_or(UpdateState::Unknown, |status| status.state);
+    let is_paused = matches!(was, UpdateState::Paused | UpdateState::RollbackPaused);
+    let is_unfinished = is_paused || matches!(was, UpdateState::Updating | UpdateState::RollbackStarted);
+    let has_new_tasks =
+        service.spec.task != old.spec.task || settings::ports(&service.spec) != settings::ports(&old.spec);
+    // A rollback must find the spec from before an unfinished update, and not one that is known to be broken.
+    if service.spec != old.spec && !is_paused && (has_new_tasks || !is_unfinished) {
+        (service.previous_spec, service.previous_spec_version) = (Some(old.spec.clone().into()), old.spec_version);
+    } else if let Some(previous) = service.previous_spec.as_mut().filter(|_| service.spec.mode != old.spec.mode) {
+        previous.mode = service.spec.mode;
+    }
+    if has_new_tasks || is_paused && resumes {
+        // The version that is replaced is unique, and known before the change is.
+        service.spec_version = Some(old.meta.version);
+        let started =
+            UpdateStatus { state: UpdateState::Updating, started_at: Some(Timestamp(now_ms)), ..Default::default() };
+        service.update_status = (!service.spec.mode.is_job()).then_some(started);
+    } else if !is_unfinished {
+        service.update_status = None;
+    }
+    let runs_again =
+        TaskTemplate::of(&service.spec) != TaskTemplate::of(&old.spec) || total(&service.spec) != total(&old.spec);
+    if let Some(job) = service.job_status.as_mut().filter(|_| runs_again) {
+        *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
+    }
+    Ok((service, demands))
+}
+
+/// The service with its previous spec, and what must hold when it is written.
+pub fn roll_back(state: &State, old: &Service, now_ms: u64) -> Result<(Service, Vec<Operation>), Status> {
+    let name = &old.spec.annotations.name;
+    let previous = old.previous_spec.as_deref().ok_or_else(|| {
+        Status::new(Code::FailedPrecondition, format!("service {name} does not have a previous spec"))
+            .with_hint("change it with `skep service update`")
+    })?;
+    let (mut service, demands) = begin(state, old, previous.clone(), true, now_ms)?;
+    (service.previous_spec, service.previous_spec_version) = (Some(old.spec.clone().into()), old.spec_version);
+    let started_at = Some(Timestamp(now_ms));
+    let started = UpdateStatus { state: UpdateState::RollbackStarted, started_at, ..UpdateStatus::default() };
+    service.update_status = (!service.spec.mode.is_job()).then_some(started);
+    Ok((service, demands))
+}
+
+/// Demands that the secrets and configs of a service exist.
+pub fn require_files(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
+    let container = service.spec.task.container();
+    let secrets = container.iter().flat_map(|it| &it.secrets).map(|it| (Kind::Secret, it.secret_id, &it.secret_name));
+    let configs = container.iter().flat_map(|it| &it.configs).map(|it| (Kind::Config, it.config_id, &it.config_name));
+    let require = |(kind, id, name): (Kind, _, &String)| match state.get(kind, id).map(|stored| &stored.object) {
+        Some(Object::Secret(secret)) if secret.internal => Err(missing(kind, name)),
+        Some(object) if object.has_name(name) => Ok(Operation::Require { kind, id, expect: Expect::Present }),
+        _ => Err(missing(kind, name)),
+    };
+    secrets.chain(configs).map(require).collect()
+}
+
+fn missing(kind: Kind, name: &str) -> Status {
+    Status::new(Code::InvalidArgument, format!("{kind} not found: {name:.80}"))
+        .with_hint(format!("`skep {kind} ls` lists them; create it, and name it in the service again"))
+}
+
+const fn total(spec: &ServiceSpec) -> Option<u64> {
+    if let ServiceMode::ReplicatedJob { total_completions, .. } = spec.mode { Some(total_completions) } else { None }
+}

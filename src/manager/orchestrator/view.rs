@@ -1,0 +1,254 @@
+//! A service and its tasks at one moment: the facts that steps are decided from.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use super::record::Record;
+use crate::constraint::{Constraint, has_platform};
+use crate::settings::{self, Settings, TaskTemplate};
+use crate::store::State;
+use crate::types::object::{
+    Availability, MembershipState, Node, NodeState, Service, Task, TaskSpec, TaskState, UpdateConfig, UpdateState,
+};
+use crate::types::workload::capabilities::ExecutorState;
+use crate::types::{NodeId, Revision, Selector};
+
+pub(super) struct View<'a> {
+    pub now_ms: u64,
+    pub state: &'a State,
+    pub service: &'a Service,
+    pub settings: Settings,
+    constraints: Vec<Constraint>,
+    template: TaskTemplate,
+    /// For each older spec version, whether its tasks run the present template.
+    same_template: RefCell<BTreeMap<Option<Revision>, bool>>,
+    /// The earliest time that [`Self::has_passed`] was asked about and that has not come.
+    next_deadline_ms: Cell<Option<u64>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SlotKey {
+    Number(u64),
+    Node(NodeId),
+}
+
+/// One place for a task, and the tasks that have filled it, oldest first.
+#[derive(Debug)]
+pub(super) struct Slot<'a> {
+    pub key: SlotKey,
+    pub entries: Vec<Entry<'a>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry<'a> {
+    pub task: &'a Task,
+    pub record: Record,
+}
+
+impl<'a> View<'a> {
+    pub fn new(now_ms: u64, state: &'a State, service: &'a Service) -> Self {
+        Self {
+            now_ms,
+            state,
+            service,
+            settings: Settings::of(&service.spec),
+            constraints: Constraint::of(&service.spec.task),
+            template: TaskTemplate::of(&service.spec),
+            same_template: RefCell::default(),
+            next_deadline_ms: Cell::new(None),
+        }
+    }
+
+    /// The slots that have tasks. In the global modes also an empty one for each node that should get a task.
+    pub fn slots(&self) -> BTreeMap<SlotKey, Slot<'a>> {
+        let (mut slots, is_global) = (BTreeMap::new(), self.service.spec.mode.is_global());
+        if is_global {
+            let keys = self.state.nodes().filter(|node| self.is_eligible(node)).map(|node| SlotKey::Node(node.id));
+            slots.extend(keys.map(|key| (key, Slot::empty(key))));
+        }
+        for task in self.state.tasks(Selector::Service(self.service.id)) {
+            let key = task.node_id.filter(|_| is_global).map_or(SlotKey::Number(task.slot), SlotKey::Node);
+            slots.entry(key).or_insert_with(|| Slot::empty(key)).entries.push(Entry { task, record: Record::of(task) });
+        }
+        slots.values_mut().for_each(|slot| slot.entries.sort_by_key(|entry| entry.record.sequence));
+        slots
+    }
+
+    /// Whether `span_ms` has passed since `since_ms`. If not, the service is looked at again when it has.
+    pub fn has_passed(&self, since_ms: u64, span_ms: u64) -> bool {
+        if span_ms == 0 || span_ms == u64::MAX {
+            return span_ms == 0;
+        }
+        let at_ms = since_ms.saturating_add(span_ms);
+        // A beginning far in the future means that the clock was set back. Waiting for it could take years.
+        let has_passed = at_ms <= self.now_ms || since_ms > self.now_ms.saturating_add(CLOCK_SKEW_MS);
+        if !has_passed {
+            self.look_again_at(at_ms);
+        }
+        has_passed
+    }
+
+    pub fn look_again_at(&self, at_ms: u64) {
+        self.next_deadline_ms.set(Some(self.next_deadline_ms.get().map_or(at_ms, |earlier| earlier.min(at_ms))));
+    }
+
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        self.next_deadline_ms.get()
+    }
+
+    pub fn update_state(&self) -> UpdateState {
+        self.service.update_status.as_ref().map_or(UpdateState::Unknown, |status| status.state)
+    }
+
+    pub fn is_updating(&self) -> bool {
+        matches!(self.update_state(), UpdateState::Updating | UpdateState::RollbackStarted)
+    }
+
+    pub fn is_paused(&self) -> bool {
+        matches!(self.update_state(), UpdateState::Paused | UpdateState::RollbackPaused)
+    }
+
+    /// How tasks are replaced now: during a rollback by its own settings.
+    pub fn update_config(&self) -> UpdateConfig {
+        let spec = &self.service.spec;
+        settings::update_config(if self.update_state() == UpdateState::RollbackStarted {
+            spec.rollback
+        } else {
+            spec.update
+        })
+    }
+
+    pub fn node_of(&self, task: &Task) -> Option<&'a Node> {
+        self.state.node(task.node_id?)
+    }
+
+    /// Whether the task's node is down or removed.
+    pub fn is_unreachable(&self, task: &Task) -> bool {
+        task.node_id.is_some() && self.node_of(task).is_none_or(|node| node.status.state == NodeState::Down)
+    }
+
+    /// Whether the swarm no longer waits for the task's node.
+    pub fn is_lost(&self, task: &Task) -> bool {
+        self.is_unreachable(task)
+            && self.node_of(task).is_none_or(|node| {
+                let waits = node.spec.availability != Availability::Drain;
+                !waits || self.has_passed(node.meta.updated_at.0, self.settings.disconnect_wait_ms)
+            })
+    }
+
+    pub fn is_drained(&self, task: &Task) -> bool {
+        self.node_of(task).is_some_and(|node| node.spec.availability == Availability::Drain)
+    }
+
+    /// Whether the task may still run although it is not wanted, so that a successor has to wait.
+    pub fn is_stopping(&self, task: &Task) -> bool {
+        !task.is_wanted() && !task.status.state.is_terminal() && !self.is_lost(task)
+    }
+
+    /// Whether a node satisfies the service's constraints and platforms.
+    pub fn suits(&self, node: &Node) -> bool {
+        self.constraints.iter().all(|it| it.holds(node)) && has_platform(&self.service.spec.task, node)
+    }
+
+    /// Whether the task's node has changed so that neither the task's own placement nor the service's allows it there.
+    pub fn is_misplaced(&self, task: &Task) -> bool {
+        let suits_own =
+            |node: &Node| Constraint::of(&task.spec).iter().all(|it| it.holds(node)) && has_platform(&task.spec, node);
+        self.node_of(task).is_some_and(|node| !self.suits(node) && !suits_own(node))
+    }
+
+    /// Whether a global service or job should get a task on this node now.
+    pub fn is_eligible(&self, node: &Node) -> bool {
+        node.status.state == NodeState::Ready
+            && node.spec.availability == Availability::Active
+            && node.spec.membership == MembershipState::Accepted
+            && node.description.executor(self.service.spec.task.executor()) != ExecutorState::Missing
+            && self.suits(node)
+    }
+
+    /// Whether a new task could be made in this slot.
+    pub fn is_open(&self, slot: &Slot<'_>) -> bool {
+        match slot.key {
+            SlotKey::Number(_) => true,
+            SlotKey::Node(id) => self.state.node(id).is_some_and(|node| self.is_eligible(node)),
+        }
+    }
+
+    /// Whether the task runs what the service's spec says, in effect.
+    pub fn has_template(&self, task: &Task) -> bool {
+        task.spec_version == self.service.spec_version
+            || *self.same_template.borrow_mut().entry(task.spec_version).or_insert_with(|| {
+                let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
+                TaskTemplate::new(&task.spec, ports) == self.template
+            })
+    }
+
+    /// Whether an update has no reason to replace the task. A changed placement is one only where the task breaks it, or
+    /// has yet to be placed.
+    pub fn is_current(&self, task: &Task) -> bool {
+        if task.spec_version == self.service.spec_version {
+            return true;
+        }
+        let placement = |spec: &TaskSpec| spec.placement.clone().unwrap_or_default();
+        let (own, wanted) = (placement(&task.spec), placement(&self.service.spec.task));
+        let is_tighter = wanted.max_replicas > 0 && (own.max_replicas == 0 || wanted.max_replicas < own.max_replicas);
+        self.has_template(task)
+            && match self.node_of(task) {
+                _ if task.status.state < TaskState::Assigned => own == wanted,
+                Some(node) => self.suits(node) && !(is_tighter && self.is_surplus(task, node, wanted.max_replicas)),
+                None => true,
+            }
+    }
+
+    /// Whether `most` tasks of lower slots are on the node already.
+    fn is_surplus(&self, task: &Task, node: &Node, most: u64) -> bool {
+        let is_before =
+            |other: &&Task| other.service_id == task.service_id && other.is_wanted() && other.slot < task.slot;
+        self.state.tasks(Selector::Node(node.id.into())).filter(is_before).count() as u64 >= most
+    }
+
+    pub fn is_monitored(&self, entry: &Entry<'_>) -> bool {
+        entry.record.monitored.is_some() && entry.record.monitored == self.service.spec_version
+    }
+
+    pub fn has_failed_update(&self, entry: &Entry<'_>) -> bool {
+        entry.record.failed_update.is_some() && entry.record.failed_update == self.service.spec_version
+    }
+
+    /// Whether the task has been running for `span_ms`.
+    pub fn has_run_for(&self, task: &Task, span_ms: u64) -> bool {
+        task.status.state == TaskState::Running
+            && self.has_passed(task.status.applied_at.unwrap_or_default().0, span_ms)
+    }
+
+    /// Whether a new task can take over. Without a health check, a process that fails at once must get the time to do so.
+    pub fn has_settled(&self, task: &Task) -> bool {
+        let has_check = task.spec.container().is_some_and(|container| container.has_health_check());
+        self.has_run_for(task, if has_check { 0 } else { self.update_config().monitor_ms.unwrap_or(0).min(SETTLE_MS) })
+    }
+}
+
+impl<'a> Slot<'a> {
+    pub const fn empty(key: SlotKey) -> Self {
+        Self { key, entries: Vec::new() }
+    }
+
+    /// The task that holds the slot's records; `None` if the slot is free.
+    pub fn newest(&self) -> Option<&Entry<'a>> {
+        self.entries.iter().rfind(|entry| entry.task.desired_state != TaskState::Remove)
+    }
+
+    /// The tasks that are meant to run, oldest first.
+    pub fn wanted(&self) -> impl DoubleEndedIterator<Item = &Entry<'a>> {
+        self.entries.iter().filter(|entry| entry.task.is_wanted())
+    }
+
+    /// The wanted task that runs, if one does; of two the newer.
+    pub fn running(&self) -> Option<&'a Task> {
+        self.wanted().rev().map(|entry| entry.task).find(|task| task.status.state == TaskState::Running)
+    }
+}
+
+/// Clocks of leaders may differ by this much without one having been set.
+const CLOCK_SKEW_MS: u64 = 60_000;
+const SETTLE_MS: u64 = 200;

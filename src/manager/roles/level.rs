@@ -1,0 +1,154 @@
+//! Raises the swarm's feature level once every manager has shown that it understands the new one.
+//!
+//! A manager shows its level in the hello of each link. Learners count too: they apply the same entries. After the raise a
+//! manager of a lower level is turned away at its hello, before it can receive an entry that would stop it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::codec::digest128;
+use crate::store::State;
+use crate::term::{Effect, Event, Service};
+use crate::types::api::FEATURE_LEVEL;
+use crate::types::object::Cluster;
+use crate::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
+
+/// The level that each manager showed in its last hello to this one. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct PeerLevels(Arc<Mutex<BTreeMap<NodeId, u32>>>);
+
+impl PeerLevels {
+    pub fn note(&self, node: NodeId, level: u32) {
+        self.lock().insert(node, level);
+    }
+
+    /// The members other than `here` that have not shown the level of this build.
+    pub fn outdated(&self, state: &State, here: NodeId) -> Vec<NodeId> {
+        let levels = self.lock();
+        let members = state.members().values().map(|member| member.node_id);
+        members.filter(|node| *node != here && levels.get(node).is_none_or(|level| *level < FEATURE_LEVEL)).collect()
+    }
+
+    /// Forgets and returns the peers below the swarm's level. `swarm_level` is asked only if one of them is older than this build.
+    pub fn take_below(&self, swarm_level: impl FnOnce() -> u32) -> Vec<NodeId> {
+        if self.lock().values().all(|level| *level >= FEATURE_LEVEL) {
+            return Vec::new();
+        }
+        let needed = swarm_level();
+        let mut levels = self.lock();
+        let below = levels.iter().filter(|(_, level)| **level < needed).map(|(node, _)| *node).collect();
+        levels.retain(|_, level| *level >= needed);
+        below
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, u32>> {
+        self.0.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+/// Whether a manager whose build has `level` may take part in this swarm.
+pub fn admit(state: &State, level: u32) -> Result<(), Status> {
+    let needed = state.feature_level();
+    if level >= needed {
+        return Ok(());
+    }
+    let message = format!("the swarm has feature level {needed}, and this manager's skep understands up to {level}");
+    Err(Status::new(Code::FailedPrecondition, message).with_hint("install the version that the other managers run"))
+}
+
+/// The leader's service.
+#[derive(Debug)]
+pub struct LevelRaiser {
+    peers: PeerLevels,
+    is_under_way: bool,
+    look_at_ms: Option<u64>,
+    attempts: u64,
+}
+
+impl LevelRaiser {
+    pub const fn new(peers: PeerLevels) -> Self {
+        Self { peers, is_under_way: false, look_at_ms: None, attempts: 0 }
+    }
+}
+
+impl Service for LevelRaiser {
+    fn name(&self) -> &'static str {
+        "feature level"
+    }
+
+    fn concerns(&self, kind: Kind) -> bool {
+        kind == Kind::Cluster
+    }
+
+    fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect> {
+        let Event::Look { state, here, .. } = event else {
+            self.is_under_way = false;
+            return Vec::new();
+        };
+        let cluster = state.cluster().filter(|cluster| cluster.feature_level < FEATURE_LEVEL);
+        // A hello is no change of the store.
+        self.look_at_ms = cluster.map(|_| now_ms + LOOK_MS);
+        let Some(cluster) = cluster.filter(|_| !self.is_under_way && self.peers.outdated(state, here).is_empty())
+        else {
+            return Vec::new();
+        };
+        log::info!("every manager understands feature level {FEATURE_LEVEL}: raising the swarm to it");
+        self.is_under_way = true;
+        self.attempts += 1;
+        let raised = Cluster { feature_level: FEATURE_LEVEL, ..cluster.clone() };
+        let change = Change {
+            id: ChangeId(digest128(&[b"feature level", &self.attempts.to_le_bytes()])),
+            after: state.revision(),
+            time: Timestamp(now_ms),
+            term: None,
+            operations: vec![Operation::Update(Object::Cluster(Box::new(raised)))],
+        };
+        vec![Effect::Propose { token: self.attempts, change }]
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.look_at_ms
+    }
+}
+
+const LOOK_MS: u64 = 250;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::object::{Profile, RootCa};
+    use crate::types::{ClusterId, Lineage, MemberChange, RaftId, Revision, Term};
+
+    #[test]
+    fn the_level_rises_when_the_last_member_has_shown_it_and_then_an_older_one_is_turned_away() {
+        let mut state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
+        let cluster = Cluster { feature_level: 2, ..Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan) };
+        let operations = vec![Operation::Create(cluster.into())];
+        state.apply_change(
+            Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations },
+            Term(1),
+        );
+        assert!(state.apply_member_change(&MemberChange::AddLearner {
+            raft_id: RaftId(2),
+            node_id: NodeId(2),
+            addr: "b:1".into()
+        }));
+        let peers = PeerLevels::default();
+        let mut raiser = LevelRaiser::new(peers.clone());
+        let mut look = |state: &State| raiser.step(0, Event::Look { state, here: NodeId(1), reachable: &[] });
+        assert_eq!(look(&state), [], "the learner has not been heard");
+        peers.note(NodeId(2), 2);
+        assert_eq!(
+            (look(&state), peers.outdated(&state, NodeId(1)), admit(&state, 2)),
+            (vec![], vec![NodeId(2)], Ok(()))
+        );
+        peers.note(NodeId(2), FEATURE_LEVEL);
+        peers.note(NodeId(3), 2);
+        let Some(Effect::Propose { change, .. }) = look(&state).pop() else { panic!("the level is not raised") };
+        assert_eq!(peers.take_below(|| state.feature_level()), []);
+        state.apply_change(change, Term(1));
+        assert_eq!(state.feature_level(), FEATURE_LEVEL);
+        assert!(admit(&state, 2).is_err());
+        assert_eq!(peers.take_below(|| state.feature_level()), [NodeId(3)]);
+    }
+}

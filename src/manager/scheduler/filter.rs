@@ -1,0 +1,185 @@
+//! Whether a node can take a task, and if not, why.
+
+use super::load::{NodeLoad, host_ports, reservations};
+use crate::allocator::port_name;
+use crate::constraint::{Constraint, has_platform};
+use crate::settings::short_duration;
+use crate::store::State;
+use crate::types::object::{Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Task};
+use crate::types::workload::capabilities::ExecutorState;
+
+/// What a task needs of a node.
+#[derive(Debug)]
+pub struct Needs<'a> {
+    task: &'a Task,
+    constraints: Vec<Constraint>,
+}
+
+/// The first thing that keeps a task off a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle<'a> {
+    Constraint(&'a Constraint),
+    Platform,
+    Down {
+        since_ms: u64,
+    },
+    /// The node waits for approval, has not reported yet, or is being removed.
+    NotReady,
+    Paused,
+    Drained,
+    NoExecutor(&'a str),
+    ExecutorUnavailable(&'a str),
+    Memory {
+        free: i64,
+        needed: i64,
+    },
+    Cpu {
+        free: i64,
+        needed: i64,
+    },
+    Generic {
+        kind: &'a str,
+        free: i64,
+        needed: i64,
+    },
+    HostPort(&'a PortConfig),
+    MaxReplicas(u64),
+}
+
+impl<'a> Needs<'a> {
+    pub fn of(task: &'a Task) -> Self {
+        Self { task, constraints: Constraint::of(&task.spec) }
+    }
+
+    /// The nodes to consider: the task's own if it was made for one, else all.
+    pub fn nodes<'s>(&self, state: &'s State) -> impl Iterator<Item = &'s Node> + use<'s> {
+        let all = self.task.node_id.is_none().then(|| state.nodes());
+        self.task.node_id.and_then(|id| state.node(id)).into_iter().chain(all.into_iter().flatten())
+    }
+
+    pub fn obstacle<'o>(&'o self, node: &'o Node, load: &NodeLoad) -> Option<Obstacle<'o>> {
+        self.mismatch(node).or_else(|| self.unavailability(node)).or_else(|| self.shortage(node, load))
+    }
+
+    /// The generic resources that the task gets on a node without an obstacle.
+    pub(super) fn generic_resources(&self, node: &Node, load: &NodeLoad) -> Vec<GenericResource> {
+        self.requests().flat_map(|(kind, count)| load.choose_generic(node, kind, count).unwrap_or_default()).collect()
+    }
+
+    fn mismatch(&self, node: &Node) -> Option<Obstacle<'_>> {
+        let unmet = self.constraints.iter().find(|constraint| !constraint.holds(node));
+        unmet.map(Obstacle::Constraint).or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform))
+    }
+
+    fn unavailability<'o>(&'o self, node: &'o Node) -> Option<Obstacle<'o>> {
+        let executor = self.task.spec.executor();
+        match (node.status.state, node.spec.availability) {
+            (NodeState::Down, _) => Some(Obstacle::Down { since_ms: node.meta.updated_at.0 }),
+            (NodeState::Unknown | NodeState::Disconnected, _) => Some(Obstacle::NotReady),
+            _ if node.spec.membership != MembershipState::Accepted => Some(Obstacle::NotReady),
+            (_, Availability::Pause) => Some(Obstacle::Paused),
+            (_, Availability::Drain) => Some(Obstacle::Drained),
+            (NodeState::Ready, Availability::Active) => match node.description.executor(executor) {
+                ExecutorState::Ready => None,
+                ExecutorState::Unavailable(reason) => Some(Obstacle::ExecutorUnavailable(reason)),
+                ExecutorState::Missing => Some(Obstacle::NoExecutor(executor)),
+            },
+        }
+    }
+
+    fn shortage(&self, node: &Node, load: &NodeLoad) -> Option<Obstacle<'_>> {
+        if let Some(reserved) = reservations(self.task) {
+            let free = node.description.memory_bytes.saturating_sub(load.memory_bytes).max(0);
+            if free < reserved.memory_bytes {
+                return Some(Obstacle::Memory { free, needed: reserved.memory_bytes });
+            }
+            let free = node.description.nano_cpus.saturating_sub(load.nano_cpus).max(0);
+            if free < reserved.nano_cpus {
+                return Some(Obstacle::Cpu { free, needed: reserved.nano_cpus });
+            }
+        }
+        for (kind, needed) in self.requests() {
+            if let Err(free) = load.choose_generic(node, kind, needed) {
+                return Some(Obstacle::Generic { kind, free, needed });
+            }
+        }
+        if let Some(port) = host_ports(self.task).find(|port| load.uses_port(port)) {
+            return Some(Obstacle::HostPort(port));
+        }
+        let most = self.task.spec.placement.as_ref().map_or(0, |placement| placement.max_replicas);
+        (most > 0 && load.replicas(self.task.service_id).unsigned_abs() >= most).then_some(Obstacle::MaxReplicas(most))
+    }
+
+    /// Control admits only counts, and each kind once.
+    fn requests(&self) -> impl Iterator<Item = (&'a str, i64)> + use<'a> {
+        reservations(self.task).into_iter().flat_map(|reserved| &reserved.generic).filter_map(|request| match request {
+            GenericResource::Discrete { kind, value } => Some((kind.as_str(), *value)),
+            GenericResource::Named { .. } => None,
+        })
+    }
+}
+
+impl Obstacle<'_> {
+    /// The obstacle without anything that changes while it lasts, for a task's stored status.
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self::Constraint(_) => "scheduling constraints not satisfied",
+            Self::Platform => "unsupported platform",
+            Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
+            Self::NoExecutor(_) | Self::ExecutorUnavailable(_) => "missing executor",
+            Self::Memory { .. } => "insufficient memory",
+            Self::Cpu { .. } => "insufficient CPU",
+            Self::Generic { .. } => "insufficient generic resources",
+            Self::HostPort(_) => "host-mode port already in use",
+            Self::MaxReplicas(_) => "max replicas per node reached",
+        }
+    }
+
+    /// Obstacles with one key are counted together in an explanation.
+    pub fn group_key(&self) -> String {
+        match self {
+            Self::Down { .. } => "down".to_owned(),
+            Self::Memory { .. } | Self::Cpu { .. } => self.kind().to_owned(),
+            Self::Generic { kind, .. } => format!("generic {kind}"),
+            _ => self.describe(1, 0),
+        }
+    }
+
+    /// Of the obstacles in one group, the one with the highest value comes closest to taking the task.
+    pub const fn closeness(&self) -> i64 {
+        match self {
+            Self::Down { since_ms } => *since_ms as i64,
+            Self::Memory { free, .. } | Self::Cpu { free, .. } | Self::Generic { free, .. } => *free,
+            _ => 0,
+        }
+    }
+
+    /// Says that `count` nodes have this obstacle, of which this is the closest: `3 lack node.labels.disk==ssd`.
+    pub fn describe(&self, count: usize, now_ms: u64) -> String {
+        let (is, has, lacks, at_most, or_more) =
+            if count == 1 { ("is", "has", "lacks", "", "") } else { ("are", "have", "lack", "at most ", " or more") };
+        let cpus = |nano_cpus: &i64| *nano_cpus as f64 / 1e9;
+        let what = match self {
+            Self::Constraint(constraint) => format!("{lacks} {constraint}"),
+            Self::Platform => format!("{has} another platform"),
+            Self::Down { since_ms } => {
+                format!("{is} down for {}{or_more}", short_duration(now_ms.saturating_sub(*since_ms)))
+            }
+            Self::NotReady => format!("{is} not ready"),
+            Self::Paused => format!("{is} paused"),
+            Self::Drained => format!("{is} drained"),
+            Self::NoExecutor(name) => format!("{lacks} the {name} executor"),
+            Self::ExecutorUnavailable(reason) => format!("cannot start tasks ({reason})"),
+            Self::Memory { free, needed } => {
+                format!("{has} {at_most}{} MiB of the {} needed", free >> 20, (needed + MIB - 1) >> 20)
+            }
+            Self::Cpu { free, needed } => format!("{has} {at_most}{} CPUs of the {} needed", cpus(free), cpus(needed)),
+            Self::Generic { kind, free, needed } => format!("{has} {at_most}{free} {kind} of the {needed} needed"),
+            Self::HostPort(port) => format!("{has} port {} in use", port_name(port)),
+            Self::MaxReplicas(most) => format!("{has} the {most} replicas that --replicas-max-per-node allows"),
+        };
+        format!("{count} {what}")
+    }
+}
+
+const MIB: i64 = 1 << 20;

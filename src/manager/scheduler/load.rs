@@ -1,0 +1,186 @@
+//! What the tasks on each node hold. A function of the tasks in the store.
+
+use std::collections::BTreeMap;
+
+use crate::store::State;
+use crate::types::object::{
+    GenericResource, Node, PortConfig, Protocol, PublishMode, ResourceReservations, Task, TaskState,
+};
+use crate::types::{NodeId, ObjectId};
+
+/// The loads of all nodes that have tasks.
+#[derive(Debug, Default)]
+pub struct Loads(BTreeMap<NodeId, NodeLoad>);
+
+/// The maps have no entry for a count of zero.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeLoad {
+    pub nano_cpus: i64,
+    pub memory_bytes: i64,
+    /// Tasks that are meant to run.
+    pub tasks: i64,
+    /// The same for each service.
+    replicas: BTreeMap<Option<ObjectId>, i64>,
+    /// By kind and name. A countable resource has no name.
+    generic: BTreeMap<(String, Option<String>), i64>,
+    ports: BTreeMap<(Protocol, u32), i64>,
+    /// Failed tasks that the store still has, by service and time.
+    failures: BTreeMap<(Option<ObjectId>, u64), i64>,
+}
+
+/// Whether a task's reservations and host ports are in use.
+pub fn holds_resources(task: &Task) -> bool {
+    task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+}
+
+pub(super) fn reservations(task: &Task) -> Option<&ResourceReservations> {
+    task.spec.resources.as_ref()?.reservations.as_ref()
+}
+
+/// The fixed ports that a task binds on its node.
+pub(super) fn host_ports(task: &Task) -> impl Iterator<Item = &PortConfig> {
+    let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
+    ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
+}
+
+impl Loads {
+    pub fn of_state(state: &State) -> Self {
+        let mut loads = Self::default();
+        state.all_tasks().for_each(|task| loads.count(task, 1));
+        loads
+    }
+
+    pub fn of(&self, node: NodeId) -> &NodeLoad {
+        self.0.get(&node).unwrap_or(&IDLE)
+    }
+
+    /// Adds a stored task, or with `sign` -1 takes it away.
+    pub fn count(&mut self, task: &Task, sign: i64) {
+        let Some(node) = task.node_id else { return };
+        if holds_resources(task) {
+            self.claim(node, task, &task.assigned_generic_resources, sign);
+        } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
+            let at_ms = task.status.applied_at.unwrap_or_default().0;
+            self.change(node, |load| add(&mut load.failures, (task.service_id, at_ms), sign));
+        }
+    }
+
+    /// Adds or takes away a task as a replica alone, not what it holds.
+    pub fn count_replica(&mut self, task: &Task, sign: i64) {
+        task.node_id.inspect(|node| self.change(*node, |load| load.count_replica(task, sign)));
+    }
+
+    /// Adds or takes away what `task` holds if it is on `node`.
+    pub(super) fn claim(&mut self, node: NodeId, task: &Task, generic: &[GenericResource], sign: i64) {
+        self.change(node, |load| load.claim(task, generic, sign));
+    }
+
+    fn change(&mut self, node: NodeId, change: impl FnOnce(&mut NodeLoad)) {
+        let load = self.0.entry(node).or_default();
+        change(load);
+        if *load == IDLE {
+            self.0.remove(&node);
+        }
+    }
+}
+
+impl NodeLoad {
+    /// Adds or takes away what `task` holds with these generic resources.
+    pub fn claim(&mut self, task: &Task, generic: &[GenericResource], sign: i64) {
+        if let Some(reserved) = reservations(task) {
+            self.nano_cpus += sign * reserved.nano_cpus;
+            self.memory_bytes += sign * reserved.memory_bytes;
+        }
+        for resource in generic {
+            match resource {
+                GenericResource::Discrete { kind, value } => add(&mut self.generic, (kind.clone(), None), sign * value),
+                GenericResource::Named { kind, value } => {
+                    add(&mut self.generic, (kind.clone(), Some(value.clone())), sign)
+                }
+            }
+        }
+        host_ports(task).for_each(|port| add(&mut self.ports, (port.protocol, port.published_port), sign));
+        if task.is_wanted() {
+            self.count_replica(task, sign);
+        }
+    }
+
+    /// Whether more is held than the node has, as after its restart with less.
+    pub fn exceeds(&self, node: &Node) -> bool {
+        let description = &node.description;
+        let lacks = |((kind, name), held): (&(String, Option<String>), &i64)| match name {
+            None => *held > countable(node, kind),
+            Some(name) => !names(node, kind).any(|has| has == name),
+        };
+        self.nano_cpus > description.nano_cpus.max(0)
+            || self.memory_bytes > description.memory_bytes.max(0)
+            || self.generic.iter().any(lacks)
+    }
+
+    pub(super) fn replicas(&self, service: Option<ObjectId>) -> i64 {
+        self.replicas.get(&service).copied().unwrap_or(0)
+    }
+
+    pub(super) fn uses_port(&self, port: &PortConfig) -> bool {
+        self.ports.contains_key(&(port.protocol, port.published_port))
+    }
+
+    /// Whether tasks of the service have failed here repeatedly of late.
+    pub(super) fn is_failing(&self, service: Option<ObjectId>, now_ms: u64) -> bool {
+        let recent = self.failures.range((service, now_ms.saturating_sub(FAILURE_WINDOW_MS))..=(service, u64::MAX));
+        recent.map(|(_, count)| count).sum::<i64>() >= FAILURES
+    }
+
+    /// Chooses `count` free resources of a kind. The error is how many are free.
+    pub(super) fn choose_generic(&self, node: &Node, kind: &str, count: i64) -> Result<Vec<GenericResource>, i64> {
+        let held = |name: Option<&String>| self.generic.get(&(kind.to_owned(), name.cloned())).copied().unwrap_or(0);
+        let countable = countable(node, kind).saturating_sub(held(None)).max(0);
+        if countable >= count {
+            return Ok(vec![GenericResource::Discrete { kind: kind.to_owned(), value: count }]);
+        }
+        let free = names(node, kind).filter(|name| held(Some(name)) == 0).take(count as usize);
+        let chosen: Vec<_> =
+            free.map(|name| GenericResource::Named { kind: kind.to_owned(), value: name.clone() }).collect();
+        if chosen.len() as i64 == count { Ok(chosen) } else { Err(countable.max(chosen.len() as i64)) }
+    }
+
+    fn count_replica(&mut self, task: &Task, sign: i64) {
+        self.tasks += sign;
+        add(&mut self.replicas, task.service_id, sign);
+    }
+}
+
+fn countable(node: &Node, wanted: &str) -> i64 {
+    node.description.generic_resources.iter().fold(0, |sum: i64, resource| match resource {
+        GenericResource::Discrete { kind, value } if kind == wanted => sum.saturating_add(*value),
+        _ => sum,
+    })
+}
+
+fn names<'a>(node: &'a Node, wanted: &'a str) -> impl Iterator<Item = &'a String> {
+    node.description.generic_resources.iter().filter_map(move |resource| match resource {
+        GenericResource::Named { kind, value } if kind == wanted => Some(value),
+        _ => None,
+    })
+}
+
+fn add<K: Ord>(counts: &mut BTreeMap<K, i64>, key: K, amount: i64) {
+    let count = counts.remove(&key).unwrap_or(0) + amount;
+    if count != 0 {
+        counts.insert(key, count);
+    }
+}
+
+static IDLE: NodeLoad = NodeLoad {
+    nano_cpus: 0,
+    memory_bytes: 0,
+    tasks: 0,
+    replicas: BTreeMap::new(),
+    generic: BTreeMap::new(),
+    ports: BTreeMap::new(),
+    failures: BTreeMap::new(),
+};
+
+/// SwarmKit counts five in memory. These are counted in the task history, which keeps four ended tasks of a slot by default.
+const FAILURES: i64 = 3;
+const FAILURE_WINDOW_MS: u64 = 300_000;

@@ -1,0 +1,207 @@
+//! Gives pending tasks to nodes.
+//!
+//! A task is placed once it is meant to run. Of the nodes that pass all filters (`filter`) the scheduler takes the one that
+//! spreads the service best (`spread`). A task that fits nowhere says so in its status and is tried again whenever a node
+//! changes or a task frees something. Running tasks never move by themselves; `rebalance` plans moves on request.
+//!
+//! Invariants: a task holds its reservations and host ports from its assignment until it has ended (`load`); the sums never
+//! exceed what the node has when the task is assigned; the stored reason has no counts, so a settled swarm writes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::store::State;
+use crate::types::object::{GenericResource, Task, TaskState, TaskStatus};
+use crate::types::workload::change::TaskEdit;
+use crate::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
+
+mod filter;
+mod load;
+pub mod rebalance;
+mod spread;
+
+pub use filter::{Needs, Obstacle};
+pub use load::{Loads, NodeLoad, holds_resources};
+use spread::Placer;
+
+/// The status message of a start-first task that fits only once the task that it replaces has ended.
+pub const NEEDS_STOP_FIRST: &str = "waiting for the resources of the task that it replaces";
+
+/// The controller.
+#[derive(Debug, Default)]
+pub struct Scheduler {
+    loads: Loads,
+    pending: BTreeMap<Group, BTreeSet<ObjectId>>,
+    dirty: Dirty<Group>,
+    /// Something was freed, or a node changed.
+    retry_all: bool,
+}
+
+/// Tasks with one spec: their service and its version.
+type Group = (Option<ObjectId>, Option<Revision>);
+
+impl Controller for Scheduler {
+    fn rebuild(&mut self, state: &State) {
+        *self = Self::default();
+        state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
+    }
+
+    fn changed(&mut self, _: &State, change: Changed<'_>) {
+        match change {
+            Changed::Task { old, new } => self.task_changed(old, new),
+            Changed::Node { .. } => self.retry_all = true,
+            Changed::Service { .. } | Changed::Cluster => {}
+        }
+    }
+
+    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+        if std::mem::take(&mut self.retry_all) {
+            self.dirty.extend(self.pending.keys().copied());
+        }
+        let mut round = Round { now_ms, state, loads: &mut self.loads, claims: Vec::new() };
+        self.dirty.drain(now_ms, batch, |group, batch| {
+            round.schedule(self.pending.get(&group).into_iter().flatten().filter_map(|id| state.task(*id)), batch);
+            None
+        });
+        // The events of the change count them again if it commits.
+        for (task, node, generic) in round.claims {
+            self.loads.claim(node, task, &generic, -1);
+        }
+    }
+
+    fn retry(&mut self) {
+        // The claims of the batch may have turned away tasks of any group.
+        self.retry_all = true;
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        if self.retry_all && !self.pending.is_empty() { Some(0) } else { self.dirty.next_deadline() }
+    }
+}
+
+impl Scheduler {
+    fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        let group = |task: &Task| (task.service_id, task.spec_version);
+        if let Some(old) = old {
+            self.loads.count(old, -1);
+            let keeps_all = new.is_some_and(|new| holds_resources(new) && new.is_wanted() == old.is_wanted());
+            // A pending task that did not take what was set aside for it in a batch frees it too.
+            self.retry_all |= holds_resources(old) && !keeps_all || is_due(old) && !new.is_some_and(Task::is_wanted);
+            if is_due(old)
+                && let Some(tasks) = self.pending.get_mut(&group(old))
+            {
+                tasks.remove(&old.id);
+                if tasks.is_empty() {
+                    self.pending.remove(&group(old));
+                }
+            }
+        }
+        let Some(new) = new else { return };
+        self.loads.count(new, 1);
+        if is_due(new) {
+            self.pending.entry(group(new)).or_default().insert(new.id);
+            if !old.is_some_and(is_due) {
+                self.dirty.mark(group(new));
+            }
+        }
+    }
+}
+
+/// Whether a task waits for the scheduler and for nothing else.
+pub fn is_due(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && task.desired_state >= TaskState::Running && task.is_wanted()
+}
+
+/// The task of the same slot that runs on while `task` starts.
+pub fn outgoing<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
+    // The first task of a slot has no records, and replaces nothing.
+    if task.annotations.labels.is_empty() {
+        return None;
+    }
+    slot_tasks(state, task).find(|other| other.id != task.id && other.is_wanted() && holds_resources(other))
+}
+
+/// All tasks of the slot that `task` is in.
+pub fn slot_tasks<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a Task> + use<'a> {
+    let (service, is_global) = (task.service_id, task.is_global());
+    let selector = match task.node_id {
+        Some(node) if is_global => Selector::Node(node.into()),
+        _ => Selector::Slot(service.unwrap_or_default(), task.slot),
+    };
+    state.tasks(selector).filter(move |other| other.service_id == service)
+}
+
+/// The decisions of one batch.
+struct Round<'a, 'l> {
+    now_ms: u64,
+    state: &'a State,
+    loads: &'l mut Loads,
+    /// What was added to `loads` for assignments that are not committed yet.
+    claims: Vec<(&'a Task, NodeId, Vec<GenericResource>)>,
+}
+
+impl<'a> Round<'a, '_> {
+    /// Places tasks that have one spec.
+    fn schedule(&mut self, tasks: impl Iterator<Item = &'a Task>, batch: &mut Batch) {
+        let (mut shared, mut error) = (None, None);
+        for task in tasks {
+            if batch.is_full() {
+                return;
+            }
+            let outgoing = outgoing(self.state, task);
+            if task.node_id.is_some() || outgoing.is_some() {
+                self.schedule_alone(task, outgoing, batch);
+                (shared, error) = (None, None);
+                continue;
+            }
+            let placer = shared.get_or_insert_with(|| Placer::new(self.state, self.loads, task, self.now_ms));
+            match placer.place(self.loads, task) {
+                Some((node, generic)) => self.assign(task, node, generic, batch),
+                None => {
+                    let error = error.get_or_insert_with(|| self.no_node(task));
+                    self.explain(task, WAITING, error, batch);
+                }
+            }
+        }
+    }
+
+    /// Places a task that has its node already, or that replaces one which still runs.
+    fn schedule_alone(&mut self, task: &'a Task, outgoing: Option<&Task>, batch: &mut Batch) {
+        outgoing.inspect(|old| self.loads.count_replica(old, -1));
+        let placed = Placer::new(self.state, self.loads, task, self.now_ms).place(self.loads, task);
+        let error = if placed.is_none() { self.no_node(task) } else { String::new() };
+        outgoing.inspect(|old| self.loads.count_replica(old, 1));
+        if let Some((node, generic)) = placed {
+            return self.assign(task, node, generic, batch);
+        }
+        let fits_afterwards = outgoing.is_some_and(|old| {
+            self.loads.count(old, -1);
+            let fits = Placer::new(self.state, self.loads, task, self.now_ms).has_candidate();
+            self.loads.count(old, 1);
+            fits
+        });
+        self.explain(task, if fits_afterwards { NEEDS_STOP_FIRST } else { WAITING }, &error, batch);
+    }
+
+    fn assign(&mut self, task: &'a Task, node: NodeId, generic_resources: Vec<GenericResource>, batch: &mut Batch) {
+        self.claims.push((task, node, generic_resources.clone()));
+        batch.edit(task, TaskEdit::Assign { node, generic_resources });
+    }
+
+    fn no_node(&self, task: &Task) -> String {
+        let needs = Needs::of(task);
+        let obstacles = needs.nodes(self.state).filter_map(|node| needs.obstacle(node, self.loads.of(node.id)));
+        let kinds: BTreeSet<&str> = obstacles.map(|obstacle| obstacle.kind()).collect();
+        format!("no suitable node ({})", Vec::from_iter(kinds).join("; "))
+    }
+
+    fn explain(&self, task: &Task, message: &str, error: &str, batch: &mut Batch) {
+        if task.status.message != message || task.status.error != error {
+            let (message, error) = (message.to_owned(), error.to_owned());
+            let status = TaskStatus { timestamp: Timestamp(self.now_ms), message, error, ..task.status.clone() };
+            batch.edit(task, TaskEdit::SetStatus(status.into()));
+        }
+    }
+}
+
+const WAITING: &str = "waiting for a suitable node";

@@ -1,0 +1,114 @@
+//! Chooses among the nodes that can take a task.
+//!
+//! The nodes form a tree with a level for each spread preference. A task goes down the branches that have the fewest tasks of
+//! its service, and at the leaf to the node of the lowest [`Rank`].
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::filter::Needs;
+use super::load::Loads;
+use crate::constraint::Key;
+use crate::store::State;
+use crate::types::NodeId;
+use crate::types::object::{GenericResource, Node, Task};
+
+/// Places tasks that have one spec, each in logarithmic time.
+pub(super) struct Placer<'a> {
+    state: &'a State,
+    task: &'a Task,
+    needs: Needs<'a>,
+    preferences: Vec<Key>,
+    now_ms: u64,
+    /// How many replicas each node had before a rebalance took them all out.
+    former: BTreeMap<NodeId, i64>,
+    root: Branch<'a>,
+}
+
+/// Lower is better, field by field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_failing: bool,
+    replicas: i64,
+    /// In a rebalance, one more replica here would be a move.
+    is_move: bool,
+    tasks: i64,
+    node: NodeId,
+}
+
+#[derive(Default)]
+struct Branch<'a> {
+    /// Replicas on all nodes below, also on those that take no more.
+    replicas: i64,
+    children: BTreeMap<Cow<'a, str>, Branch<'a>>,
+    candidates: BTreeSet<Rank>,
+}
+
+impl<'a> Placer<'a> {
+    pub fn new(state: &'a State, loads: &Loads, task: &'a Task, now_ms: u64) -> Self {
+        Self::preferring(state, loads, task, now_ms, BTreeMap::new())
+    }
+
+    /// Among equals, prefers nodes that have fewer replicas than `former` says.
+    pub fn preferring(
+        state: &'a State,
+        loads: &Loads,
+        task: &'a Task,
+        now_ms: u64,
+        former: BTreeMap<NodeId, i64>,
+    ) -> Self {
+        let preferences = task.spec.placement.iter().flat_map(|placement| &placement.preferences);
+        let preferences = preferences.filter_map(|text| Key::parse(text).ok()).collect();
+        let mut placer =
+            Self { state, task, needs: Needs::of(task), preferences, now_ms, former, root: Branch::default() };
+        for node in placer.needs.nodes(state) {
+            placer.offer(node, loads, loads.of(node.id).replicas(task.service_id), None);
+        }
+        placer
+    }
+
+    pub fn has_candidate(&self) -> bool {
+        self.root.best().is_some()
+    }
+
+    /// Chooses a node and adds the task to its load. Returns the node and the generic resources that the task gets there.
+    pub fn place(&mut self, loads: &mut Loads, task: &Task) -> Option<(NodeId, Vec<GenericResource>)> {
+        let best = self.root.best()?;
+        let node = self.state.node(best.node)?;
+        let generic = self.needs.generic_resources(node, loads.of(node.id));
+        loads.claim(node.id, task, &generic, 1);
+        self.offer(node, loads, 1, Some(best));
+        Some((node.id, generic))
+    }
+
+    /// Counts more replicas on a node, and replaces its rank with the present one if it can take another task.
+    fn offer(&mut self, node: &'a Node, loads: &Loads, more_replicas: i64, former_rank: Option<Rank>) {
+        let mut branch = &mut self.root;
+        for key in &self.preferences {
+            branch = branch.children.entry(key.value(node)).or_default();
+            branch.replicas += more_replicas;
+        }
+        if let Some(rank) = former_rank {
+            branch.candidates.remove(&rank);
+        }
+        let (load, service) = (loads.of(node.id), self.task.service_id);
+        if self.needs.obstacle(node, load).is_none() {
+            let replicas = load.replicas(service);
+            branch.candidates.insert(Rank {
+                is_failing: load.is_failing(service, self.now_ms),
+                replicas,
+                is_move: replicas >= self.former.get(&node.id).copied().unwrap_or(0),
+                tasks: load.tasks,
+                node: node.id,
+            });
+        }
+    }
+}
+
+impl Branch<'_> {
+    fn best(&self) -> Option<Rank> {
+        let of_children = self.children.values().filter_map(|child| Some((child.replicas, child.best()?)));
+        let best_child = of_children.min_by_key(|(replicas, rank)| (rank.is_failing, *replicas, *rank));
+        best_child.map(|(_, rank)| rank).or_else(|| self.candidates.first().copied())
+    }
+}

@@ -1,0 +1,228 @@
+//! What a service's spec means: its defaults, its `skep.` labels, and when two specs run the same task.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chrono::DateTime;
+use croner::Cron;
+use croner::parser::{CronParser, Seconds, Year};
+
+use crate::types::object::{
+    PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, TaskSpec, UpdateConfig,
+};
+
+/// The settings that the stored spec has no field for.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// How long a node may be down before its tasks are replaced; `u64::MAX` is never.
+    pub disconnect_wait_ms: u64,
+    /// How long a new task of an update may take to run.
+    pub update_deadline_ms: u64,
+    pub schedule: Option<Cron>,
+    pub proxy_protocol: Option<u8>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { disconnect_wait_ms: 0, update_deadline_ms: 600_000, schedule: None, proxy_protocol: None }
+    }
+}
+
+impl Settings {
+    /// The error names the label.
+    pub fn parse(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+        let mut settings = Self::default();
+        for (key, value) in labels.iter().filter(|(key, _)| key.starts_with("skep.")) {
+            settings.set(key, value.trim()).map_err(|why| format!("label {key:.80}: {why}"))?;
+        }
+        Ok(settings)
+    }
+
+    /// The settings of a stored spec. Control has refused labels that do not parse.
+    pub fn of(spec: &ServiceSpec) -> Self {
+        Self::parse(&spec.annotations.labels).unwrap_or_default()
+    }
+
+    /// The first time of the schedule after `after_ms`.
+    pub fn next_run_ms(&self, after_ms: u64) -> Option<u64> {
+        let after = DateTime::from_timestamp(i64::try_from(after_ms / 1000).ok()?, 0)?;
+        let next = self.schedule.as_ref()?.find_next_occurrence(&after, false).ok()?;
+        u64::try_from(next.timestamp_millis()).ok()
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        match (key, value) {
+            ("skep.disconnect.wait", _) => self.disconnect_wait_ms = duration_or_never(value)?,
+            ("skep.update.deadline", _) => {
+                self.update_deadline_ms =
+                    Some(duration_or_never(value)?).filter(|ms| *ms > 0).ok_or("it must be above 0")?;
+            }
+            ("skep.proxy-protocol", "v1") => self.proxy_protocol = Some(1),
+            ("skep.proxy-protocol", "v2") => self.proxy_protocol = Some(2),
+            ("skep.proxy-protocol", _) => return Err("it must be v1 or v2".to_owned()),
+            (SCHEDULE_LABEL, _) => {
+                let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
+                let cron = parser.parse(value).map_err(|error| format!("it must be five cron fields: {error}"))?;
+                self.schedule = Some(cron);
+                self.next_run_ms(0).ok_or("that time never comes")?;
+            }
+            _ => return Err("skep has no such setting".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+pub const SCHEDULE_LABEL: &str = "skep.schedule";
+/// The labels, for hints.
+pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
+                          skep.proxy-protocol=v1|v2";
+
+fn duration_or_never(text: &str) -> Result<u64, String> {
+    if text.eq_ignore_ascii_case("never") {
+        return Ok(u64::MAX);
+    }
+    let duration = humantime::parse_duration(text).map_err(|_| "it must be a duration such as 10m, or never")?;
+    Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// A time span for people, in its largest unit: `4m`.
+pub fn short_duration(ms: u64) -> String {
+    let rounded = if ms < 1000 { Duration::from_millis(ms) } else { Duration::from_secs(ms / 1000) };
+    humantime::format_duration(rounded).to_string().split(' ').next().unwrap_or_default().to_owned()
+}
+
+/// How tasks are replaced, with Docker's defaults where the spec has none.
+pub fn update_config(config: Option<UpdateConfig>) -> UpdateConfig {
+    let config = config.unwrap_or(UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
+    UpdateConfig { monitor_ms: config.monitor_ms.or(Some(DEFAULT_MONITOR_MS)), ..config }
+}
+
+/// A job never restarts a task that completed.
+pub fn restart_policy(spec: &ServiceSpec) -> RestartPolicy {
+    let policy = spec.task.restart.unwrap_or_default();
+    match policy.condition {
+        RestartCondition::Any if spec.mode.is_job() => {
+            RestartPolicy { condition: RestartCondition::OnFailure, ..policy }
+        }
+        _ => policy,
+    }
+}
+
+/// The ports that a spec asks for.
+pub fn ports(spec: &ServiceSpec) -> &[PortConfig] {
+    spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+}
+
+/// What a task runs, in a form that is equal when it is equal in effect.
+///
+/// Placement and restart policy are left out: the orchestrator applies them to tasks that exist. So are the published
+/// numbers of ingress ports, which only the proxy uses.
+#[derive(Debug, PartialEq)]
+pub struct TaskTemplate {
+    spec: TaskSpec,
+    ports: Vec<PortConfig>,
+}
+
+impl TaskTemplate {
+    pub fn new(spec: &TaskSpec, ports: &[PortConfig]) -> Self {
+        let mut spec = TaskSpec { restart: None, placement: None, ..spec.clone() };
+        if let Some(resources) = &mut spec.resources {
+            drop_default(&mut resources.limits);
+            drop_default(&mut resources.reservations);
+        }
+        drop_default(&mut spec.resources);
+        drop_default(&mut spec.log_driver);
+        spec.networks.sort_by_key(|network| network.target);
+        if let Runtime::Container(container) = &mut spec.runtime {
+            if container.image.ends_with(":latest") {
+                container.image.truncate(container.image.len() - ":latest".len());
+            }
+            // Of two entries with one name the later one counts.
+            let by_name: BTreeMap<&str, &String> = container.env.iter().map(|it| (env_name(it), it)).collect();
+            container.env = by_name.into_values().cloned().collect();
+            container.registry_auth = Default::default();
+            container.stop_grace_period_ms.take_if(|ms| *ms == DEFAULT_STOP_GRACE_MS);
+            container.init.take_if(|init| !*init);
+            drop_default(&mut container.privileges);
+            drop_default(&mut container.dns);
+            drop_default(&mut container.healthcheck);
+            for list in [&mut container.groups, &mut container.capability_add, &mut container.capability_drop] {
+                list.sort();
+            }
+            container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
+            container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
+            container.secrets.sort_by_cached_key(|it| it.target.as_ref().map(|target| target.name.clone()));
+            container.configs.sort_by_cached_key(|it| it.target.as_ref().map(|target| target.name.clone()));
+        }
+        let seen_by_task = |port: &PortConfig| PortConfig {
+            name: String::new(),
+            published_port: if port.publish_mode == PublishMode::Host { port.published_port } else { 0 },
+            ..port.clone()
+        };
+        let mut ports: Vec<PortConfig> = ports.iter().map(seen_by_task).collect();
+        ports.sort();
+        ports.dedup();
+        Self { spec, ports }
+    }
+
+    pub fn of(spec: &ServiceSpec) -> Self {
+        Self::new(&spec.task, ports(spec))
+    }
+}
+
+fn env_name(entry: &str) -> &str {
+    entry.split('=').next().unwrap_or(entry)
+}
+
+fn drop_default<T: Default + PartialEq>(value: &mut Option<T>) {
+    value.take_if(|value| *value == T::default());
+}
+
+const DEFAULT_MONITOR_MS: u64 = 5000;
+const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::object::{ContainerSpec, ResourceRequirements};
+
+    fn parse(key: &str, value: &str) -> Result<Settings, String> {
+        Settings::parse(&[(key.to_owned(), value.to_owned())].into())
+    }
+
+    #[test]
+    fn labels_are_read_and_an_unknown_or_malformed_one_is_an_error() {
+        assert_eq!(parse("skep.disconnect.wait", "1m30s").map(|it| it.disconnect_wait_ms), Ok(90_000));
+        assert_eq!(parse("skep.disconnect.wait", "never").map(|it| it.disconnect_wait_ms), Ok(u64::MAX));
+        assert_eq!(parse("skep.schedule", "30 3 * * *").map(|it| it.next_run_ms(999)), Ok(Some(12_600_000)));
+        assert!(parse("skeptic", "x").is_ok());
+        for (key, value) in [
+            ("skep.disconect.wait", "1m"),
+            ("skep.disconnect.wait", "soon"),
+            ("skep.update.deadline", "0s"),
+            ("skep.schedule", "* * * * * *"),
+            ("skep.schedule", "0 0 30 2 *"),
+            ("skep.proxy-protocol", "v3"),
+        ] {
+            assert!(parse(key, value).is_err_and(|error| error.contains(key)), "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn order_and_defaults_do_not_change_a_template() {
+        let template = |image: &str, env: &[&str], grace, resources| {
+            let env = env.iter().map(|entry| (*entry).to_owned()).collect();
+            let container =
+                ContainerSpec { image: image.to_owned(), env, stop_grace_period_ms: grace, ..Default::default() };
+            TaskTemplate::new(
+                &TaskSpec { runtime: Runtime::Container(container.into()), resources, ..Default::default() },
+                &[],
+            )
+        };
+        let plain = template("host", &["A=1", "B=2"], None, None);
+        let spelled_out = Some(ResourceRequirements { limits: Some(Default::default()), ..Default::default() });
+        assert_eq!(plain, template("host:latest", &["B=2", "A=0", "A=1"], Some(10_000), spelled_out));
+        assert_ne!(plain, template("host", &["A=1", "B=2", "A=0"], None, None));
+        assert_ne!(plain, template("host", &["A=1", "B=2"], Some(1000), None));
+    }
+}

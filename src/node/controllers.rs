@@ -1,0 +1,107 @@
+//! The `controllers` thread: runs the controllers of services and tasks while this manager leads.
+//!
+//! It is apart from the `leader` thread, so that a burst of scheduling delays neither certificates nor roles nor presence.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
+use crate::controller::{Machine, Proposal};
+use crate::dispatcher::status::{StatusInbox, StatusWriter};
+use crate::orchestrator;
+use crate::raft::run::Handle;
+use crate::raft::{self, Leadership};
+use crate::store::Store;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::metrics::Metrics;
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::types::{NodeId, Term};
+
+/// After two steps within this time that found nothing to do, the store may not wake the thread for as long. Writes that have
+/// nothing to do with tasks then cost it a look now and then, not one each.
+const REST: Duration = Duration::from_millis(5);
+/// The wall clock may be set while the thread waits for a time by it.
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+const FOR_EVER: Duration = Duration::from_secs(86_400);
+
+pub fn spawn(
+    node_id: NodeId,
+    store: Arc<Store>,
+    raft: Handle,
+    statuses: StatusInbox,
+    metrics: &Metrics,
+) -> io::Result<(LeaderHandle, Thread)> {
+    let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
+    let runner = Runner { node_id, store, raft, statuses, mailbox, current: None, next_token: CONTROLLER_TOKENS.start };
+    Ok((handle, thread::spawn("controllers", move || runner.run())?))
+}
+
+struct Runner {
+    node_id: NodeId,
+    store: Arc<Store>,
+    raft: Handle,
+    statuses: StatusInbox,
+    mailbox: Mailbox,
+    current: Option<(Term, Machine)>,
+    next_token: u64,
+}
+
+impl Runner {
+    fn run(mut self) {
+        let (mut deadline, mut idle_at) = (monotonic() + FOR_EVER, Instant::default());
+        while self.mailbox.waiter.wait_until(deadline) {
+            if let Some(leadership) = self.mailbox.leadership.take() {
+                self.follow(leadership);
+            }
+            let has_worked = self.step();
+            let now = monotonic();
+            let by_wall = self.current.as_ref().and_then(|(_, machine)| machine.next_deadline());
+            let left = by_wall.map(|at_ms| Duration::from_millis(at_ms.saturating_sub(wall_ms())).min(LONGEST_WAIT));
+            deadline = now + left.unwrap_or(FOR_EVER);
+            if !has_worked && self.current.is_some() && now.since(std::mem::replace(&mut idle_at, now)) < REST {
+                self.mailbox.armed.store(false, SeqCst);
+                deadline = deadline.min(now + REST);
+            }
+        }
+    }
+
+    fn follow(&mut self, leadership: Leadership) {
+        let leads = leadership.serving && leadership.leader == Some(self.node_id);
+        if leads && self.current.as_ref().is_some_and(|(term, _)| *term == leadership.term) {
+            return;
+        }
+        if let Some((_, ended)) = self.current.take() {
+            self.next_token = ended.next_token();
+            self.statuses.clear();
+        }
+        if leads {
+            let mut controllers = orchestrator::controllers();
+            controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
+            let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
+            self.current = Some((leadership.term, machine));
+        }
+    }
+
+    /// Returns whether a change ended or was proposed.
+    fn step(&mut self) -> bool {
+        let outcomes: Vec<_> = std::iter::from_fn(|| self.mailbox.outcomes.try_recv()).collect();
+        // Before the store is read: what is applied afterwards wakes the thread.
+        self.mailbox.armed.store(self.current.is_some(), SeqCst);
+        let Some((_, machine)) = &mut self.current else { return false };
+        outcomes.iter().for_each(|(token, ended)| machine.ended(wall_ms(), *token, ended));
+        let proposals = machine.step(wall_ms(), &self.store);
+        let has_proposed = !proposals.is_empty();
+        for Proposal { token, command } in proposals {
+            if !self.raft.request(raft::Event::Propose { token, command }) {
+                machine.ended(wall_ms(), token, &leader::overloaded());
+            }
+        }
+        if has_proposed {
+            self.raft.turn();
+        }
+        has_proposed || !outcomes.is_empty()
+    }
+}

@@ -1,0 +1,45 @@
+//! The `queries` thread: answers reads of services and tasks, which may take too long for the `net` thread.
+
+use std::io;
+use std::sync::Arc;
+
+use super::outlet::Completion;
+use crate::codec::envelope;
+use crate::control::workload;
+use crate::net::NetHandle;
+use crate::net::handler::StreamId;
+use crate::store::Store;
+use crate::sys::metrics::Metrics;
+use crate::sys::queue::{Sender, bounded};
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::types::workload::wire::WorkloadRead;
+use crate::types::{Code, Status};
+
+/// Reads that wait; more are refused. Their answers, of a megabyte each at most, wait in the queue of the `net` thread.
+const QUEUE: usize = 256;
+
+/// A read for which the store is as new as it has to be.
+#[derive(Debug)]
+pub struct Query {
+    pub stream: StreamId,
+    pub what: WorkloadRead,
+    pub deadline: Instant,
+}
+
+/// The thread ends when the sender is dropped.
+pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -> io::Result<(Sender<Query>, Thread)> {
+    let (queries, inbox) = bounded::<Query>(QUEUE, metrics.queue("queries"));
+    let thread = thread::spawn("queries", move || {
+        while let Some(Query { stream, what, deadline }) = inbox.recv() {
+            let result = match monotonic() < deadline {
+                true => workload::read(&store.snapshot(), wall_ms(), &what).map(|it| envelope::encode_v2(&it).into()),
+                false => Err(Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over")
+                    .with_hint("give it more time: `--timeout 30s`")),
+            };
+            // Without room the caller runs into its own timeout.
+            let _ = net.send(Completion::Answered { stream, result });
+        }
+    })?;
+    Ok((queries, thread))
+}

@@ -1,0 +1,150 @@
+//! A manager's part in the calls of envelope version 2, behind the requests machine.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use super::leader::LeaderHandle;
+use crate::codec::envelope;
+use crate::control::{self, Control};
+use crate::dispatcher::assignments::Assignments;
+use crate::dispatcher::presence::Attendance;
+use crate::dispatcher::status::StatusInbox;
+use crate::net::handler::{Incoming, StreamId};
+use crate::net::requests::{Pull, Step};
+use crate::roles::level::PeerLevels;
+use crate::store::Store;
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::types::api::Call;
+use crate::types::workload::wire::{NodeCall, WorkloadQuery};
+use crate::types::{Code, NodeId, ObjectId, Outcome, Status};
+
+/// An idle stream looks this often whether its manager has been without a leader for too long.
+const LOOK: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub struct Workloads {
+    pub levels: PeerLevels,
+    pub statuses: StatusInbox,
+    /// Hears when a status is waiting.
+    pub controllers: Option<LeaderHandle>,
+    assignments: SharedAssignments,
+}
+
+/// One node's stream of assignments, as the requests machine holds it.
+#[derive(Debug)]
+pub struct AssignmentFeed {
+    assignments: SharedAssignments,
+    stream: StreamId,
+}
+
+/// Only the `net` thread locks it. It is shared so that a feed closes its stream when it is dropped.
+type SharedAssignments = Arc<Mutex<Assignments<StreamId>>>;
+
+impl Workloads {
+    pub fn new(levels: PeerLevels, statuses: StatusInbox, controllers: LeaderHandle) -> Self {
+        Self { levels, statuses, controllers: Some(controllers), assignments: Arc::default() }
+    }
+
+    pub fn assignments(&self) -> MutexGuard<'_, Assignments<StreamId>> {
+        lock(&self.assignments)
+    }
+
+    /// As [`Service::decide`](crate::net::requests::Service::decide). Reads and logs go [`Step::Elsewhere`], to the handler.
+    pub fn decide(
+        &self,
+        control: &Control,
+        attendance: &Attendance,
+        request: &Incoming,
+        attempt: u32,
+        confirmed: bool,
+    ) -> Result<Step<AssignmentFeed>, Status> {
+        let (store, here) = (control.store(), control.context.node_id);
+        if let Some(refusal) = control.stranger(request, confirmed) {
+            return Ok(refusal);
+        }
+        if control.context.joining() || store.view(|state| state.cluster().is_none()) && confirmed {
+            return Err(Status::new(Code::Unavailable, "this manager has not received the swarm's data yet")
+                .with_hint("`skep status` shows how far it is"));
+        }
+        let node =
+            || request.caller.node_id().ok_or_else(|| Status::new(Code::PermissionDenied, "this call is for a node"));
+        Ok(match request.call {
+            Call::Write => {
+                let state = store.snapshot();
+                control::workload::decide(&state, &decode(request)?, attempt, wall_ms(), || {
+                    self.levels.outdated(&state, here)
+                })
+            }
+            Call::Query => match decode(request)? {
+                WorkloadQuery::Read { stale: false, .. } if !confirmed => Step::Barrier,
+                WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } => Step::Elsewhere,
+            },
+            Call::Report => {
+                let (node, statuses) = (node()?, decode(request)?);
+                store.view(|state| self.statuses.accept(state, here, node, statuses))?;
+                self.controllers.iter().for_each(LeaderHandle::wake);
+                Step::Answer(Bytes::new())
+            }
+            Call::Session => {
+                attendance.heard(node()?, monotonic());
+                match decode(request)? {
+                    NodeCall::Heartbeat => Step::Answer(Bytes::new()),
+                    NodeCall::Logs { .. } => Step::Elsewhere,
+                    // A manager that lags would leave out a fresh task, and the node would stop it.
+                    NodeCall::Assignments if !confirmed => Step::Barrier,
+                    NodeCall::Assignments => {
+                        self.assignments().open(request.stream, node()?, store);
+                        Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream: request.stream })
+                    }
+                }
+            }
+            _ => return Err(unreadable("this call has no version 2")),
+        })
+    }
+
+    /// The answer to a write whose change ended so.
+    pub fn ended<W>(store: &Store, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
+        match decode(request) {
+            Ok(write) => store.view(|state| control::workload::ended(state, &write, object, outcome)),
+            Err(status) => Step::Refuse(status),
+        }
+    }
+
+    /// The managers to disconnect, because the swarm's level has risen above theirs.
+    pub fn take_outdated_peers(&self, store: &Store) -> Vec<NodeId> {
+        self.levels.take_below(|| store.view(|state| state.feature_level()))
+    }
+}
+
+impl AssignmentFeed {
+    pub fn pull(&self, now: Instant, store: &Store, attendance: &Attendance, room: usize) -> Pull {
+        if let Some(status) = attendance.refusal(now) {
+            return Pull::End(status);
+        }
+        lock(&self.assignments)
+            .pull(self.stream, &store.snapshot(), room)
+            .map_or(Pull::Idle(Some(now + LOOK)), Pull::Part)
+    }
+}
+
+impl Drop for AssignmentFeed {
+    fn drop(&mut self) {
+        lock(&self.assignments).close(self.stream);
+    }
+}
+
+fn lock(assignments: &SharedAssignments) -> MutexGuard<'_, Assignments<StreamId>> {
+    assignments.lock().expect("no code panics while it holds this lock")
+}
+
+pub fn decode<T: DeserializeOwned>(request: &Incoming) -> Result<T, Status> {
+    envelope::decode_v2(&request.body).map_err(unreadable)
+}
+
+fn unreadable(why: impl std::fmt::Display) -> Status {
+    Status::new(Code::InvalidArgument, format!("the request cannot be read: {why}"))
+        .with_hint("use the same version of skep on both sides")
+}

@@ -1,0 +1,130 @@
+//! A node's connection for tasks: assignments come down, and statuses, heartbeats and logs go up.
+//!
+//! It never waits for the manager, so that one thread can serve it beside the node's executors.
+
+use std::collections::BTreeSet;
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use super::{Client, ClientError, Connection};
+use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::codec::{envelope, request};
+use crate::sys::time::{Instant, monotonic};
+use crate::types::api::Call;
+use crate::types::workload::wire::{Assignment, NodeCall, StatusBatch};
+use crate::types::{Code, Status};
+
+#[derive(Debug)]
+pub struct AssignmentStream {
+    connection: Connection,
+    stream: u32,
+    /// The beginning of a record.
+    received: Vec<u8>,
+    /// Bytes consumed and not granted again.
+    ungranted: u32,
+    /// Reports that have no answer yet.
+    reports: BTreeSet<u32>,
+    /// When the manager last sent anything.
+    heard: Instant,
+}
+
+impl AssignmentStream {
+    pub fn open(mut client: Client) -> Result<Self, ClientError> {
+        let deadline = monotonic() + SEND_TIMEOUT;
+        client.connection(deadline)?;
+        let mut connection = client.connection.take().expect("it was just made");
+        let body = request::encode(Call::Session, 0, None, &envelope::encode_v2(&NodeCall::Assignments));
+        let stream = connection.open(&body, deadline)?;
+        Ok(Self {
+            connection,
+            stream,
+            received: Vec::new(),
+            ungranted: 0,
+            reports: BTreeSet::new(),
+            heard: monotonic(),
+        })
+    }
+
+    /// Becomes readable when [`Self::receive`] has work.
+    pub fn socket(&self) -> BorrowedFd<'_> {
+        self.connection.socket()
+    }
+
+    pub const fn heard(&self) -> Instant {
+        self.heard
+    }
+
+    /// The records that have arrived. Call it when the socket is readable.
+    pub fn receive(&mut self) -> Result<Vec<Assignment>, ClientError> {
+        self.connection.read_available()?;
+        self.heard = monotonic();
+        while let Some((header, body)) = self.connection.try_receive()? {
+            match header.kind {
+                FrameKind::Error if header.stream == self.stream => return Err(ClientError::refusal(&body)),
+                FrameKind::Answer if header.stream == self.stream && header.flags & END != 0 => {
+                    return Err(ClientError::Lost(Status::new(Code::Unavailable, "the manager ended the stream")));
+                }
+                FrameKind::Answer if header.stream == self.stream => self.take_part(&body)?,
+                FrameKind::Error => {
+                    self.reports.remove(&header.stream);
+                    log::debug!("a manager did not take a report: {}", ClientError::refusal(&body));
+                }
+                _ => drop(self.reports.remove(&header.stream)),
+            }
+        }
+        self.take_records()
+    }
+
+    pub fn call(&mut self, call: &NodeCall) -> Result<(), ClientError> {
+        self.send(Call::Session, &envelope::encode_v2(call)).map(drop)
+    }
+
+    /// Whether another report may be sent. Without a leader they are not answered for a while.
+    pub fn can_report(&self) -> bool {
+        self.reports.len() < MAX_OPEN_REPORTS
+    }
+
+    pub fn report(&mut self, statuses: &StatusBatch) -> Result<(), ClientError> {
+        let stream = self.send(Call::Report, &envelope::encode_v2(statuses))?;
+        self.reports.insert(stream);
+        Ok(())
+    }
+
+    fn send(&mut self, call: Call, body: &[u8]) -> Result<u32, ClientError> {
+        self.connection.open(&request::encode(call, CALL_DEADLINE_MS, None, body), monotonic() + SEND_TIMEOUT)
+    }
+
+    fn take_part(&mut self, part: &[u8]) -> Result<(), ClientError> {
+        self.received.extend_from_slice(part);
+        self.ungranted += part.len() as u32;
+        if self.ungranted >= INITIAL_CREDIT / 2 {
+            let credit = std::mem::take(&mut self.ungranted).to_le_bytes();
+            self.connection.send(FrameKind::Credit, self.stream, &credit, monotonic() + SEND_TIMEOUT)?;
+        }
+        Ok(())
+    }
+
+    fn take_records(&mut self) -> Result<Vec<Assignment>, ClientError> {
+        let (mut records, mut rest) = (Vec::new(), self.received.as_slice());
+        while let Some((length, after)) = rest.split_first_chunk::<4>() {
+            let length = u32::from_le_bytes(*length) as usize;
+            if length > MAX_RECORD_BYTES {
+                return Err(ClientError::garbled("an assignment that is too long"));
+            }
+            let Some((record, after)) = after.split_at_checked(length) else { break };
+            records.push(envelope::decode_v2(record).map_err(ClientError::undecodable)?);
+            rest = after;
+        }
+        if !records.is_empty() {
+            self.received = rest.to_vec();
+        }
+        Ok(records)
+    }
+}
+
+/// A manager that takes nothing for so long is given up.
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_DEADLINE_MS: u32 = 2000;
+const MAX_OPEN_REPORTS: usize = 8;
+/// The routes of a service with the most ports and backends fit.
+const MAX_RECORD_BYTES: usize = 64 << 20;

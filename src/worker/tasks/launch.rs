@@ -1,0 +1,127 @@
+//! Prepares a task for its executor: expands its templates, and gives it its secrets and configs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::executor::{Launch, TaskFile};
+use crate::template::{Context, NodeFields};
+use crate::types::ObjectId;
+use crate::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
+
+/// A secret or config that the node holds.
+#[derive(Clone, Debug)]
+pub(super) struct File {
+    pub data: Arc<Sensitive>,
+    pub is_template: bool,
+}
+
+/// A task's reference to a file.
+struct Reference<'a> {
+    kind: &'static str,
+    name: &'a str,
+    target: &'a FileTarget,
+    file: &'a File,
+}
+
+/// The error becomes the task's, and so never contains secret data.
+pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<ObjectId, File>) -> Result<Launch, String> {
+    let context = Context::new(&task, node);
+    let (mut secrets, mut configs) = (Vec::new(), Vec::new());
+    if let Runtime::Container(spec) = &mut task.spec.runtime {
+        context.expand_spec(spec)?;
+        let references = references(spec, files)?;
+        for reference in &references {
+            let data = match reference.file.is_template {
+                true => Arc::new(expand(reference, &references, spec, &context)?),
+                false => reference.file.data.clone(),
+            };
+            let list = if reference.kind == SECRET { &mut secrets } else { &mut configs };
+            list.push(TaskFile { target: reference.target.clone(), data });
+        }
+    }
+    Ok(Launch { task, secrets, configs })
+}
+
+fn references<'a>(spec: &'a ContainerSpec, files: &'a BTreeMap<ObjectId, File>) -> Result<Vec<Reference<'a>>, String> {
+    let secrets = spec.secrets.iter().map(|it| (SECRET, it.secret_id, &it.secret_name, &it.target));
+    let configs = spec.configs.iter().map(|it| ("config", it.config_id, &it.config_name, &it.target));
+    let with_target =
+        secrets.chain(configs).filter_map(|(kind, id, name, target)| Some((kind, id, name, target.as_ref()?)));
+    let resolve = |(kind, id, name, target): (&'static str, ObjectId, &'a String, &'a FileTarget)| {
+        let file = files.get(&id).ok_or_else(|| format!("{kind} {name} was removed"))?;
+        Ok(Reference { kind, name, target, file })
+    };
+    with_target.map(resolve).collect()
+}
+
+/// A template reads the task's own files, by their targets, and the task's own environment.
+fn expand(
+    own: &Reference<'_>,
+    all: &[Reference<'_>],
+    spec: &ContainerSpec,
+    context: &Context,
+) -> Result<Sensitive, String> {
+    // From then on an error's text might be made of secret data.
+    let mut has_seen_secret = own.kind == SECRET;
+    let mut lookup = |function: &str, key: &str| {
+        if function == "env" {
+            let value = spec.env.iter().rev().find_map(|entry| entry.strip_prefix(key)?.strip_prefix('='));
+            return Ok(value.unwrap_or_default().into());
+        }
+        let found = all.iter().find(|other| other.kind == function && other.target.name == key);
+        let found = found.ok_or_else(|| format!("the task has no {function} with the target {key:.80}"))?;
+        has_seen_secret |= function == SECRET;
+        Ok(found.file.data.0.clone())
+    };
+    let expanded = context.expand_file(&own.file.data.0, &mut lookup);
+    expanded.map(Sensitive).map_err(|error| {
+        let why = if has_seen_secret { format!("line {} cannot be expanded", error.line) } else { error.to_string() };
+        format!("the template of {} {}: {why}", own.kind, own.name)
+    })
+}
+
+const SECRET: &str = "secret";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::object::{ConfigReference, SecretReference};
+
+    /// The config of a task in `slot` that has the secret `t1`.
+    fn config(slot: u64, template: &str) -> Result<String, String> {
+        let target = |name: &str| Some(FileTarget { name: name.to_owned(), ..FileTarget::default() });
+        let spec = ContainerSpec {
+            env: vec!["S={{.Task.Slot}}".to_owned()],
+            secrets: vec![SecretReference {
+                secret_id: ObjectId(1),
+                secret_name: "src1".to_owned(),
+                target: target("t1"),
+            }],
+            configs: vec![ConfigReference {
+                config_id: ObjectId(2),
+                config_name: "c".to_owned(),
+                target: target("/c"),
+            }],
+            ..ContainerSpec::default()
+        };
+        let mut task = Task { slot, ..Task::default() };
+        task.spec.runtime = Runtime::Container(spec.into());
+        let file = |data: &str, is_template| File { data: Arc::new(Sensitive(data.into())), is_template };
+        let files = [(ObjectId(1), file("hunter2", false)), (ObjectId(2), file(template, true))].into();
+        let launch = prepare(task, &NodeFields::default(), &files)?;
+        Ok(String::from_utf8_lossy(&launch.configs[0].data.0).into_owned())
+    }
+
+    #[test]
+    fn a_config_chooses_a_secret_by_slot_and_a_missing_one_is_named() {
+        let by_slot = r#"{{ printf "t%s" .Task.Slot | secret }} {{env "S"}}"#;
+        assert_eq!(config(1, by_slot).as_deref(), Ok("hunter2 1"));
+        assert!(config(3, by_slot).is_err_and(|error| error.contains("no secret with the target t3")));
+    }
+
+    #[test]
+    fn an_error_never_shows_secret_data() {
+        let error = config(1, r#"{{secret "t1" | config}}"#).expect_err("there is no such config");
+        assert_eq!(error, "the template of config c: line 1 cannot be expanded");
+    }
+}

@@ -1,0 +1,283 @@
+//! Decides what the executors must do and what the leader must hear. No clock, no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::launch::{self, File};
+use crate::codec::envelope;
+use crate::dispatcher::status::bounded;
+use crate::executor::{Launch, Reports};
+use crate::sys::time::Instant;
+use crate::template::NodeFields;
+use crate::types::object::{TaskState, TaskStatus};
+use crate::types::workload::Route;
+use crate::types::workload::wire::{AssignedTask, Assignment, StatusBatch};
+use crate::types::{Lineage, ObjectId, Revision, Timestamp};
+
+/// Executors are named by their place in the list that the machine was made with.
+#[derive(Debug)]
+pub struct Machine {
+    node: NodeFields,
+    executors: Vec<ExecutorState>,
+    tasks: BTreeMap<ObjectId, Entry>,
+    files: BTreeMap<ObjectId, File>,
+    routes: BTreeMap<ObjectId, Vec<Route>>,
+    routes_changed: bool,
+    /// The records of a new stream, until it says that they are complete.
+    incoming: Option<Vec<Assignment>>,
+    /// The last complete set; `None` before the first.
+    synced: Option<(Lineage, Revision)>,
+    dirty: BTreeSet<ObjectId>,
+    /// Statuses that the assignments do not show yet, by when to send them.
+    unconfirmed: BTreeSet<(Instant, ObjectId)>,
+}
+
+/// A request to an executor.
+#[derive(Debug)]
+pub enum Effect {
+    Start(usize, Box<Launch>),
+    Stop(usize, ObjectId),
+    Remove(usize, ObjectId),
+    /// To every executor.
+    Publish(Vec<Route>),
+}
+
+/// A manager sent a set that is older than one the node has had. The node must connect again.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OutdatedSet;
+
+#[derive(Debug)]
+struct ExecutorState {
+    name: String,
+    /// It has named all its tasks, and takes requests.
+    is_ready: bool,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    assigned: Option<AssignedTask>,
+    /// The executor that has the task, or was asked to start it.
+    holder: Option<usize>,
+    status: Option<TaskStatus>,
+    is_told_to_stop: bool,
+    /// Its key in `unconfirmed`.
+    report_at: Option<Instant>,
+}
+
+impl Machine {
+    pub fn new(node: NodeFields, executors: Vec<String>) -> Self {
+        Self {
+            node,
+            executors: executors.into_iter().map(|name| ExecutorState { name, is_ready: false }).collect(),
+            tasks: BTreeMap::new(),
+            files: BTreeMap::new(),
+            routes: BTreeMap::new(),
+            routes_changed: false,
+            incoming: None,
+            synced: None,
+            dirty: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
+        }
+    }
+
+    /// A new stream of assignments begins.
+    pub fn connected(&mut self) {
+        self.incoming = Some(Vec::new());
+    }
+
+    pub fn assignment(&mut self, record: Assignment) -> Result<(), OutdatedSet> {
+        match (record, &mut self.incoming) {
+            (Assignment::Synced { lineage, revision }, _) => return self.replace_set(lineage, revision),
+            (record, Some(incoming)) => incoming.push(record),
+            (record, None) => self.apply(record),
+        }
+        Ok(())
+    }
+
+    /// Takes what an executor has observed.
+    pub fn reports(&mut self, executor: usize, reports: Reports) {
+        if let Some(readiness) = &reports.readiness {
+            self.executors[executor].is_ready = readiness.is_ok();
+        }
+        if reports.readiness == Some(Ok(())) {
+            // Requests may have been lost: it holds what it names, and nothing else.
+            for entry in self.tasks.values_mut().filter(|entry| entry.holder == Some(executor)) {
+                (entry.holder, entry.is_told_to_stop) = (None, false);
+            }
+            self.dirty.extend(self.tasks.keys());
+            self.routes_changed = true;
+        }
+        for (id, status) in reports.statuses {
+            let entry = self.tasks.entry(id).or_default();
+            entry.holder = Some(executor);
+            self.observe(id, status);
+        }
+    }
+
+    /// The requests that the events so far call for. `now_ms` is the wall clock.
+    pub fn decide(&mut self, now_ms: u64) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if self.synced.is_none() {
+            return effects;
+        }
+        if std::mem::take(&mut self.routes_changed) {
+            effects.push(Effect::Publish(self.routes.values().flatten().cloned().collect()));
+        }
+        while let Some(id) = self.dirty.pop_first() {
+            effects.extend(self.reconcile(id, now_ms));
+            self.update_report(id);
+        }
+        effects
+    }
+
+    /// The statuses to send now, as many as fit into one call.
+    pub fn take_report(&mut self, now: Instant) -> Option<StatusBatch> {
+        let (mut statuses, mut bytes) = (Vec::new(), 0);
+        while bytes < REPORT_BYTES
+            && let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.incoming.is_none())
+        {
+            self.schedule_report(id, Some(now + REPEAT));
+            if let Some(status) = self.tasks.get(&id).and_then(|entry| entry.status.clone()) {
+                bytes += envelope::encoded_len(&(id, &status));
+                statuses.push((id, status));
+            }
+        }
+        (!statuses.is_empty()).then_some(StatusBatch(statuses))
+    }
+
+    /// When [`Self::take_report`] has something.
+    pub fn next_report(&self) -> Option<Instant> {
+        self.unconfirmed.first().filter(|_| self.incoming.is_none()).map(|(at, _)| *at)
+    }
+
+    /// The executor that has a task's log.
+    pub fn holder(&self, task: ObjectId) -> Option<usize> {
+        self.tasks.get(&task)?.holder
+    }
+
+    fn replace_set(&mut self, lineage: Lineage, revision: Revision) -> Result<(), OutdatedSet> {
+        // Revisions compare only within one lineage: a restore may lower them.
+        if self.synced.is_some_and(|(known, newest)| known == lineage && revision < newest) {
+            return Err(OutdatedSet);
+        }
+        self.synced = Some((lineage, revision));
+        self.files.clear();
+        self.routes.clear();
+        self.routes_changed = true;
+        self.unconfirmed.clear();
+        for (id, entry) in &mut self.tasks {
+            (entry.assigned, entry.report_at) = (None, None);
+            self.dirty.insert(*id);
+        }
+        self.incoming.take().into_iter().flatten().for_each(|record| self.apply(record));
+        Ok(())
+    }
+
+    fn apply(&mut self, record: Assignment) {
+        match record {
+            Assignment::Task(mut assigned) => {
+                self.dirty.insert(assigned.id);
+                let entry = self.tasks.entry(assigned.id).or_default();
+                let known = entry.assigned.take().and_then(|known| known.task);
+                assigned.task = assigned.task.or(known).filter(|_| assigned.state < TaskState::Starting);
+                entry.assigned = Some(assigned);
+            }
+            Assignment::TaskRemoved(id) => {
+                self.dirty.insert(id);
+                self.tasks.entry(id).or_default().assigned = None;
+            }
+            Assignment::File(file) => {
+                self.files.insert(file.id, File { data: Arc::new(file.data), is_template: file.is_template });
+            }
+            Assignment::FileReleased(id) => drop(self.files.remove(&id)),
+            Assignment::Routes { service, routes } => {
+                self.routes_changed = true;
+                if routes.is_empty() {
+                    self.routes.remove(&service)
+                } else {
+                    self.routes.insert(service, routes)
+                };
+            }
+            Assignment::Synced { .. } | Assignment::HeartbeatPeriod { .. } | Assignment::ReadLogs { .. } => {}
+        }
+    }
+
+    fn reconcile(&mut self, id: ObjectId, now_ms: u64) -> Option<Effect> {
+        let entry = self.tasks.get_mut(&id)?;
+        let executor = entry.holder.or_else(|| {
+            let wanted = &entry.assigned.as_ref()?.executor;
+            self.executors.iter().position(|executor| executor.name == *wanted)
+        });
+        if executor.is_some_and(|executor| !self.executors[executor].is_ready) {
+            return None;
+        }
+        let Some(assigned) = &entry.assigned else {
+            self.schedule_report(id, None);
+            return self.tasks.remove(&id)?.holder.map(|holder| Effect::Remove(holder, id));
+        };
+        let must_stop = assigned.desired_state >= TaskState::Shutdown || assigned.state.is_terminal();
+        if entry.status.as_ref().is_some_and(|status| status.state.is_terminal()) {
+            return None;
+        }
+        if let Some(holder) = entry.holder {
+            return (must_stop && !std::mem::replace(&mut entry.is_told_to_stop, true))
+                .then_some(Effect::Stop(holder, id));
+        }
+        let has_started = assigned.state >= TaskState::Starting || entry.status.is_some();
+        let (state, error) = match (executor, &assigned.task) {
+            _ if must_stop => (TaskState::Shutdown, String::new()),
+            _ if has_started => (TaskState::Failed, "its node has lost track of it, as after a reboot".to_owned()),
+            (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),
+            (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
+                match launch::prepare((**task).clone(), &self.node, &self.files) {
+                    Ok(launch) => {
+                        entry.holder = Some(executor);
+                        return Some(Effect::Start(executor, launch.into()));
+                    }
+                    Err(error) => (TaskState::Rejected, error),
+                }
+            }
+            (Some(_), _) => return None,
+        };
+        let (timestamp, message) = (Timestamp(now_ms), state.name().to_owned());
+        self.observe(id, TaskStatus { timestamp, state, message, error, ..TaskStatus::default() });
+        None
+    }
+
+    fn observe(&mut self, id: ObjectId, status: TaskStatus) {
+        let (status, entry) = (bounded(status), self.tasks.entry(id).or_default());
+        self.dirty.insert(id);
+        let is_news =
+            |known: &TaskStatus| !known.state.is_terminal() && known.state <= status.state && *known != status;
+        // The leader refuses a whole report that holds any other state.
+        if (TaskState::Accepted..=TaskState::Rejected).contains(&status.state)
+            && entry.status.as_ref().is_none_or(is_news)
+        {
+            entry.status = Some(status);
+            self.schedule_report(id, None);
+        }
+    }
+
+    fn update_report(&mut self, id: ObjectId) {
+        let Some(entry) = self.tasks.get(&id) else { return };
+        let is_unconfirmed = entry.assigned.as_ref().zip(entry.status.as_ref()).is_some_and(|(stored, own)| {
+            !stored.state.is_terminal()
+                && (stored.state < own.state || stored.state == own.state && stored.timestamp != own.timestamp)
+        });
+        self.schedule_report(id, is_unconfirmed.then_some(entry.report_at.unwrap_or_default()));
+    }
+
+    fn schedule_report(&mut self, id: ObjectId, at: Option<Instant>) {
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        if let Some(former) = std::mem::replace(&mut entry.report_at, at) {
+            self.unconfirmed.remove(&(former, id));
+        }
+        self.unconfirmed.extend(at.map(|at| (at, id)));
+    }
+}
+
+/// A status that the assignments do not show after this time is sent again.
+const REPEAT: Duration = Duration::from_secs(1);
+/// With one more status of the largest size this stays below the 32 KiB of a report.
+const REPORT_BYTES: usize = 12 << 10;

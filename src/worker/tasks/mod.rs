@@ -1,0 +1,22 @@
+//! A node's task manager: makes the executors follow the node's assignments, and reports what they observe.
+//!
+//! It belongs to the node and not to a role, so it outlives promotion and demotion. It has its own thread and its own
+//! connection, to the manager that holds the node's session or, on a manager, to the node itself.
+//!
+//! What the rest of the program may rely on:
+//!
+//! - No task is stopped for lack of news. Only a complete set of assignments, or the node's removal, stops one.
+//! - A task that the store shows as starting or later, and that its executor has no record of, is reported failed and is never
+//!   started again.
+//! - A status is repeated until the assignments show it.
+//! - Secrets are in memory only, and only until their tasks have started.
+//!
+//! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
+
+mod launch;
+mod machine;
+mod run;
+
+#[cfg(test)]
+pub use machine::{Effect, Machine};
+pub use run::{Connector, TaskManager};

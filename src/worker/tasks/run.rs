@@ -1,0 +1,350 @@
+//! The threads `tasks` and `logs`: the connection, the executors and the clock around the machine.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use rustix::event::PollFlags;
+
+use super::machine::{Effect, Machine};
+use crate::client::{AssignmentStream, Client, ClientError};
+use crate::executor::{Detach, Executor, NodeInfo, Reporter};
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::metrics::Metrics;
+use crate::sys::queue::{Full, Receiver, Sender, bounded};
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::sys::wake::Wake;
+use crate::template::NodeFields;
+use crate::types::object::NodeDescription;
+use crate::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall};
+use crate::types::workload::{LogPage, LogPosition};
+use crate::types::{Code, ObjectId, Status};
+
+/// The way to the manager that serves this node now.
+pub trait Connector: Send {
+    /// Names the manager and the certificate to use; `None` while there is no manager. A connection is made anew when it changes.
+    fn target(&self) -> Option<String>;
+    fn connect(&self) -> Result<Client, Status>;
+    /// The swarm's heartbeat period has become known.
+    fn set_heartbeat(&self, period: Duration);
+}
+
+/// A running task manager. Dropping it leaves the tasks running.
+#[derive(Debug)]
+pub struct TaskManager {
+    shared: Arc<Shared>,
+    thread: Mutex<Option<Thread>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    wake: Wake,
+    state: Mutex<SharedState>,
+    /// An executor has said whether it is ready.
+    readiness_known: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct SharedState {
+    /// By name. `None` until the executor has said whether it is ready.
+    readiness: BTreeMap<String, Option<Result<(), String>>>,
+    port_errors: BTreeMap<String, String>,
+    stop: Option<Detach>,
+}
+
+impl TaskManager {
+    /// Attaches the executors, and waits a moment for them, so that the node's first report names them.
+    pub fn start(
+        node: &NodeInfo,
+        fields: NodeFields,
+        executors: Vec<Arc<dyn Executor>>,
+        connector: Box<dyn Connector>,
+        metrics: &Metrics,
+    ) -> io::Result<Self> {
+        let names: Vec<String> = executors.iter().map(|executor| executor.name().to_owned()).collect();
+        let state = SharedState {
+            readiness: names.iter().map(|name| (name.clone(), None)).collect(),
+            ..SharedState::default()
+        };
+        let shared = Arc::new(Shared { wake: Wake::new()?, state: Mutex::new(state), readiness_known: Condvar::new() });
+        let attach = |executor: Arc<dyn Executor>| {
+            let reporter = Reporter::new(shared.wake.clone());
+            executor.attach(node, reporter.clone()).unwrap_or_else(|error| reporter.unavailable(error.to_string()));
+            (executor, reporter)
+        };
+        let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
+        let runner = Runner {
+            machine: Machine::new(fields, names),
+            executors: executors.into_iter().map(attach).collect(),
+            connector,
+            shared: shared.clone(),
+            link: None,
+            links: 0,
+            period: DEFAULT_PERIOD,
+            pause: Duration::ZERO,
+            connect_at: Instant::default(),
+            log_reads,
+            log_answers,
+        };
+        let thread = thread::spawn("tasks", move || runner.run())?;
+        let is_unknown = |state: &mut SharedState| state.readiness.values().any(Option::is_none);
+        drop(shared.readiness_known.wait_timeout_while(shared.lock(), ATTACH_PATIENCE, is_unknown));
+        Ok(Self { shared, thread: Mutex::new(Some(thread)) })
+    }
+
+    /// Adds the executors, and the ports that cannot be served, to the node's description.
+    pub fn describe(&self, description: &mut NodeDescription) {
+        let state = self.shared.lock();
+        for (name, readiness) in &state.readiness {
+            description.add_executor(
+                name,
+                readiness.as_ref().map_or(Some("it is starting"), |it| it.as_ref().err().map(String::as_str)),
+            );
+        }
+        state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
+    }
+
+    /// Detaches the executors and ends the threads. The first call counts.
+    pub fn stop(&self, detach: Detach) {
+        self.shared.lock().stop.get_or_insert(detach);
+        self.shared.wake.wake();
+        let thread = self.thread.lock().expect("no code panics while it holds this lock").take();
+        // Tasks that must stop are worth the wait for a connection attempt that is under way.
+        let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 10 } else { 1 });
+        if thread.is_some_and(|thread| !thread.join(patience)) {
+            log::warn!("thread tasks did not stop in time");
+        }
+    }
+}
+
+impl Drop for TaskManager {
+    fn drop(&mut self) {
+        self.stop(Detach::KeepTasks);
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, SharedState> {
+        self.state.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+struct Runner {
+    machine: Machine,
+    executors: Vec<(Arc<dyn Executor>, Reporter)>,
+    connector: Box<dyn Connector>,
+    shared: Arc<Shared>,
+    link: Option<Link>,
+    /// Counts connections. The answer to a read of logs is valid only on the connection that asked.
+    links: u64,
+    period: Duration,
+    /// The longest pause before the next attempt to connect.
+    pause: Duration,
+    connect_at: Instant,
+    log_reads: Sender<LogRead>,
+    log_answers: Receiver<(u64, NodeCall)>,
+}
+
+struct Link {
+    stream: AssignmentStream,
+    target: String,
+    heartbeat_at: Instant,
+}
+
+struct LogRead {
+    link: u64,
+    request: u64,
+    tasks: Vec<(ObjectId, LogPosition, Option<Arc<dyn Executor>>)>,
+}
+
+impl Runner {
+    fn run(mut self) {
+        let mut is_readable = false;
+        loop {
+            let stop = self.shared.lock().stop;
+            if let Some(detach) = stop {
+                return self.executors.iter().for_each(|(executor, _)| executor.detach(detach));
+            }
+            self.take_reports();
+            let received = if is_readable { self.receive() } else { Ok(()) };
+            self.machine.decide(wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
+            if let Err(status) = received.and_then(|()| self.send()) {
+                self.disconnect(&status);
+            }
+            self.connect_if_due();
+            let timeout = self.next_deadline().since(monotonic());
+            is_readable =
+                self.shared.wake.wait(self.link.as_ref().map(|link| (link.stream.socket(), PollFlags::IN)), timeout);
+        }
+    }
+
+    fn next_deadline(&self) -> Instant {
+        match &self.link {
+            Some(link) => self
+                .machine
+                .next_report()
+                .filter(|_| link.stream.can_report())
+                .map_or(link.heartbeat_at, |at| at.min(link.heartbeat_at)),
+            None => self.connect_at,
+        }
+    }
+
+    fn take_reports(&mut self) {
+        for (index, (executor, reporter)) in self.executors.iter().enumerate() {
+            let mut reports = reporter.take();
+            let mut state = self.shared.lock();
+            if let Some(readiness) = &reports.readiness {
+                let before = state.readiness.insert(executor.name().to_owned(), Some(readiness.clone()));
+                if let Some(why) = readiness.as_ref().err().filter(|_| before.flatten().as_ref() != Some(readiness)) {
+                    log::warn!("the {} executor cannot start tasks: {why}", executor.name());
+                }
+                self.shared.readiness_known.notify_all();
+            }
+            if let Some(errors) = reports.port_errors.take() {
+                state.port_errors = errors;
+            }
+            drop(state);
+            self.machine.reports(index, reports);
+        }
+    }
+
+    fn carry_out(&self, effect: Effect) {
+        match effect {
+            Effect::Start(executor, launch) => self.executors[executor].0.start(*launch),
+            Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
+            Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
+            Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
+        }
+    }
+
+    fn receive(&mut self) -> Result<(), Status> {
+        let Some(link) = &mut self.link else { return Ok(()) };
+        for record in link.stream.receive().map_err(ClientError::into_status)? {
+            match record {
+                Assignment::HeartbeatPeriod { period_ms } => {
+                    self.period = Duration::from_millis(period_ms).min(DEFAULT_PERIOD);
+                    self.connector.set_heartbeat(self.period);
+                    self.pause = Duration::ZERO;
+                    self.link.iter_mut().for_each(|link| link.heartbeat_at = Instant::default());
+                }
+                Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
+                record => self.machine.assignment(record).map_err(|_| unavailable("the manager is behind"))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
+        let with_executor =
+            |(id, from)| (id, from, self.machine.holder(id).map(|holder| self.executors[holder].0.clone()));
+        let read = LogRead { link: self.links, request, tasks: tasks.into_iter().map(with_executor).collect() };
+        match (self.log_reads.try_send(read), &mut self.link) {
+            (Err(Full(_)), Some(link)) => {
+                let result = Err(Status::new(Code::Internal, "too many of its logs are being read"));
+                link.stream.call(&NodeCall::Logs { request, result }).map_err(ClientError::into_status)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn send(&mut self) -> Result<(), Status> {
+        let Some(link) = &mut self.link else { return Ok(()) };
+        let now = monotonic();
+        if now >= link.heartbeat_at {
+            if self.connector.target().is_some_and(|target| target != link.target) {
+                return Err(unavailable("the node has another manager or certificate"));
+            }
+            if now.since(link.stream.heard()) > (3 * self.period).max(SHORTEST_SILENCE) {
+                return Err(unavailable("the manager has fallen silent"));
+            }
+            link.heartbeat_at = now + self.period / 2;
+            link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;
+        }
+        while link.stream.can_report()
+            && let Some(statuses) = self.machine.take_report(now)
+        {
+            link.stream.report(&statuses).map_err(ClientError::into_status)?;
+        }
+        while let Some((asked_on, answer)) = self.log_answers.try_recv() {
+            if asked_on == self.links {
+                link.stream.call(&answer).map_err(ClientError::into_status)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn connect_if_due(&mut self) {
+        if self.link.is_some() || monotonic() < self.connect_at {
+            return;
+        }
+        let Some(target) = self.connector.target() else {
+            self.connect_at = monotonic() + FIRST_PAUSE;
+            return;
+        };
+        match self
+            .connector
+            .connect()
+            .and_then(|client| AssignmentStream::open(client).map_err(ClientError::into_status))
+        {
+            Ok(stream) => {
+                self.machine.connected();
+                self.links += 1;
+                self.link = Some(Link { stream, target, heartbeat_at: monotonic() + self.period / 2 });
+            }
+            Err(status) => self.disconnect(&status),
+        }
+    }
+
+    /// The agent's session has the same trouble, and tells people of it.
+    fn disconnect(&mut self, why: &Status) {
+        log::debug!("no stream of assignments: {why}");
+        self.link = None;
+        self.pause = (2 * self.pause).max(FIRST_PAUSE).min(self.period / 2);
+        self.connect_at = monotonic() + self.pause.mul_f64(0.5 + OsEntropy.next_u64() as f64 / u64::MAX as f64 / 2.0);
+    }
+}
+
+/// The thread ends when the sender is dropped.
+fn spawn_log_reader(wake: Wake, metrics: &Metrics) -> io::Result<(Sender<LogRead>, Receiver<(u64, NodeCall)>)> {
+    let (reads, inbox) = bounded::<LogRead>(LOG_READS, metrics.queue("log_reads"));
+    let (answers, outbox) = bounded(LOG_READS, metrics.queue("log_answers"));
+    thread::spawn("logs", move || {
+        while let Some(read) = inbox.recv() {
+            // An answer without room is dropped, and its reader hears that the node did not answer.
+            let _ = answers.try_send((read.link, NodeCall::Logs { request: read.request, result: read_pages(&read) }));
+            wake.wake();
+        }
+    })?;
+    Ok((reads, outbox))
+}
+
+fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
+    let share = (LOG_ANSWER_BYTES / read.tasks.len().max(1)).max(SMALLEST_PAGE_BYTES);
+    let (mut pages, mut bytes) = (Vec::new(), 0);
+    for (id, from, executor) in &read.tasks {
+        let page =
+            executor.as_ref().map_or_else(|| Ok(LogPage::default()), |executor| executor.logs(*id, *from, share));
+        let page =
+            page.map_err(|error| Status::new(Code::Internal, format!("the log of task {id} cannot be read: {error}")))?;
+        bytes += crate::codec::envelope::encoded_len(&page);
+        pages.push((*id, page));
+        if bytes >= LOG_ANSWER_BYTES {
+            break;
+        }
+    }
+    Ok(pages)
+}
+
+fn unavailable(why: &str) -> Status {
+    Status::new(Code::Unavailable, why)
+}
+
+/// Also the longest: a manager closes a connection that is silent for a minute.
+const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
+const SHORTEST_SILENCE: Duration = Duration::from_secs(1);
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const ATTACH_PATIENCE: Duration = Duration::from_secs(2);
+const LOG_READS: usize = 64;
+const SMALLEST_PAGE_BYTES: usize = 4 << 10;
