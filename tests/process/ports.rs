@@ -1,0 +1,141 @@
+//! Published ports, served by the shims of a swarm.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::shim::upgrade;
+use super::swarm::{eventually, skipped};
+use super::workloads::Cluster;
+
+/// Answers each line with its task id and `$V`. Dies at once on `SIGTERM`.
+const SERVER: &str = r#"perl -MIO::Socket::INET -e '
+    $SIG{PIPE} = "IGNORE";
+    $s = IO::Socket::INET->new(LocalAddr => "$ENV{SKEP_HOST}:$ENV{PORT}", Listen => 128, ReuseAddr => 1) or die $!;
+    while ($c = $s->accept) { <$c>; print $c "$ENV{SKEP_TASK_ID} $ENV{V}"; close $c }'"#;
+
+/// `None` if the server cannot run here.
+fn start(workers: usize) -> Option<Cluster> {
+    let has_perl = std::process::Command::new("perl").args(["-MIO::Socket::INET", "-e1"]).output();
+    if !has_perl.is_ok_and(|output| output.status.success()) {
+        skipped("perl is not installed");
+        return None;
+    }
+    Some(Cluster::start(1, workers))
+}
+
+/// Keeps two test runs apart, and is outside the range of task ports.
+fn port() -> u16 {
+    10_000 + (std::process::id() % 5000) as u16
+}
+
+fn create(cluster: &Cluster, flags: &str) {
+    cluster.run(&format!("service create --name web -e V=1 -p {}:80 {flags} host {SERVER}", port())).ok();
+}
+
+fn request(host: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect((host, port()))?;
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+    stream.write_all(b"hello\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    if answer.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(answer) }
+}
+
+/// Waits until successive requests to a host reach exactly so many tasks, and returns the answers.
+#[track_caller]
+fn await_tasks(host: &str, count: usize) -> BTreeSet<String> {
+    eventually(&format!("{host} reaches {count} tasks"), || {
+        let answers: io::Result<BTreeSet<String>> = (0..count * 4).map(|_| request(host)).collect();
+        answers.ok().filter(|answers| answers.len() == count)
+    })
+}
+
+/// Asserts that no request to any node fails during `change`.
+fn without_failed_requests(cluster: &mut Cluster, change: impl FnOnce(&mut Cluster)) {
+    struct SetOnDrop<'a>(&'a AtomicBool);
+    impl Drop for SetOnDrop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let hosts: Vec<String> = cluster.nodes().map(|node| cluster.host(&node.name).to_owned()).collect();
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _done = SetOnDrop(&is_done);
+        scope.spawn(|| {
+            for host in hosts.iter().cycle().take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                request(host).unwrap_or_else(|error| panic!("a request to {host} failed: {error}"));
+            }
+        });
+        change(cluster);
+    });
+}
+
+#[test]
+fn every_node_reaches_every_task_and_no_request_fails_during_an_update_or_a_drain() {
+    let Some(mut cluster) = start(2) else { return };
+    create(&cluster, "--replicas 3");
+    for node in ["m1", "w1", "w2"] {
+        await_tasks(cluster.host(node), 3);
+    }
+    without_failed_requests(&mut cluster, |cluster| {
+        cluster.run("service update --env-add V=2 --update-monitor 100ms web").ok();
+        cluster.run("node update --availability drain --wait w1").ok();
+    });
+    assert!(await_tasks(cluster.host("w1"), 3).iter().all(|answer| answer.ends_with(" 2")));
+    cluster.run("service rm web").ok();
+    eventually("the port is closed", || TcpStream::connect((cluster.host("w2"), port())).err());
+}
+
+#[test]
+fn a_port_is_served_while_the_daemon_is_down_and_during_an_upgrade() {
+    let Some(mut cluster) = start(0) else { return };
+    upgrade(&mut cluster);
+    create(&cluster, "--replicas 2");
+    let before = await_tasks(cluster.host("m1"), 2);
+    without_failed_requests(&mut cluster, |cluster| {
+        cluster.node_mut("m1").kill();
+        assert_eq!(await_tasks(cluster.host("m1"), 2), before);
+        cluster.node_mut("m1").start();
+        upgrade(cluster);
+    });
+    assert_eq!(await_tasks(cluster.host("m1"), 2), before);
+}
+
+#[test]
+fn without_a_daemon_an_unhealthy_task_gets_no_requests_until_it_recovers() {
+    let Some(mut cluster) = start(0) else { return };
+    let dir = cluster.shared_dir();
+    let check = format!("--health-cmd 'test ! -e {}/sick$SKEP_TASK_SLOT' --health-interval 20ms", dir.display());
+    create(&cluster, &format!("--replicas 2 {check}"));
+    let both = await_tasks(cluster.host("m1"), 2);
+    cluster.node_mut("m1").kill();
+    std::fs::write(dir.join("sick1"), "").unwrap();
+    await_tasks(cluster.host("m1"), 1);
+    std::fs::remove_file(dir.join("sick1")).unwrap();
+    assert_eq!(await_tasks(cluster.host("m1"), 2), both);
+}
+
+#[test]
+fn a_port_that_a_node_cannot_bind_is_explained_and_retried() {
+    let Some(cluster) = start(0) else { return };
+    let other = TcpListener::bind((cluster.host("m1"), port())).unwrap();
+    create(&cluster, "-d");
+    eventually("the port is explained", || {
+        cluster.run("service why web").stdout.contains("already in use").then_some(())
+    });
+    drop(other);
+    await_tasks(cluster.host("m1"), 1);
+}
+
+#[test]
+fn in_host_mode_the_task_binds_the_published_port() {
+    let Some(cluster) = start(1) else { return };
+    let publish = format!("-p mode=host,published={},target=80 --constraint node.hostname==w1", port());
+    cluster.run(&format!("service create --name web {publish} host {SERVER}")).ok();
+    await_tasks(cluster.host("w1"), 1);
+    assert_eq!(request(cluster.host("m1")).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+}
