@@ -140,9 +140,12 @@ impl Setup {
                 io::Error::from_raw_os_error(((step as i32) << STEP_SHIFT) | errno.raw_os_error())
             }
         };
-        for signal in 1..=LAST_SIGNAL {
-            // SAFETY: the default disposition runs no code. Signals that cannot be changed return an error.
-            unsafe { libc::signal(signal, libc::SIG_DFL) };
+        // Not through libc, which refuses the signals that it reserves, although `posix_spawn` leaves them ignored.
+        let (default_action, mask_bytes) = ([0_u64; 8], LAST_SIGNAL as usize / 8);
+        for signal in (1..=LAST_SIGNAL).map(libc::c_long::from) {
+            // SAFETY: the array is larger than the kernel's `sigaction`, in which all zeroes mean `SIG_DFL`. The old action
+            // is not asked for. A signal that cannot be changed returns an error.
+            unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default_action.as_ptr(), 0_usize, mask_bytes) };
         }
         rustix::process::setsid().map_err(failed(Step::Session))?;
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(failed(Step::Session))?;
