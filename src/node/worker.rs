@@ -113,7 +113,7 @@ impl Worker {
             keep: Box::new(Keeper::new(house)),
             follow: Box::new(follower),
             description,
-            advertise: String::new(),
+            advertise: listen_host(&house.config.listen),
         })
         .map_err(internal)?;
         Ok(Self { end, running: Mutex::new(Some(Running { lobby, stop, agent })) })
@@ -369,4 +369,11 @@ pub fn managers_of(store: &Store, own: NodeId) -> Vec<(NodeId, String)> {
         let others = state.members().values().filter(|member| member.node_id != own);
         others.map(|member| (member.node_id, member.addr.clone())).collect()
     })
+}
+
+/// The host of `--listen`, which tasks bind. Empty if that is every address: the managers then take the address that the
+/// worker connects from.
+fn listen_host(listen: &str) -> String {
+    let is_everywhere = listen.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
+    listen.rsplit_once(':').filter(|_| !is_everywhere).map(|(host, _)| host.to_owned()).unwrap_or_default()
 }
