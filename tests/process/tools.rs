@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::swarm::{Swarm, eventually, skep};
+use super::workloads::is_alive;
 
 /// A GET; status code and body.
 #[track_caller]
@@ -160,6 +161,18 @@ fn the_readmes_first_ten_minutes() {
             command.args(arguments).env("SKEP_SOCKET", socket);
         })
     };
+    assert!(said.contains("hello.3") && said.contains("skep service logs hello"), "{said}");
+    eventually("the example prints", || {
+        on("m1", &["service", "logs", "hello"]).ok().contains("| hello from m3").then_some(())
+    });
+    let pids = |node: &str| -> Vec<u64> {
+        let tasks = on("m1", &["node", "ps", node, "--json"]).json();
+        tasks.as_array().unwrap().iter().filter_map(|task| task["pid"].as_u64()).collect()
+    };
+    let (crashed, kept) = (pids("m3"), [pids("m1"), pids("m2")].concat());
+    cluster(&["crash", "m3"]);
+    assert!(!is_alive(crashed[0]) && kept.iter().all(|pid| is_alive(*pid)));
+    cluster(&["start", "m3"]);
     on("m1", &["config", "create", "greeting", "-"]).ok();
     let leader = cluster(&["leader"]).trim().to_owned();
     cluster(&["kill", &leader]);
@@ -180,4 +193,6 @@ fn the_readmes_first_ten_minutes() {
     assert!(cluster(&["logs", "m1"]).contains("listening on"));
     cluster(&["stop", "m3"]);
     assert_eq!(cluster(&["status"]).matches(" stopped ").count(), 1);
+    cluster(&["down"]);
+    assert!(!kept.into_iter().any(is_alive));
 }
