@@ -1,42 +1,46 @@
-//! A node in one value: as a manager log, state machine, raft, network and services wired together, as a worker a session
-//! with a manager; and what makes one of the other.
+//! A running node. A manager wires together the log, the state machine, Raft, the network and the request handlers. A
+//! worker holds a session with a manager. This folder also turns one into the other.
 //!
-//! [`Node::start`] opens the state directory, makes or joins a swarm if the directory is new, replays the log, starts the
-//! threads, and returns once the node listens; whether there is a leader yet is another matter. [`Node::stop`] hands
-//! leadership over and stops the threads in the order in which they feed each other: net, raft, log, apply.
+//! [`Node::start`] opens the data directory, creates or joins a swarm if the directory is new, replays the log and
+//! starts the threads. It returns once the node listens, which may be before there is a leader. [`Node::stop`] hands
+//! over leadership, and stops the threads in the order in which they feed each other: net, raft, log, apply.
 //!
-//! A node's certificate says which role it has, and the swarm may change its mind. The thread `node` follows: a worker that
-//! holds a manager's certificate joins the Raft group, and a manager that is taken out of the group becomes a worker, in
-//! the same process and on the same control socket. Only the swarm's word makes that of it: one that was taken out keeps
-//! `member` in `node.json` and asks the managers what it is now, since it may have been removed altogether.
+//! A node's certificate states its role, and the swarm can change that role. The `node` thread follows, in the same
+//! process and on the same control socket. A worker that holds a manager certificate joins the Raft group, and a
+//! manager that is taken out of the group becomes a worker. That needs the swarm's confirmation, because the node may
+//! have been removed entirely: it keeps `member` in `node.json`, and asks the managers for its role.
 //!
 //! ```text
-//! start.rs      from a directory to a running node      handler.rs    what the net thread does
-//! open.rs       keys and log of a node that was there   assemble.rs   a manager's threads put together
-//! dir.rs        the directory's files and lock          service.rs    control and ca behind the requests machine
-//! found.rs      the first manager of a new swarm        outlet.rs     raft, log and apply to net
-//! join.rs       a certificate and a place in a swarm    snapshots.rs  writing, sending and fetching snapshots
-//! sockets.rs    listening                               greeting.rs   judging a peer's hello
-//! stop.rs       why a node ends                         handler/      its parts: requests, members, snapshots, diagnose
-//! lobby.rs      what a joining node answers             pace.rs       how fast snapshots leave
-//! addresses.rs  members that are not where they were    space.rs      watching the disk fill up
-//! repair.rs     a damaged log, cut to what is whole     recover.rs    one manager from a lost majority
-//! restore.rs    one manager from a backup               rebuild.rs    a state as the log of a new history
-//! leader.rs     the leader's services of a term         manager.rs    a running manager
-//! worker.rs     a worker's threads                      supervisor.rs from one role to the other
-//! inside.rs     how a manager's agent reaches the swarm keeper.rs     what the agent writes down
-//! keys.rs       the key file                            locksmith.rs  new data keys, and the lock the swarm wants
-//! locked.rs     waiting for the unlock key              controllers.rs the leader's loops over services and tasks
-//! outlived.rs   told that its history is over           workloads.rs  the calls for services and tasks
-//! task_host.rs  the task manager, in either role        queries.rs    reads of services and tasks, off the net thread
+//! start.rs        from a directory to a running node       handler.rs      what the net thread does
+//! open.rs         the keys and log of an existing node     handler/        its requests, members, snapshots, diagnosis
+//! dir.rs          the directory's files and lock           assemble.rs     wiring a manager's threads
+//! found.rs        the first manager of a new swarm         service.rs      control and ca behind the request machine
+//! join.rs         getting a certificate and joining        outlet.rs       events from raft, log and apply to net
+//! lobby.rs        what a joining node answers              greeting.rs     checking a peer's hello
+//! sockets.rs      listening                                snapshots.rs    writing, sending and fetching snapshots
+//! stop.rs         why a node stops                         pace.rs         the rate limit of snapshots
+//! manager.rs      a running manager                        space.rs        monitoring free disk space
+//! worker.rs       a worker's threads                       addresses.rs    members whose address has changed
+//! supervisor.rs   changing role                            leader.rs       the leader's loops for one term
+//! inside.rs       a manager's agent's access to the swarm  controllers.rs  the leader's loops over services and tasks
+//! keeper.rs       the files that the agent writes          workloads.rs    the calls for services and tasks
+//! keys.rs         the key file                             queries.rs      service and task reads, off the net thread
+//! locksmith.rs    data key rotation and autolock           task_host.rs    the task manager, in either role
+//! locked.rs       waiting for the unlock key               repair.rs       cutting damage off a log
+//! outlived.rs     learning that its history has ended      recover.rs      one manager from a lost majority
+//! rebuild.rs      a state as the log of a new history      restore.rs      one manager from a backup
 //! ```
 //!
-//! Not here: logic worth testing by itself, except the judgement of hellos, the beginning of a new history (`rebuild`),
-//! when data keys are replaced (`locksmith`), and the small machines `pace`, `addresses` and `outlived`.
+//! Not here: logic that needs tests of its own. The exceptions are the check of hellos, the start of a new history
+//! (`rebuild`), the timing of data key rotation (`locksmith`), and the small machines `pace`, `addresses` and
+//! `outlived`.
 //!
-//! Invariants: a worker has no `raft/`, so that nothing old can vote when it becomes a manager again; nothing of a new
-//! swarm counts before `node.json` says `member`; the boot counter is raised and synced before the node says anything; no
-//! global logger, signal handler or panic hook is touched, so that several nodes live in one process.
+//! # Invariants
+//!
+//! - A worker has no `raft/`, so no old log can vote when it becomes a manager again.
+//! - Nothing of a new swarm counts until `node.json` says `member`.
+//! - The boot counter is raised and synced before the node sends anything.
+//! - No global logger, signal handler or panic hook is installed, so several nodes can share a process.
 
 mod addresses;
 mod assemble;

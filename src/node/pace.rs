@@ -90,9 +90,8 @@ impl Pace {
 
 /// Chooses the pace for each chunk of a manager's own snapshot.
 ///
-/// A new member takes no snapshot that was made before it came, so it waits until the leader has written one. That goes as fast as
-/// it may be sent, but only while nobody writes: with a million objects the wait is 2 s instead of 6, and the p99 of writes would
-/// be two to six times what it was.
+/// A new member accepts only a snapshot made after it joined, so it waits for the leader to write one. That snapshot is
+/// written as fast as it may be sent, but only while no client writes, because full speed would delay writes.
 #[derive(Debug)]
 pub struct Writing {
     leisure: Pace,

@@ -4,10 +4,10 @@
 //! cargo bench --bench disk [-- [--dir DIR] [--syncs N]]
 //! ```
 //!
-//! Prints for 1, 16 and 128 records of 256 bytes per sync: median and 99th percentile in microseconds, syncs per second,
-//! and KiB that reached the device per sync (of everything on it, so on a quiet machine). DIR must lie on the disk in
-//! question; a file system in memory syncs nothing. Stores through a writable map are left out: they need `unsafe`, and
-//! were measured at 2 to 3 times the time and up to 1 MiB on the device for a sync of 256 bytes.
+//! Prints for 1, 16 and 128 records of 256 bytes per sync: median and 99th percentile in microseconds, syncs per
+//! second, and KiB that reached the device per sync (of everything on it, so on a quiet machine). DIR must lie on the
+//! disk in question; a file system in memory syncs nothing. Stores through a writable map are left out: they need
+//! `unsafe`, are slower, and write far more to the device for each sync.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::fs::{File, OpenOptions};

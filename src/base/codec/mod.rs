@@ -1,12 +1,12 @@
-//! Bytes: frames on a connection, versioned envelopes, requests, Raft messages.
+//! Encodings: connection frames, versioned envelopes, requests and Raft messages.
 //!
-//! Everything that leaves a process or a thread's memory is encoded here, and every decoder treats its input as hostile:
-//! a length is checked before it is believed and before memory is taken for it, trailing bytes are an error, nothing
-//! panics. Encodings are fixed little-endian.
+//! Everything that is stored or sent is encoded here, in fixed little-endian layouts. Every decoder treats its input as
+//! hostile: it checks a length before it uses it or allocates for it, rejects trailing bytes, and never panics.
 //!
-//! Not here: what the bytes mean (`types`), where they go (`net`, `wal`).
+//! Not here: what the bytes mean (`types`) and where they go (`net`, `wal`).
 //!
-//! Invariants: a decoder gives back exactly what its encoder was given; encodings change only under a new version number.
+//! Invariants: a decoder returns exactly what its encoder was given; an encoding changes only under a new version
+//! number.
 
 pub mod envelope;
 pub mod frame;

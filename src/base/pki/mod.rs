@@ -1,40 +1,45 @@
-//! Identity: keys, certificates, join tokens, and the TLS settings made of them.
+//! Identity: keys, certificates, join tokens, and the TLS settings built from them.
 //!
-//! A node *is* its certificate: CN is the node id, OU the role, O the swarm. The swarm's own root ([`RootCa`]) signs
-//! them; a join token ([`JoinToken`]) carries a digest of the root, so that a newcomer knows whom to trust, and a
-//! secret, so that the swarm knows whom to let in. How a newcomer becomes a node:
+//! A certificate identifies a node: CN is the node id, OU the role, and O the swarm. The swarm's own root ([`RootCa`])
+//! signs it. A join token ([`JoinToken`]) carries a digest of the root, with which a joining node authenticates the
+//! swarm, and a secret, with which the swarm authenticates the node. A node joins in three steps:
 //!
-//! 1. it connects with [`Trust::Anything`], asks for the root, and checks it with [`JoinToken::verify_root`];
-//! 2. it connects again with [`Trust::Roots`], sends [`signing_request`] and its token, and gets a chain back;
+//! 1. It connects with [`Trust::Anything`], fetches the root, and checks it with [`JoinToken::verify_root`].
+//! 2. It reconnects with [`Trust::Roots`], sends a [`signing_request`] and its token, and receives a chain.
 //! 3. [`NodeIdentity::new`] and [`NodeIdentity::verify`] check that the chain is for its key and from that root.
 //!
-//! What the rest of the program may rely on:
+//! # Guarantees
 //!
-//! - From a signing request only the public key is taken; everything else in a certificate is decided here.
-//! - A TLS connection made with [`server_config`] or [`client_config`] is TLS 1.3, was never resumed (resumption would
-//!   skip the certificate check), and its peer proved possession of the key of the certificate that [`classify`] reads.
-//! - A server takes clients without a certificate and with an expired one, since both must be able to ask for a new
-//!   one: they are [`Class::None`] and [`Class::Expired`], and it is the caller who limits what they may ask. A
-//!   certificate of a foreign root, of another swarm, not yet valid or without an identity fails the handshake. A client
-//!   takes such a server only with [`LinkSettings`], and decides then.
-//! - Certificates are checked in the handshake only. Whoever holds connections closes them when
-//!   [`Identity::not_after_ms`] passes, when the node is removed, when [`check_protocol`] fails after the handshake, and when
-//!   other roots are trusted that do not vouch for the other side ([`LinkSettings::check`]).
-//! - A root is replaced without a moment at which two nodes refuse each other. The new root is signed by the old one
-//!   ([`RootCa::cross_sign`]), and while nodes move from one to the other, the chains that the new root signs end with that
-//!   certificate ([`RootCa::succeeding`]): whoever trusts either root takes them. A node trusts the roots it was given, and
-//!   a successor in its own chain that one of those signed. Once nodes are given the new root instead of the old one, they
-//!   take no chain of the old one any more.
-//! - Private keys and token secrets are in no `Debug` and no error, and are wiped when dropped.
+//! - Only the public key is taken from a signing request. The rest of a certificate is decided here.
+//! - A connection made with [`server_config`] or [`client_config`] uses TLS 1.3 and is never resumed, since resumption
+//!   would skip the certificate check. Its peer has proved that it holds the key of the certificate that [`classify`]
+//!   reads.
+//! - A server accepts clients with no certificate ([`Class::None`]) or an expired one ([`Class::Expired`]), because
+//!   both must be able to request a new one. The caller limits what they may do. A certificate fails the handshake if
+//!   it has a foreign root, belongs to another swarm, is not yet valid or has no identity. A client accepts such a
+//!   server only with [`LinkSettings`], and decides afterwards.
+//! - Certificates are checked only in the handshake. The owner of a connection must close it when
+//!   [`Identity::not_after_ms`] passes, when the node is removed, when [`check_protocol`] fails after the handshake,
+//!   and when the trusted roots change and no longer cover the peer ([`LinkSettings::check`]).
+//! - During a root rotation, no two nodes ever reject each other. The old root signs the new one
+//!   ([`RootCa::cross_sign`]). Chains signed by the new root end with that certificate ([`RootCa::succeeding`]), so a
+//!   node that trusts either root accepts them. A node trusts the roots that it was given, and a successor in its own
+//!   chain that one of them signed. Once it is given the new root in place of the old one, it rejects chains of the old
+//!   one.
+//! - Private keys and token secrets appear in no `Debug` output and no error, and are wiped on drop.
 //!
-//! [`seal`] is the other half of what is secret here: the encryption of what a manager writes to its disk, with its data
-//! keys ([`Keyring`]). They and the node's private key lie in one file ([`keyfile`]), which an [`UnlockKey`] seals when the
-//! swarm locks its managers.
+//! # Encryption at rest
+//!
+//! [`seal`] encrypts what a manager writes to its disk, with the manager's data keys ([`Keyring`]). The data keys and
+//! the node's private key share one file ([`keyfile`]). With autolock, an [`UnlockKey`] seals that file.
+//!
+//! # Inputs
 //!
 //! Everything is a function of bytes, time and entropy: the caller passes milliseconds since 1970 and an
-//! [`Entropy`](crate::sys::entropy::Entropy). Two exceptions: a handshake asks the wall clock of `sys`, and ring draws the nonce of a P-256 signature from the operating system (ed25519 has none).
+//! [`Entropy`](crate::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of `sys`, and
+//! ring draws the nonce of an ECDSA signature from the operating system (Ed25519 needs none).
 //!
-//! Not here: files, sockets, and who was removed or is allowed what; those need the store.
+//! Not here: files, sockets, and revocation and authorisation, which need the store.
 
 use crate::types::{Code, Status, Timestamp};
 

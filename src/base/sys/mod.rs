@@ -1,11 +1,11 @@
-//! The only door to time, randomness, threads, queues and metrics, and to the files that a simulated disk must see.
+//! The only access to time, randomness, threads, queues, metrics, and the files that a simulated disk must see.
 //!
-//! Everything above this folder asks `sys` for what the outside world holds, so that a test can put a twin in its
-//! place: machines are handed the time ([`time::Instant`]) instead of reading it, [`files::Disk`] has a simulated
-//! implementation in `tests/sim`, and [`entropy::Entropy`] has a seeded one.
+//! Higher layers reach the outside world through `sys`, so that a test can substitute it. Machines are given the time
+//! ([`time::Instant`]) and do not read it, [`files::Disk`] has a simulated implementation in `tests/sim`, and
+//! [`entropy::Entropy`] has a seeded one.
 //!
-//! Not here: any policy. `sys` knows nothing of Raft, objects or peers. The one exception is [`faults`], the list of what
-//! tests can have the folders above do wrong; a build without debug assertions holds nothing of it.
+//! Not here: policy. `sys` knows nothing of Raft, objects or peers. The one exception is [`faults`], the list of faults
+//! that tests can plant in higher layers. A build without debug assertions contains none of them.
 //!
 //! Invariants: a panic in a thread started by [`thread::spawn`] ends the process; no [`queue`] blocks its sender; every
 //! queue is bounded and has a gauge.

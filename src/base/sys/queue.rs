@@ -1,11 +1,10 @@
 //! Bounded queues that never block their sender, each with a depth gauge.
 //!
-//! The bound is a count. A channel with a bound of its own makes all its slots at once: the queues of a manager, nearly
-//! always empty, took 3 of its 13 MB.
+//! The bound is a counter, because a bounded channel allocates all its slots at once, and these queues are nearly
+//! always empty.
 //!
-//! The channel's own blocking receive first spins and yields, which on a small machine takes the processor from whoever is
-//! to send: at 128 clients on two cores `sched_yield` in the raft threads alone took 1.9 % of all samples. A receiver here
-//! sleeps at once, and a sender wakes it only if it sleeps.
+//! The channel's own blocking receive spins and yields first, which on a small machine takes the processor from the
+//! sender. A receiver here sleeps at once, and a sender wakes it only if it sleeps.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex};

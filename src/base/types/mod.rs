@@ -1,11 +1,11 @@
-//! The nouns: ids, revisions, the eleven object kinds and their specs, changes and their outcomes, limits.
+//! Data types: ids, revisions, the eleven object kinds and their specs, changes and their outcomes, and limits.
 //!
-//! Plain data with serde: bincode for disk and wire (through `codec`), JSON for people. Nothing here decides anything,
-//! reads a clock or does I/O.
+//! All are plain data with serde: bincode for the disk and the wire (through `codec`), and JSON for people. Nothing
+//! here makes decisions, reads a clock or does I/O.
 //!
-//! Invariants: enum variants are append-only (bincode writes their position); no `usize`, no hash map, no recursive type
-//! in anything that is stored or sent; ids are 128 bits, printed as 25 characters of base36; a secret's bytes have no
-//! readable `Debug`.
+//! Invariants: enum variants are append-only, because bincode writes their position; stored and sent types contain no
+//! `usize`, no hash map and no recursion; ids have 128 bits and print as 25 base36 characters; `Debug` never shows the
+//! bytes of a secret.
 
 pub mod api;
 pub mod base64;

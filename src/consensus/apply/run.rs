@@ -1,7 +1,7 @@
 //! The apply thread, and the way to it.
 //!
-//! A request that is small and alone is carried out by whoever hands it in, if nobody else is at it
-//! ([`crate::sys::stage`]): for one small write the hop to this thread and back took longer than applying it.
+//! A small request that is alone runs on the caller's thread if the stage is idle ([`crate::sys::stage`]), because the
+//! hop to this thread and back costs more than applying one small write.
 
 use std::io;
 use std::sync::Arc;

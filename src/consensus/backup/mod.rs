@@ -1,8 +1,8 @@
 //! The backup file: a whole swarm in one file, checked from the first byte to the last.
 //!
-//! A backup holds everything that is replicated, as of one revision: objects with the secrets in them, the root certificate
-//! and its key, the join tokens, the members. Nothing else is needed to begin the swarm again, and whoever has the file
-//! and its passphrase has the swarm.
+//! A backup holds all replicated state as of one revision: the objects including secrets, the root certificate and its
+//! key, the join tokens and the members. It is enough to restore the swarm, so whoever has the file and its passphrase
+//! controls the swarm.
 //!
 //! ```text
 //! file     = preamble record(header) record(chunk)* record(end)
@@ -10,15 +10,19 @@
 //! record   = head (24 bytes: kind, length, number, checksums) payload
 //! ```
 //!
-//! Chunks are the state as `store` encodes it for snapshots. The end record holds the SHA-256 of all bytes before it.
-//! With a passphrase every payload is sealed under a key that PBKDF2 makes of it, with the record's head as associated
-//! data; without one the sums show accidents and not intent.
+//! The chunks are the state in the snapshot encoding of `store`. The end record holds the SHA-256 of all bytes before
+//! it. With a passphrase, every payload is sealed under a key derived by PBKDF2, with the record's head as associated
+//! data. Without one, the checksums detect accidental damage but not tampering.
 //!
-//! What others may rely on: [`Writer`] and [`Reader`] hold one chunk at a time; what [`Reader::next_chunk`] has given is to
-//! be believed only once it has given `None`, because only then the end has vouched for all of it; [`load`] gives a
-//! state that agrees with itself and with the header; a wrong passphrase is told from damage.
+//! # Guarantees
 //!
-//! Not here: where the bytes come from, which file they go to, what a restore makes of them.
+//! - [`Writer`] and [`Reader`] hold one chunk at a time.
+//! - The chunks from [`Reader::next_chunk`] can be trusted only after it has returned `None`, because only then has the
+//!   end record been checked.
+//! - [`load`] returns a state that is consistent in itself and with the header.
+//! - A wrong passphrase and damage are different errors.
+//!
+//! Not here: where the bytes come from, which file they go to, and what a restore does with them.
 
 mod error;
 mod format;

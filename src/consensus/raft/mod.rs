@@ -1,67 +1,41 @@
-//! Agreement: tikv/raft-rs wrapped in a machine that adds what it leaves out.
+//! Consensus: tikv/raft-rs, wrapped in a machine that adds what the library leaves out.
 //!
-//! [`machine::Machine`] takes events (a tick, a peer's message, proposals, "this is synced", "this is applied") and says
-//! in [`Effects`] what must be sent, made durable, applied and answered. It has no clock, no I/O and no randomness: a
-//! seed and the event sequence determine everything, so that a whole group runs in one thread under simulation.
-//! `run` gives it a thread, queues and the clock.
+//! [`machine::Machine`] takes events: a tick, a peer's message, proposals, a completed sync, a completed apply. It
+//! returns [`Effects`]: what to send, persist, apply and answer. It has no clock, I/O or randomness. A seed and the
+//! sequence of events determine everything, so the simulator can run a whole group in one thread. `run` gives the
+//! machine a thread, queues and the clock.
 //!
-//! What the rest of the program may rely on:
+//! # Guarantees
 //!
-//! - A proposal gets exactly one answer: the outcome from apply, or [`Reply::NotLeader`], [`Reply::Overloaded`], [`Reply::Refused`], [`Reply::Lost`] (certainly not
-//!   applied) or [`Reply::Uncertain`] (leadership ended while it was in the log).
-//! - No vote and no acknowledgement leaves before what it rests on is synced: such messages travel with the [`Persist`]
-//!   that they wait for. A leader's appends wait for no sync once its term is durable, which a sole voter's is not at first.
-//!   Heartbeat and read-index answers leave at once when the term they carry is durable; else a slow disk would silence a
-//!   follower and depose a healthy leader.
-//! - A membership change is handed to apply only after its commit is synced, apply decides it, and raft-rs learns of it
-//!   before anything after it is applied.
-//! - Above 5,000 changes a second a proposal or read may wait 2 ms for company, and a follower that the majority does not need
-//!   is up to 8 ms behind ([`machine::Pace`]). A snapshot that would not halve the log waits until the rate has been less for a second.
-//! - Leadership is announced only after the term's own first entry is applied.
+//! - A proposal gets exactly one answer: the outcome from apply, [`Reply::NotLeader`], [`Reply::Overloaded`],
+//!   [`Reply::Refused`], [`Reply::Lost`] (certainly not applied) or [`Reply::Uncertain`] (leadership ended while it was
+//!   in the log).
+//! - No vote or acknowledgement is sent before the state that it depends on is synced: such messages travel with the
+//!   [`Persist`] that they wait for. A leader's appends wait for no sync once its term is durable; a sole voter's term
+//!   is not durable at first. Answers to heartbeats and read-index requests are sent at once if their term is durable.
+//!   Otherwise a slow disk would silence a follower and depose a healthy leader.
+//! - A membership change goes to apply only after its commit is synced. Apply accepts or refuses it, and raft-rs learns
+//!   the result before any later entry is applied.
+//! - Above 5,000 changes a second, a proposal or read may wait 2 ms to share a batch, and a follower that the majority
+//!   does not need lags by up to 8 ms ([`machine::Pace`]). A snapshot that would not halve the log waits until the rate
+//!   has been lower for a second.
+//! - Leadership is announced only after the first entry of the term is applied.
 //!
-//! What raft-rs leaves out and is added here: validation of peers' messages (`validate`), rounds that share many reads
-//! and are begun again when lost (`reads`), membership changes one at a time with automatic promotion and a quorum guard
-//! (`orders`), failover within milliseconds when the leader's process is gone (`failover`), hand-over when the
-//! disk stalls or fills up, snapshots by size with a descriptor in the message and the bytes fetched apart, compaction that
-//! spares followers that lag unless the log's key is to go ([`Event::Retire`]) or it cannot be read
-//! ([`Event::Unreadable`]), and a comparison of state hashes in which a majority fences a replica that diverged (`fence` in
-//! the machine; a leader hands over first). What happened lately is kept in a small ring ([`journal`]).
+//! # Additions to raft-rs
 //!
-//! # What a write costs
+//! - Validation of peers' messages (`validate`).
+//! - Read rounds that serve many reads and are restarted when lost (`reads`).
+//! - Membership changes one at a time, with automatic promotion and a quorum guard (`orders`).
+//! - Failover within milliseconds when the leader's process is gone (`failover`).
+//! - Leadership transfer when the disk stalls or fills up.
+//! - Snapshots triggered by log size. The Raft message carries a descriptor, and the bytes are fetched separately.
+//! - Compaction that keeps entries for lagging followers, unless the log's key is being retired ([`Event::Retire`]) or
+//!   the log is unreadable ([`Event::Unreadable`]).
+//! - A comparison of state hashes, in which a majority fences a replica that has diverged (`fence` in the machine). A
+//!   diverged leader hands over first.
+//! - A small ring of recent events ([`journal`]).
 //!
-//! Processor of three managers for one write of 256 bytes, two cores, the client on the same machine; builds of one profile
-//! in turn, because the machine's own speed changes by a third from one hour to the next.
-//!
-//! | what | what it gave |
-//! |---|---|
-//! | a turn is taken by whoever has queued a little, not by the raft thread (`run`, `sys::stage`); small requests are applied there too | kept: 1 client 690 to 579 µs (p50), 890 to 661 µs of processor; 128 clients 70 to 60 µs |
-//! | commits told with the next entries or after 2 ms, not in messages of their own; the log thread woken after the appends are sent | kept: 1 client to 551 µs and 586 µs of processor |
-//! | 128, 64 or 32 sockets in a turn of the socket thread instead of all, so that the other stages begin sooner | 512 clients: both processors are at work in 58 % of the time instead of 44, and the rate is the same, because they are two threads of one core: thrown out. On two separate cores it costs: 59,000/s with all, 52,000 with 64, 45,000 with 8 |
-//! | sockets asked 4 or 30 times, with a yield between, before the socket thread sleeps | two separate cores, 128 clients: 4 nothing beyond noise, 30 a tenth less: thrown out |
-//! | the answer made of what was proposed, not of the request decoded again | kept: a fifth of the socket thread's instructions |
-//! | on two separate cores: followers' answers read before clients' requests, and Raft woken between; outcomes handed over in parts of 64 or 24 while the rest is applied | 42,400/s with 128 clients and 54,700 with 512; 41,700 and 51,300 with the first, nothing beyond noise with the second: thrown out |
-//! | what goes to other managers written last in a turn of the socket thread, after the answers to clients, because a manager of the same machine takes the processor from this thread when it wakes | kept: 128 clients 33,900/s before and 35,500 after, means of ten pairs; 16 clients 3 % more in four; first, it gave nothing |
-//! | threads that do not take a processor from another when they wake (`SCHED_BATCH`, by `chrt -b 0`) | 128 clients a tenth more, 16 some percent; but beside two busy processes of others a lone write takes 8 ms where it took 0.6: thrown out |
-//! | the same for the thread that applies and the one that does Raft alone, which a lone write does not wait for | 128 clients 3 to 7 % more in fifteen rounds, less than the rounds differ: thrown out |
-//! | every turn of Raft and every batch of apply taken where it was handed in, whatever its size | nothing beyond noise, in twelve rounds: thrown out |
-//! | time slices of 0.1, 3 and 20 ms for all threads, or short ones for Raft and the log (`sched_setattr`); processors kept from halting by loops of idle priority | nothing beyond noise: thrown out |
-//! | one round of reads under way at a time, where up to four are | half the heartbeats, and with 16, 128 and 512 clients nothing beyond noise: thrown out |
-//! | proposals queued without a box each, their commands encoded many to an allocation, and an update made without a copy of the old payload; with that the two next to last rows of `apply` | kept: 128 clients 82.2 µs of processor an update, on three managers, before and 80.1 after, means of sixteen pairs in turn on two swarms (2.5 % less, good to 1.3) |
-//! | threads tied to cores: the socket threads to one and the others to the other, or each manager to one | nothing beyond noise, by `taskset` in three ways. A fifth of the two cores is idle at 128 and at 512 clients, most of it while a thread that could run waits for the other core: above 70 % of load Linux does not look for an idle core that a woken thread could have |
-//! | a few proposals held until earlier ones are committed, while busy (`pace`) | kept: 128 clients 2 % by itself, 12 % with the log's direct writes (`wal`), in thirty runs in turn |
-//! | followers beyond a majority get their entries every 8 ms, while busy (`pace`) | kept: 16 clients 10,950/s without and 13,470 with it, p99 7.7 and 3.9 ms, in forty runs in turn; 128 clients 0 to 4 % more, and 4 µs less of processor. 4 ms give the same rate there |
-//! | on top of these: followers that apply every 8 ms, or at a lower priority; the log thread at a higher one; `SCHED_BATCH`; threads tied to cores; all turns in place; mimalloc | each within 3 %, in 36 to 70 runs in turn: thrown out |
-//! | batches of 16, 64 or 128 instead of 32; a lag of 16 ms instead of 8 | nothing in 50 to 150 runs in turn. A lag of 32 ms with all turns in place 6 %, as much as equal swarms differ, and a worse p99: thrown out. Half of the leader's socket thread is system calls, and nothing else in it more than 3 % |
-//! | proposals held only behind 16 others | kept: 4 clients of a leader that counts as busy 3,240/s when held and 4,380 when not; 16 to 128 clients the same |
-//! | followers spared from 400 changes a second on; commits told after 8 ms | a lone writer a tenth faster in one series of runs in turn, not at all in the next: thrown out |
-//! | followers spared from 800 changes a second on, fifty runs in turn on six swarms | one and three writers 4 % faster, their p99 no better: not worth followers that lag so early, thrown out |
-//! | while the log grows fast, no snapshot before it is twice the objects: a state that grows gets one at the end, not one at every tripling | kept: snapshots were 7 % of the machine while 150,000 resources were made, and with 600,000 a start takes 1.7 s from the log and from a snapshot alike |
-//! | the same at any rate | a follower that missed those catches up in 4.6 s instead of 2.5, and a damaged log has no snapshot to fall back on: thrown out |
-//! | the sockets of 64 local callers read before the first of their requests is looked at, so that no system call comes between those | 128 writers and 128 readers within 2 and 3 %, in thirty pairs: thrown out |
-//! | an object that hides nothing encoded for a reader without a copy; an answer in one allocation; room kept for the answers of a whole round | kept: 128 readers 7.7 % (± 2.7) more, in forty pairs |
-//! | the tail of a lone write, by a trace of the scheduler | p99 0.7 to 1.0 ms on a quiet host, 1.0 to 1.8 about when the next segment is filled (`wal`). Slower writes come in bursts that hold up any thread, also while both processors idle: nothing changed |
-//!
-//! Not here: disk (`wal`), sockets (`net`), what an entry means (`apply`).
+//! Not here: the disk (`wal`), sockets (`net`), and what an entry means (`apply`).
 
 pub mod failover;
 mod frames;

@@ -1,9 +1,8 @@
 //! The state hash: what each part of the state adds to it.
 //!
-//! A wrapping sum of XXH3 digests, each of a part's encoding. It finds faults, not forgeries: who may write gains nothing by
-//! replicas that are taken for equal. Once it was made of SHA-256, which without instructions of its own took a tenth of the
-//! processor time that a write costs; snapshots and backups of that time hold that one ([`earlier`]), and what is
-//! written today has a format number that older programs refuse.
+//! The hash is a wrapping sum of XXH3 digests, one of each part's encoding. It detects faults, not forgeries: a writer
+//! gains nothing from a collision. Older snapshots and backups hold a SHA-256 hash ([`earlier`]); current ones have a
+//! format number that older programs refuse.
 
 use std::cell::RefCell;
 

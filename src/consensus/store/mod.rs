@@ -1,47 +1,51 @@
-//! The replicated store: tables, indexes, changes, members, snapshots, watch.
+//! The replicated store: tables, indexes, changes, members, snapshots and watch.
 //!
-//! [`State`] is everything that is replicated, as a persistent value. A clone shares all of it and costs some reference
-//! counts; whoever holds one reads a state that never changes while the writer goes on. [`Store`] is the handle that
-//! threads share: a state behind a lock and the ring of its last events.
+//! [`State`] is all replicated data, as a persistent value. A clone shares the data and costs a few reference counts,
+//! and it never changes while the writer continues. [`Store`] is the handle that threads share: a state behind a lock,
+//! and a ring of its latest events.
 //!
-//! Others may rely on this:
+//! # Guarantees
 //!
-//! - *One rule for everyone.* [`State::apply_change`] judges a [`Change`](crate::types::Change) from the change, its
-//!   entry's term and the state alone. It is carried out as a whole or leaves no trace but its answer. Replicas that saw
-//!   the same entries give the same answers and have the same [`State::hash`].
-//! - *At most once.* The answers to the last changes are remembered, as part of the state. A change that comes again gets
-//!   its first answer before anything else is looked at. One so old that its answer may have been forgotten is answered
-//!   [`Forgotten`](crate::types::Outcome::Forgotten), and never applied.
-//! - *Dense revisions.* Every committed change takes the next revision, a refused one takes none. What it wrote carries
-//!   that revision as its version.
-//! - *Indexes agree with [`Selector::matches`](crate::types::Selector::matches)*: [`State::find`] gives what a scan would,
-//!   in order of id, each object once.
-//! - *No gaps.* The ring is the only buffer of events. A watcher is a [`Cursor`], a position; it costs nothing while it
-//!   waits, cannot slow the writer, and is told [`WatchError::TooOld`] when the ring has moved past it. Events become
-//!   visible in the same step as the state they lead to. [`watch::check`] holds the promises as code.
-//! - *Nobody is remembered for ever.* A Raft id below the counter that is no member's was removed. Managers that were removed
-//!   are written down with the end of their certificates and forgotten a week after it; of a worker nothing stays.
-//!   [`State::standing`] is what a node may act as.
-//! - *Snapshots are checked.* [`SnapshotEncoder`] and [`SnapshotDecoder`] compute the state hash from the bytes that they
-//!   write and read; a state that is not what was stored is not handed on.
-//! - *Memory that rots is found.* The digests that the state hash sums up are those of the moment of writing; [`scrub`]
-//!   computes them again from what is in memory now, slowly and without end, and names the first that differs.
+//! - *Determinism.* [`State::apply_change`] decides a [`Change`](crate::types::Change) from the change, its entry's
+//!   term and the state alone. A change is applied in full, or leaves only its outcome. Replicas that applied the same
+//!   entries give the same outcomes and have the same [`State::hash`].
+//! - *At most once.* The state includes the outcomes of the latest changes. A repeated change gets its first outcome
+//!   before anything else is checked. A change so old that its outcome may have been evicted gets
+//!   [`Forgotten`](crate::types::Outcome::Forgotten), and is never applied.
+//! - *Dense revisions.* Every committed change takes the next revision, and a refused one takes none. The objects that
+//!   a change writes have its revision as their version.
+//! - *Indexes agree with [`Selector::matches`](crate::types::Selector::matches).* [`State::find`] returns what a scan
+//!   would, in id order, each object once.
+//! - *No gaps.* The ring is the only buffer of events. A watcher is a [`Cursor`], a position in the ring. It costs
+//!   nothing while it waits, cannot slow the writer, and gets [`WatchError::TooOld`] when the ring has moved past it.
+//!   Events become visible together with the state that they lead to. [`watch::check`] states these guarantees as code.
+//! - *Bounded records of removed nodes.* A Raft id below the counter that belongs to no member was removed. A removed
+//!   manager is recorded with the expiry of its certificates, and forgotten a week after that. A removed worker leaves
+//!   no record. [`State::standing`] returns the role that a node may act in.
+//! - *Checked snapshots.* [`SnapshotEncoder`] and [`SnapshotDecoder`] compute the state hash from the bytes that they
+//!   write and read, and reject a state that does not match.
+//! - *Memory corruption is detected.* The state hash sums digests taken when each part was written. [`scrub`] slowly
+//!   and continuously recomputes them from memory, and names the first that differs.
 //!
-//! To read a little, [`Store::view`]; to read much, [`Store::snapshot`] and drop it soon: as long as a clone is held the
-//! writer copies each node of a tree that it touches, once.
+//! # Reading
 //!
-//! Objects by id and by name, where every change and every read goes, are in a map made for that, `radix`, and so is who
-//! is in which state. Remembered changes are in arrays of `pages`.
-//! What is indexed besides is in `imbl`'s B-trees.
+//! Use [`Store::view`] for a short read. For a long one, use [`Store::snapshot`] and drop it soon: while a clone
+//! exists, the writer copies each tree node that it touches, once.
 //!
-//! Not here: who may write what and whether a spec makes sense (`control`), the order of entries (`apply`), files (`wal`),
-//! redaction. Objects and events hold secrets.
+//! The indexes by id, by name and by state use the purpose-built map in `radix`. Remembered changes are in the arrays
+//! of `pages`. The other indexes are `imbl` B-trees.
 //!
-//! Invariants: the bytes hashed are those of `codec::envelope`; the hash is a wrapping sum of independent digests (one for
-//! each object, one for each remembered change with its number, one for counters and members), so that a write costs two
-//! digests whatever the size of the state; names are compared by ASCII case only, because Unicode's tables change between
-//! compilers and replicas may be built by several; what is forgotten, and when, depends on nothing but the sequence of
-//! changes.
+//! Not here: authorisation and validation of specs (`control`), the order of entries (`apply`), files (`wal`), and
+//! redaction. Objects and events contain secrets.
+//!
+//! # Invariants
+//!
+//! - The hashed bytes are those of `codec::envelope`.
+//! - The hash is a wrapping sum of independent digests: one for each object, one for each remembered change with its
+//!   number, and one for the counters and members. A write therefore costs two digests at any size of the state.
+//! - Names are compared ignoring ASCII case only. Unicode's tables differ between compilers, and replicas may be built
+//!   by different ones.
+//! - What is forgotten, and when, depends only on the sequence of changes.
 
 mod ahead;
 mod anew;

@@ -202,8 +202,8 @@ fn halves(name: &[u8]) -> (u64, u64) {
     (word(first), word(second))
 }
 
-/// The first eight bytes in lower case, then spaces, as a big-endian number. Without a loop over few bytes, to gather them and
-/// to change their case, each of which took a third of the instructions of finding a name.
+/// The first eight bytes in lower case, padded with spaces, as a big-endian number. It avoids loops over the bytes,
+/// which would dominate the cost of a name lookup.
 #[inline(always)]
 fn word(bytes: &[u8]) -> u64 {
     const SPACES: u64 = b' ' as u64 * EACH;

@@ -1,68 +1,61 @@
-//! The write-ahead log and the snapshot files: what this manager must not forget, made durable before anyone acts on it.
+//! The write-ahead log and the snapshot files: makes Raft's state durable before anything acts on it.
 //!
-//! # What others may rely on
+//! # Guarantees
 //!
-//! [`Wal::write`] takes what Raft asked to be made durable, puts all of it into one batch, writes the batch at its place
-//! and syncs. When it returns, a power cut forgets none of it; until then, a crash forgets it as a whole or in part, and
-//! the part is a prefix of the entries. A [`Persist`] that only raises the commit index is not worth a sync: it rides
-//! along with the next batch, or with [`Wal::close`]. [`run::spawn`] does this on a thread of its own, where everything
-//! that queued up during one sync shares the next.
+//! [`Wal::write`] puts everything that Raft asked to persist into one batch, writes it and syncs it. Once it returns,
+//! the batch survives a power cut. A crash before that keeps a prefix of the batch's entries, possibly an empty one. A
+//! [`Persist`] that only raises the commit index gets no sync of its own: it is written with the next batch or by
+//! [`Wal::close`]. [`run::spawn`] writes on a dedicated thread, where all requests that queue during one sync share the
+//! next.
 //!
-//! [`Wal::open`] finds the log again: it drops an unfinished last write, and refuses a log that is damaged anywhere else,
-//! because to cut off what was acknowledged would break the promises that Raft made with it. [`LogReader`] reads old
-//! entries from any thread. [`SnapshotWriter`] and [`SnapshotReader`] stream snapshot files; once a snapshot is
-//! recorded in the log, [`Wal::compact`] removes the segments it covers. [`inspect`] shows what the files hold, [`look`]
-//! reads a log without changing it, and [`repair`] cuts off what is damaged when there is no other copy.
+//! [`Wal::open`] recovers the log. It drops a torn last write. It refuses a log that is damaged anywhere else, because
+//! dropping acknowledged entries would break Raft's guarantees. [`LogReader`] reads old entries from any thread.
+//! [`SnapshotWriter`] and [`SnapshotReader`] stream snapshot files. Once the log records a snapshot, [`Wal::compact`]
+//! removes the segments that it covers. [`inspect`] describes the files, [`look`] reads a log without changing it, and
+//! [`repair`] cuts off damage when no other copy exists.
 //!
-//! Everything is sealed. Segments and snapshots name the key that they are sealed with; what is begun is sealed with the
-//! newest of the [`Keyring`], and what is there opens as long as the keyring has its key. After a new key came in, the next
-//! write or compaction begins a segment with it; [`named_keys`] says which keys the files in a directory still need.
+//! All data is sealed, and each segment and snapshot names its key. A new file uses the newest key of the [`Keyring`],
+//! and an existing file opens as long as the keyring has its key. After a key is added, the next write or compaction
+//! starts a segment with it. [`named_keys`] lists the keys that the files of a directory still need.
 //!
-//! A full disk stops nothing for good: the log waits for space, with a reserve for the snapshot that makes some. [`Reserve`]
-//! tells early enough that changes can be refused before it comes to that.
+//! A full disk is not fatal. The log waits for space, and keeps a reserve for the snapshot that frees some. [`Reserve`]
+//! warns early enough that changes can be refused before the disk is full.
 //!
-//! # What is deliberately not here
-//!
-//! What an entry means, which entries are committed, and when a snapshot is due: `raft` and `apply` know. The newest
-//! entries are kept in memory by `raft`; this folder caches nothing.
+//! Not here: what an entry means, which entries are committed, and when a snapshot is due (`raft`, `apply`). This
+//! folder caches nothing; `raft` keeps the newest entries in memory.
 //!
 //! # Files
 //!
-//! `wal-<sequence>` are segments: allocated, filled with zeros and synced before use by a helper thread (see `ahead`), then
-//! renamed in with a header that repeats all that a reader needs when older segments are gone. A write is one
-//! positioned write and one `fdatasync`. On ext4 and XFS writes go past the page cache (`append`); the price is that every start
-//! reads the log from the disk, as one after a power cut does anyway.
-//! A start reads the log once ([`Wal::open_reading`]), through read-only maps. A manager that runs reads its files, and so do [`inspect`], [`look`] and
-//! [`repair`]: under a map, what the disk cannot deliver ends the process, and they are for that day.
-//! `spare` is the next segment, `newest` names the last one that was begun, `snap-<index>` are snapshots,
-//! `reserve` holds space for a full disk, `lost+found/` keeps what was cut off. The bytes are described in `format`, `newest` and `snapshot`.
-//!
-//! # What was tried for speed
-//!
-//! | what | what it gave |
+//! | file | contents |
 //! |---|---|
-//! | a store through a writable map and `msync` (`tests/bench/disk.rs` measures the other variants) | twice the time, and 1 MiB on the device for a record of 256 bytes: thrown out |
-//! | direct writes | kept: with 128 clients the log threads of three managers take 6.3 µs of processor for a change instead of 9.5 |
-//! | zeros written little by little; in one go they halved the rate of three managers on one disk for 150 ms in every segment | kept: the same mean rate, p99 8.0 ms instead of 9.7 |
-//! | a trace of what the zeros cost | 128 clients write 3 % less while a segment is filled, which is half of the time: not worth a format without them |
-//! | every other segment checked and unsealed by a second thread when the log is opened | 500 MB in 0.56 s instead of 0.70 to 0.98; gave way to a replay during the opening, see `apply` |
-//! | a batch copied out of the map into memory that was not zeroed first | kept: 3.0 and 4.6 % of a start in two profiles, where zeros and copy took 3.7 in one; so nothing sure |
-//! | no disk at all (tmpfs), to see what is left to gain here | 128 clients 14 % more, in twelve pairs |
+//! | `wal-<sequence>` | a segment; its header repeats all that a reader needs when older segments are gone |
+//! | `spare` | the next segment |
+//! | `newest` | the name of the last segment that was started |
+//! | `snap-<index>` | a snapshot |
+//! | `reserve` | space held for a full disk |
+//! | `lost+found/` | what was cut off |
+//!
+//! The modules `format`, `newest` and `snapshot` describe the bytes. A helper thread (`ahead`) allocates, zeroes and
+//! syncs each segment before it is renamed into place. A write is then one positioned write and one `fdatasync`. On
+//! ext4 and XFS, writes bypass the page cache (`append`), so every start reads the log from the disk.
+//!
+//! A start reads the log once ([`Wal::open_reading`]), through read-only maps. A running manager, [`inspect`], [`look`]
+//! and [`repair`] use ordinary reads, because an unreadable sector under a map ends the process.
 //!
 //! # Invariants
 //!
-//! - One thread writes. A batch begins only after the previous sync returned, so only the last batch can be torn.
-//! - No sector of a batch is all zeros, and behind the last batch there is nothing but zeros. So a sector of zeros inside
-//!   a batch was never written (a crash did it), and any other mismatch is damage.
-//! - Batches are numbered and chained by checksum through all segments: nothing can be missing in between. `newest` is
-//!   written before the first batch of a segment: nothing can be missing at the end, as long as that file is there.
-//! - Entries stand before the hard state that rests on them, and every batch holds the hard state: its commit index is
+//! - One thread writes. A batch starts only after the previous sync has returned, so only the last batch can be torn.
+//! - No sector of a batch is all zeros, and only zeros follow the last batch. So a zero sector inside a batch is a
+//!   write that a crash interrupted, and any other mismatch is damage.
+//! - Batches are numbered and chained by checksum across all segments, so a gap is detected. `newest` is written before
+//!   a segment's first batch, so a missing last segment is detected as long as that file exists.
+//! - Entries precede the hard state that depends on them, and every batch holds the hard state. Its commit index is
 //!   never past the entries on the disk.
-//! - Nothing is sealed twice under one salt and number: every open starts a new segment, whose salt is new.
-//! - After a failed write or sync the log takes nothing more. The process ends, and the next open writes the last batch
-//!   again before it believes it.
-//! - Segments are removed oldest first, and only when a snapshot recorded in the log covers them. A start that wrote
-//!   anything leaves one more, which counts whole for the next snapshot, so that restarts alone bound their number.
+//! - Nothing is sealed twice under one salt and number: every open starts a new segment with a new salt.
+//! - After a failed write or sync, the log accepts nothing more and the process ends. The next open rewrites the last
+//!   batch before it trusts it.
+//! - Segments are removed oldest first, and only when a snapshot recorded in the log covers them. A start that writes
+//!   anything adds a segment, which counts in full towards the next snapshot, so restarts cannot pile up segments.
 
 mod ahead;
 mod append;

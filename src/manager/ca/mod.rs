@@ -1,52 +1,58 @@
-//! The certificate authority: hands out the root certificate, admits newcomers and renews certificates.
+//! The certificate authority: serves the root certificate, admits new nodes and renews certificates.
 //!
-//! Three calls, served by the leader, for anybody who can connect: [`get_root`], [`issue`] and [`status`]. A newcomer
-//! without a certificate asks for the root and checks it against its join token, sends a signing request with the
-//! token, and then asks for its certificate until it is there. A node that has a certificate sends a signing request over a
-//! connection that shows it, and no token. [`found`] does all of that at once for the first manager, who has nobody to ask.
+//! The leader serves three calls to anybody who can connect: [`get_root`], [`issue`] and [`status`]. A new node fetches
+//! the root and checks it against its join token, sends a signing request with the token, and polls for its
+//! certificate. A node that has a certificate presents it in the handshake, and sends a signing request without a
+//! token. [`found`] does all of this locally for the first manager.
 //!
-//! How [`issue`] decides, in this order:
+//! [`issue`] decides in this order:
 //!
-//! 1. A request without a signing request in it is refused.
-//! 2. A caller with a certificate of this swarm in force gets a new one for the same node. Its role is the one that the
-//!    store says the node acts in now, whatever the old certificate said. A node that the store does not have was removed.
-//! 3. The same for a certificate that has expired, if that was not longer ago than the swarm's grace, and the node is not
-//!    known to use a newer one: whoever has an old disk of a node that runs must not get in with it. Else a person may let the
-//!    node back in (`skep node approve`): once, and within 24 hours.
-//! 4. Everybody else needs a token, who shows a certificate of another swarm too: one of the two that every swarm has, or
-//!    one that was made with conditions. The role comes from the token that matched, labels too.
-//! 5. Whoever gets so far needs a permit ([`Gate`]), and nothing is signed before: that takes longest.
+//! 1. A request without a signing request is refused.
+//! 2. A caller with a valid certificate of this swarm gets a new one for the same node. The role is the node's current
+//!    role in the store, whatever the old certificate says. A node that is not in the store was removed.
+//! 3. The same holds for a certificate that expired within the swarm's grace period, unless the node is known to use a
+//!    newer one: an old disk of a running node must not grant access. Otherwise an operator can readmit the node with
+//!    `skep node approve`, which is valid once and for 24 hours.
+//! 4. Every other caller needs a token, including one with another swarm's certificate. That is one of the swarm's two
+//!    tokens, or a token with conditions. The matching token determines the role and the labels.
+//! 5. The caller then needs a permit from [`Gate`]. Nothing is signed before that, because signing is the slowest step.
 //!
-//! What the rest of the program may rely on:
+//! # Guarantees
 //!
-//! - The three calls write nothing: [`issue`] returns the [`Change`](crate::types::Change) that makes the node or renews its certificate, and only
-//!   when that is committed is there a certificate. It is handed out by [`status`], from the store, and so never before.
-//! - A newcomer's id derives from the change's id. A newcomer that repeats its request under the same change id gets the
-//!   same node: it is known by its signing request, before its token is looked at, and nothing is signed again.
-//! - A token with conditions is used up in the change that makes the node, and counted by apply: a token for five nodes
-//!   makes five, however many ask at once.
-//! - The role comes from the token or the store, the subject from the store; nothing in a request but its public key
-//!   reaches a certificate. A request that cannot be read is refused and leaves nothing: only what was written by somebody
-//!   else, such as a restored store, can end as [`IssuanceState::Failed`].
-//! - A swarm that cannot sign now (its key is missing or broken) takes the request all the same: the node waits as
-//!   [`IssuanceState::Pending`] or [`IssuanceState::Renew`], keeps the certificate it has, and [`Janitor`] signs later. So does
-//!   a newcomer that a person must approve first.
-//! - Secrets are compared in a time that does not depend on them. No answer holds a private key or a token.
+//! - The three calls write nothing. [`issue`] returns the [`Change`](crate::types::Change) that creates the node or
+//!   renews its certificate. [`status`] reads the certificate from the store, so it is never handed out before that
+//!   change is committed.
+//! - A new node's id derives from the change id. A request repeated under the same change id gets the same node. It is
+//!   recognised by its signing request before its token is checked, and nothing is signed again.
+//! - A use of a token with conditions is part of the change that creates the node, and apply counts it. A token for
+//!   five nodes admits five, however many ask at once.
+//! - The role comes from the token or the store, and the subject from the store. Only the request's public key reaches
+//!   the certificate. An unreadable request is refused and leaves no record, so only a record from elsewhere, such as a
+//!   restored store, can end as [`IssuanceState::Failed`].
+//! - A swarm that cannot sign, because its key is missing or broken, still accepts the request. The node keeps its
+//!   certificate and waits as [`IssuanceState::Pending`] or [`IssuanceState::Renew`], and [`Janitor`] signs later. A
+//!   new node that needs approval waits in the same way.
+//! - Secrets are compared in constant time. No answer contains a private key or a token.
 //!
-//! A token that leaked fills nothing: [`Gate`] lets newcomers in at a bounded rate and refuses them while too many of their role
-//! have asked and never come, and [`Janitor`] removes those after an hour (of those who wait for approval a few may wait for a
-//! month), and tokens that have ended after a day. Nor does it keep others out once it is replaced: a crowd of workers that never
-//! came is forgotten within minutes. Managers are not, few as they may be, because the certificate of one that nobody came back
-//! with is revoked with its node, and that is remembered.
+//! # Limits
 //!
-//! Nor does a node's own key: what it wants written of itself is bounded per node.
+//! A leaked token cannot fill the store. [`Gate`] admits new nodes at a bounded rate, and refuses them while their role
+//! has too many unfinished joins. [`Janitor`] removes an unfinished join after an hour, although a few may wait a month
+//! for approval. It removes an ended token after a day.
 //!
-//! A new root, and how every node gets to it: [`rotation`].
+//! Once a leaked token is replaced, its unfinished joins do not keep others out: a flood of workers that never
+//! connected is removed within minutes. Unfinished managers are not removed early. They are few, and removing one
+//! revokes its certificate, which the store must remember.
 //!
-//! Everything is a function of the request, the [`State`], time, entropy, and what is permitted.
+//! A node's own key cannot fill the store either: the writes that a node can request about itself are bounded for each
+//! node.
 //!
-//! Not here: which of its nodes the swarm tells to renew, and when a node does so by itself; who may make the calls
-//! (`net::routes`); making tokens (`control`).
+//! [`rotation`] replaces the root, and moves every node to the new one.
+//!
+//! Everything here is a function of the request, the [`State`], time, entropy and the permits.
+//!
+//! Not here: which nodes the swarm tells to renew, and when a node renews on its own; who may make the calls
+//! (`net::routes`); creating tokens (`control`).
 
 use std::time::Duration;
 

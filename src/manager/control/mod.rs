@@ -1,49 +1,30 @@
-//! The service behind the command line: what a request means, decided from the store.
+//! The control API behind the command line: decides from the store what a request means.
 //!
-//! [`Control`] is asked by the machine that carries requests (`net::requests`) and answers with one of its steps: an
-//! answer, a refusal, a change to propose, an order to raft, a stream. It owns nothing but a handle on the store and what
-//! the node last told it of raft and links ([`Context`]); it blocks on nothing and may be asked again at any time.
+//! The request machine (`net::requests`) calls [`Control`], which returns one step: an answer, a refusal, a change to
+//! propose, an order to Raft, or a stream. It holds only a handle on the store and the node's latest report on Raft and
+//! the links ([`Context`]). It never blocks, and can be asked again at any time.
 //!
-//! What others may rely on:
+//! # Guarantees
 //!
-//! * A write becomes one [`Change`](crate::types::Change) whose ids derive from the caller's change id alone, so that the
-//!   same request asked again, here or at another leader, walks through the same attempts and gets the same answer. A
-//!   conflict on a version that the caller did not name is built again under the next derived id; one on a version that
-//!   the caller named is the caller's answer.
-//! * Whatever must hold when the change is applied ("this kind is registered", "nothing uses this secret") travels inside
-//!   the change. What is checked here as well is checked only to name what is in the way.
-//! * A refusal drawn from the store is marked so that the machine confirms it with the leader first.
-//! * Everything that leaves passes [`redact`]: no secret, private key, unlock key, bootstrap key or join token is in a
-//!   list, an inspection or a watch. The swarm's two join tokens and the unlock key are told by queries of their own only
-//!   ([`QueryKind`](crate::types::api::QueryKind)), the unlock key to managers that ask for it; of a token with conditions
-//!   the swarm itself knows but a digest. A backup holds everything.
-//! * Nobody is served whom the store does not have, whatever its certificate says; that a node was removed is said only
-//!   when it is certain.
-//! * A role or a removal is only written down as wanted, and only if the swarm keeps a manager and a reachable majority.
-//! * Every refusal says what to do next where there is something to do.
+//! - A write becomes one [`Change`](crate::types::Change), whose ids derive only from the caller's change id. A
+//!   repeated request, here or at another leader, therefore makes the same attempts and gets the same answer. After a
+//!   conflict on a version that the caller did not name, the change is rebuilt under the next derived id. A conflict on
+//!   a version that the caller named is returned to the caller.
+//! - Conditions that must hold at apply time, such as "this kind is registered" or "nothing uses this secret", are part
+//!   of the change. They are checked here too only so that the error can name the obstacle.
+//! - A refusal based on the store is marked, so that the request machine first confirms it with the leader.
+//! - All output passes through [`redact`]. No list, inspection or watch contains a secret, private key, unlock key,
+//!   bootstrap key or join token. Only dedicated queries ([`QueryKind`](crate::types::api::QueryKind)) return the
+//!   swarm's two join tokens and the unlock key; managers can request the unlock key too. The swarm stores only a
+//!   digest of a token with conditions. A backup contains everything.
+//! - A node that is not in the store is not served, whatever its certificate says. It is told that it was removed only
+//!   when that is certain.
+//! - A role change or a removal is only recorded as desired, and only if the swarm keeps a manager and a reachable
+//!   majority.
+//! - Every refusal has a hint if there is a next step.
 //!
-//! # What a watch costs
-//!
-//! With a thousand watchers of one change in a hundred each and ten of everything, three managers on two cores, clients
-//! included, while sixteen clients write:
-//!
-//! | what was tried | changes a second, two interleaved pairs |
-//! |---|---|
-//! | each watcher pulled in every turn in which the store moved, with its timer taken out and put back | 5,780 and 4,535 |
-//! | a watcher that waits is only asked, once a turn, whether it wants any of the new changes; taking them out of the ring is left to those who do | 6,522 and 5,368; kept |
-//! | and the new changes found by their names, in order, where each watcher compared its filter with all of them | with 128 writers on a slower machine 5,650 to 6,570 before, 7,570 to 8,660 after, in four runs each, in turn; kept |
-//! | after many were told, nobody looks at what is new for up to 25 ms | two fifths more; thrown out, because a few large changes in that time overrun the ring and close every watch |
-//! | watchers collect what they want in that time, and only the sending waits (`net::requests`) | 8,420 before and 9,730 after, medians of six runs in turn, and a quarter more in the median pair; a delivery after 21 ms in both; kept |
-//! | and nobody looks in that time after all, but only while less than 256 KiB are new and the ring has room for the largest change besides; 40 ms | on a 2 GHz Xeon 9,000 and 9,690 before, 10,440 and 10,240 after, a delivery after 22 and 30 ms; kept |
-//! | the parts of one watcher handed to the sockets together, where each was an effect and a command | handing over takes 15 % of the socket thread where it took 20; 4 % more in twelve pairs, less than they differ; kept |
-//! | 30 ms from the end of a round, where 40 from its beginning left writers less the slower the machine | 9,130 before and 9,690 after, means of eight pairs; a delivery after 33 and 35 ms; kept |
-//!
-//! Sixteen writers with one write outstanding each bound the rate themselves: 6,753 with 16, 8,061 with 64, 10,101 with
-//! 128, in one sitting. What is left is one `send` for each watcher and round. An operation of
-//! `skep bench watch --clients 1000 --one-in 100 --unfiltered 10 --writers 128 --total 1000000` is a delivery.
-//!
-//! Not here: who may ask (`net::routes`), waiting and forwarding (`net::requests`), certificates (`ca`), how members are
-//! added and removed (`raft`).
+//! Not here: who may call (`net::routes`), waiting and forwarding (`net::requests`), certificates (`ca`), and how
+//! members are added and removed (`raft`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,27 +1,27 @@
-//! The service that nodes keep a session with: what the swarm wants of them, and what they say of themselves.
+//! Serves the sessions of nodes: tells each node what the swarm wants of it, and records what the node reports.
 //!
-//! [`Session`] is a stream that any manager serves from its own store: a node's role, the roots it is to trust, whether it
-//! should ask for a new certificate, and where the managers are. The first item comes at once, another whenever something in
-//! it changes. [`report`] is the way back: the leader writes down what a node says of its machine and of its certificate.
+//! [`Session`] is a stream that any manager serves from its own store. An item holds the node's role, the roots to
+//! trust, whether to renew the certificate, and the managers' addresses. The first item is sent at once, and another
+//! after each change. In the other direction, [`report`] has the leader record the node's description of its machine
+//! and its certificate.
 //!
-//! What the rest of the program may rely on:
+//! # Guarantees
 //!
-//! - A session tells what this manager's store says, which may be a little old, and never goes back in time: a store only
-//!   moves forward.
-//! - Who is not in the node table is told that it was removed only after a look that no other manager can contradict: a
-//!   manager that lags does not know the newest nodes yet. A node that vanishes from the table while its session lasts was
-//!   removed for certain.
-//! - What a session costs does not grow with the swarm's changes: it looks at the store twice a second (and once more right after it has told of a change of role), and not at all
-//!   when nothing was applied since.
-//! - A report that says nothing new writes nothing.
-//! - A node that no manager has heard of for six heartbeat periods is written down as down, see [`presence`]. A manager
-//!   without a leader keeps no sessions: its workers go to another one.
+//! - A session reflects this manager's store. It may be slightly stale, but never goes back in time.
+//! - A node that is missing from the node table is told that it was removed only after a read that no other manager can
+//!   contradict, because a lagging manager does not know the newest nodes. A node that disappears from the table during
+//!   its session was certainly removed.
+//! - The cost of a session does not grow with the rate of changes. It reads the store twice a second, and once more
+//!   right after it has sent a role change. It reads nothing if no entry was applied since.
+//! - A report with no new information writes nothing.
+//! - A node that no manager has heard from for six heartbeat periods is marked down; see [`presence`]. A manager
+//!   without a leader keeps no sessions, so its workers move to another manager.
 //!
-//! A node that runs tasks has a second stream, of its `assignments` and the `routes` of published ports, and reports their
-//! `status`.
+//! A node that runs tasks has a second stream, for its `assignments` and the `routes` of published ports, and reports
+//! the tasks' `status`.
 //!
-//! Not here: what the silence of a node means for its tasks (`orchestrator`). Who may call (`net::routes`). That a session
-//! whose node says nothing any more is closed (`net`): the node pings its manager, and so either side notices.
+//! Not here: what a down node means for its tasks (`orchestrator`), who may call (`net::routes`), and closing a silent
+//! session (`net`). The node pings its manager, so both sides detect silence.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,28 +1,28 @@
-//! The service that makes a node's role what was asked of it: promotion, demotion, removal.
+//! Brings each node's role to the desired one: promotion, demotion and removal.
 //!
-//! What is asked stands in the node's spec, what is so in its `role` and in the list of members. [`Roles`] is a leader's
-//! service ([`crate::term`]) that closes the gap, a step at a time. Each step is complete in itself and leaves a state from
-//! which the next leader goes on, so that there is nothing to resume but the state:
+//! The node's spec holds the desired role. Its `role` field and the member list hold the actual one. [`Roles`] is a
+//! loop of the leader ([`crate::term`]) that closes the gap one step at a time. Each step is complete in itself, so a
+//! new leader continues from the stored state alone.
 //!
-//! | asked | found | done |
+//! | desired | actual | step |
 //! |---|---|---|
-//! | manager | the role is worker | the role is set; the node gets a certificate and joins by itself |
-//! | worker | the leader itself | leadership is handed to a manager that stays one |
-//! | worker | a member of the Raft group | it is taken out, if those left have a reachable majority |
-//! | worker | no member, the role is manager | the role is set, and the end of its manager's certificate noted |
-//! | to leave | a member | as for a worker |
-//! | to leave | no member | the node is removed, and its manager's certificate revoked, in one change |
-//! | nothing: it is gone | a member | it is taken out |
+//! | manager | the role is worker | set the role; the node then gets a certificate and joins on its own |
+//! | worker | the node is the leader | transfer leadership to a manager that stays one |
+//! | worker | a member of the Raft group | remove the member, if the rest have a reachable majority |
+//! | worker | not a member, the role is manager | set the role, and record when its manager certificate expires |
+//! | leaving | a member | as for a worker |
+//! | leaving | not a member | remove the node and revoke its manager certificate, in one change |
+//! | none: the node is gone | a member | remove the member |
 //!
-//! A manager that leaves by itself is marked as leaving by the very entry that takes it out, so that the last step follows
-//! by itself.
+//! When a manager leaves on its own, the entry that removes the member also marks the node as leaving, so the last step
+//! follows without another request.
 //!
-//! One member is taken out at a time, so that each is judged by what the one before left. What cannot be done now is tried
-//! again every [`RETRY_MS`], and when anything changes. [`phase`] says for people where a node stands, and
-//! [`Service::notices`] what holds it up, which only the leader knows.
+//! Members are removed one at a time, so each removal is checked against the result of the previous one. A blocked step
+//! is retried every [`RETRY_MS`] and after any change. [`phase`] describes a node's progress, and [`Service::notices`]
+//! gives the reason why it is blocked, which only the leader knows.
 //!
-//! Not here: whether a demotion or removal may be asked for (`control`), certificates (`ca`), the quorum guard itself and
-//! the order of membership changes (`raft`), and what the node does about it (`agent`).
+//! Not here: whether a demotion or removal may be requested (`control`), certificates (`ca`), the quorum guard and the
+//! order of membership changes (`raft`), and the node's own part (`agent`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

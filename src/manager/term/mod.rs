@@ -1,22 +1,25 @@
-//! What a leader does of its own accord: services that watch the store and mend what is not as it should be.
+//! The leader's background loops, which watch the store and correct what differs from the desired state.
 //!
-//! A [`Service`] is a machine: it looks at the state, says in [`Effect`]s what must be done, and hears in
-//! [`Event::Outcome`] what became of it. Services live as long as their term: each leadership begins with new ones, which
-//! find the work that a former leader left in the store, because all that is to be done is written there. [`Machine`] runs
-//! all services of one term: it gives each the events that concern it, and keeps their requests apart and few.
+//! A [`Service`] here is one such loop, not the Swarm object. It is a machine: it reads the state, returns [`Effect`]s,
+//! and learns their results from [`Event::Outcome`]. Services live for one term. Each leader starts new ones, which
+//! find all unfinished work in the store. [`Machine`] runs the services of one term. It gives each the events that
+//! concern it, keeps their requests separate, and limits the number of requests.
 //!
-//! What a service may rely on:
+//! # Guarantees to a service
 //!
-//! - The first event is a [`Event::Look`] at a state that holds everything committed in earlier terms.
-//! - After a change to an object of a kind that it [`concerns`](Service::concerns), or to the members, it looks again within
-//!   a moment; many changes are one look. It looks when [`Service::next_deadline`] has come.
+//! - The first event is an [`Event::Look`] at a state that holds everything committed in earlier terms.
+//! - Another look follows shortly after a change to the members or to an object of a kind that the service
+//!   [`concerns`](Service::concerns). Many changes can share one look. A look also comes at [`Service::next_deadline`].
 //! - Every effect has exactly one outcome, unless the term ends first. No event follows the end of the term.
-//! - Its changes carry the term: what is applied under a later leader is refused as
-//!   [`Refusal::TermChanged`], so that a deposed leader's service writes nothing.
+//! - Changes carry the term. One that is applied under a later leader is refused with [`Refusal::TermChanged`], so a
+//!   deposed leader's service writes nothing.
 //!
-//! What it must keep to: the same state looked at twice leads to the same changes under the same ids (which are mixed with a
-//! secret of the term before they are proposed, so that no caller can use them up), and to nothing that is
-//! under way already; what was declined is tried again after a pause of its own, not at once.
+//! # Duties of a service
+//!
+//! - The same state must lead to the same changes with the same ids. The ids are mixed with a secret of the term before
+//!   they are proposed, so that no client can use them up.
+//! - It must not repeat a request that is in flight.
+//! - It must pause before it retries a declined request.
 //!
 //! Not here: the thread, its queues and the clock (`node::leader`), and the services themselves.
 

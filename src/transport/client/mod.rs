@@ -1,26 +1,27 @@
-//! A blocking caller: for the command line, for a node that joins, and for programs that embed a node.
+//! A blocking client, for the command line, for a joining node, and for programs that embed a node.
 //!
-//! A [`Client`] holds one connection and has one request outstanding. It needs no thread of its own: a call writes a
-//! frame, waits for the answer, and returns. [`Client::local`] reaches a manager on the same machine over its control
-//! socket, [`Client::tls`] one over the network.
+//! A [`Client`] holds one connection and has one request outstanding. It needs no thread: a call writes a frame, waits
+//! for the answer and returns. [`Client::local`] connects to the control socket of a manager on the same machine, and
+//! [`Client::tls`] connects over the network.
 //!
-//! What callers may rely on:
+//! # Guarantees
 //!
-//! - [`Client::write`] carries out its change at most once. Id and after-revision are fixed before the first attempt and
-//!   sent again unchanged, so that an answer that was lost is asked for, not repeated as a second write. It ends with a
-//!   definite answer or with [`ClientError::OutcomeUnknown`], which holds what is needed to ask again later.
-//! - A new write is made after a revision that is at most about a second old, however long the client has been idle.
-//! - Calls that may succeed later ([`Code::is_transient`](crate::types::Code::is_transient)) are repeated until the timeout, except
-//!   when the manager says that it sees no majority itself: then waiting would only hide the news.
-//! - [`Backup`] hands out everything as it arrives, and says when that was all.
-//! - [`Session`] is over when its connection is, and notices a manager that has fallen silent.
-//! - [`Watch`] resumes after its last position when the connection breaks, and says so when it cannot; it never skips.
-//! - Every wait has an end: a manager that stops answering costs the timeout and [`GRACE`].
+//! - [`Client::write`] applies its change at most once. The change's id and after-revision are fixed before the first
+//!   attempt, so a retry fetches a lost answer and does not write again. The call ends with a definite answer, or with
+//!   [`ClientError::OutcomeUnknown`], which holds what is needed to retry later.
+//! - The after-revision of a new write is at most about a second old, however long the client has been idle.
+//! - Transient failures ([`Code::is_transient`](crate::types::Code::is_transient)) are retried until the timeout. If
+//!   the manager reports that it cannot reach a majority, the call fails at once.
+//! - [`Backup`] returns data as it arrives, and signals when the backup is complete.
+//! - [`Session`] ends with its connection, and detects a manager that has gone silent.
+//! - [`Watch`] resumes after its last position when the connection breaks, and reports when it cannot. It never skips
+//!   an event.
+//! - Every wait is bounded: a manager that stops answering costs the timeout plus [`GRACE`].
 //!
 //! Not here: what requests mean, and who may make them.
 //!
-//! Invariants: bytes from the manager are limited by [`MAX_FRAME_BYTES`] before
-//! memory is taken for them; after anything unexpected the connection is dropped and a new one is made.
+//! Invariants: a frame from the manager is checked against [`MAX_FRAME_BYTES`] before memory is allocated for it; after
+//! anything unexpected, the connection is dropped and a new one is opened.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,88 +1,101 @@
 //! Connections: sockets, TLS, frames, streams and peers, on one thread.
 //!
-//! [`spawn`] starts the `net` thread: one readiness loop that owns every socket of the process. Who decides is a
-//! [`handler::Handler`], called on that thread; what it wants done it leaves as [`handler::Command`]s. Other threads hold
-//! a [`NetHandle`]: they send the handler completions, and Raft messages straight to a peer. [`channel`] makes the handle
-//! before the loop runs, so that threads which need each other can be wired in any order.
+//! [`spawn`] starts the `net` thread, a readiness loop that owns the node's sockets. A [`handler::Handler`] makes the
+//! decisions. It is called on that thread, and asks for actions with [`handler::Command`]s. Other threads hold a
+//! [`NetHandle`], through which they send completions to the handler and Raft messages directly to a peer. [`channel`]
+//! creates the handle before the loop runs, so threads that need each other can be wired in any order.
 //!
 //! # A turn
 //!
-//! The loop waits for sockets, then: accepts, reads all that is readable and hands over every frame, takes what other
-//! threads sent, does what is due, calls `turn_ended` once, and writes every connection with something new once. So many
-//! small requests share one proposal, one write and one wake-up. Nothing in a turn blocks; names are looked up on threads
-//! of their own. Without peers and deadlines the loop sleeps until a socket wakes it.
+//! The loop waits for sockets. Then it accepts connections, reads what is readable and dispatches every frame, takes
+//! what other threads sent, runs due timers, calls `turn_ended` once, and writes once to each connection with new
+//! output. Many small requests therefore share one proposal, one write and one wake-up. Nothing in a turn blocks; names
+//! are resolved on other threads. Without peers and deadlines, the loop sleeps until a socket wakes it.
 //!
 //! # Connections
 //!
-//! Three listeners: TLS 1.3 (managers, workers, and nodes that have no certificate yet), the local socket (plain frames;
-//! root and the daemon's owner by the kernel's word, or whoever the file mode admits), and HTTP for probes. A node that has
-//! no certificate of its own yet serves the latter two.
+//! There are three listeners. A node that has no certificate yet serves only the last two.
 //!
-//! On TLS the certificate says who it is, and `routes` what each kind of caller may ask. Between managers each side's first
-//! frame is its hello, and nothing else is heard before the handler accepted it; the side that was dialled answers with
-//! its own only then, so that a hello received means a hello accepted. Everybody else receives one hello and sends none. A
-//! hello that is marked with `END` announces a connection for calls of its sender alone: it is no link, nobody sends Raft
-//! messages or pings on it.
+//! - TLS 1.3, for managers, workers, and nodes without a certificate.
+//! - The local socket, with plain frames. It admits root and the daemon's user by their peer credentials, or whoever
+//!   the file mode admits.
+//! - HTTP, for probes.
 //!
-//! The certificate says who somebody is, and the store what it may do: [`handler::Handler::standing`] is asked for every
-//! connection and every request, of the caller and of whom a manager asks for. A manager's certificate in the hands of a
-//! demoted node is a worker's, good for calls and for no link. Who is removed or demoted loses what is open when
-//! [`handler::Command::Judge`] comes, whoever dialled.
+//! On TLS, the certificate identifies the caller, and `routes` lists what each kind of caller may request. Between
+//! managers, each side's first frame is its hello, and no other frame is processed until the handler has accepted it.
+//! The dialled side sends its own hello only then, so receiving a hello means that one's own was accepted. All other
+//! callers receive one hello and send none. A hello marked `END` opens a connection for its sender's calls only. Such a
+//! connection is not a link, and carries no Raft messages or pings.
 //!
-//! A connection lives no longer than the certificate it was made with, nor than the root that vouches for it is trusted:
-//! whoever would not get through a handshake any more is closed when this node gets other roots
-//! ([`Credentials::replace`]). One exception: managers that were all off past the end of their certificates have no
-//! leader, who alone could renew them. Where [`handler::Handler::admits_expired`] says so, an expired manager is a peer
-//! for a few seconds at a time: it sends and takes Raft messages, and asks for nothing but a certificate.
+//! The store decides what a caller may do. [`handler::Handler::standing`] is consulted for every connection and every
+//! request, both for the caller and for a node on whose behalf a manager calls. A demoted node's manager certificate
+//! counts as a worker's: it is valid for calls, but not for a link. On [`handler::Command::Judge`], a removed or
+//! demoted node loses what it has open, whichever side dialled.
 //!
-//! Who breaks the rules of frames gets an `Error` on stream 0 with the reason, and is closed after having had time to
-//! read it.
+//! A connection ends when its certificate expires or its root is no longer trusted. When this node gets new roots
+//! ([`Credentials::replace`]), it closes the connections that would now fail a handshake. There is one exception.
+//! Managers that were all off until their certificates expired have no leader, and only a leader can renew them. So
+//! where [`handler::Handler::admits_expired`] allows it, an expired manager is a peer for a few seconds at a time. It
+//! exchanges Raft messages, and can request nothing but a certificate.
+//!
+//! A connection that violates the framing gets an `Error` with the reason on stream 0, and is closed after it has had
+//! time to read it.
 //!
 //! # Peers
 //!
-//! Every manager dials every other; [`handler::Command::Peers`] says whom. A peer is sent to over the connection that was
-//! dialled, else over the one it dialled. Links are pinged every second, or up to a quarter later together with what is
-//! sent anyway, and closed when for three pings nothing at all has come and nothing that waited was taken. When the last link to a peer closes, its address is
-//! dialled at once, and only then is the handler told, with whether the address refused: a process that is gone is known to be
-//! gone within milliseconds.
+//! Every manager dials every other; [`handler::Command::Peers`] lists them. Messages to a peer use the outgoing
+//! connection, or else the incoming one. A link is pinged every second, or up to a quarter of a second later together
+//! with other output. It is closed when, for three pings, nothing has arrived and no pending output was accepted. When
+//! the last link to a peer closes, its address is dialled at once. Only then is the handler told, along with whether
+//! the address refused the connection. A dead process is therefore detected within milliseconds.
 //!
-//! # What is bounded
+//! # Limits
 //!
-//! | what | and beyond it |
+//! | what is bounded | at the limit |
 //! |---|---|
-//! | completions, Raft frames waiting for the loop | given back to their sender |
-//! | bytes of appends waiting on a connection | the append is dropped and the handler told; Raft repeats itself |
-//! | bytes of answers waiting on a connection | the connection is closed: its other side does not read |
-//! | a stream of answers | waits for credit: the handler must send no more than that |
-//! | open requests of a connection | `ResourceExhausted`, the connection goes on |
-//! | a frame | 4 MiB, 64 KiB before authentication; the connection is closed |
-//! | connections that have not authenticated, in all and per source | the oldest is closed, never the newest |
+//! | completions and Raft frames waiting for the loop | they are returned to the sender |
+//! | bytes of appends waiting on a connection | the append is dropped and the handler is told; Raft retransmits |
+//! | bytes of answers waiting on a connection | the connection is closed, since the other side is not reading |
+//! | a stream of answers | it waits for credit; the handler must not send more than that |
+//! | open requests of a connection | `ResourceExhausted`; the connection stays open |
+//! | a frame: 4 MiB, or 64 KiB before authentication | the connection is closed |
+//! | unauthenticated connections, in total and per source | the oldest is closed, never the newest |
 //! | connections of one worker | the oldest is closed |
-//! | time to authenticate, time without a request for those who do not | the connection is closed |
-//! | handshakes in a turn | the rest waits for the next turn; authenticated connections do not |
+//! | time to authenticate, and idle time of callers that do not | the connection is closed |
+//! | handshakes in a turn | the rest wait for the next turn; authenticated connections do not wait |
 //!
-//! Two lanes per connection: votes, heartbeats and their answers, pings, pongs and credit overtake appends and answers,
-//! between frames and never inside one. The kernel is kept from taking more than 128 KiB ahead of the wire, because
-//! nothing overtakes what it has taken. While one connection to a manager is full, votes and heartbeats take the other: a
-//! frame of a megabyte is on a slow line for seconds, and would depose the leader that sends it. Nor is a manager silent that
-//! takes what it is sent, though its answers wait until it has all of it.
+//! Each connection has two lanes. Votes, heartbeats and their responses, pings, pongs and credit overtake appends and
+//! answers, but only between frames. The kernel may buffer at most 128 KiB of unsent data, because nothing can overtake
+//! what it has buffered. While one connection to a manager is full, votes and heartbeats use the other. Otherwise a
+//! frame of a megabyte, which takes seconds on a slow line, would depose the leader that sends it. A manager that is
+//! still receiving such a frame does not count as silent, although it cannot answer yet.
 //!
 //! # Not here
 //!
-//! What a request means and who serves it (`requests`, and the services behind it), what certificates say (`pki`), who is
-//! a member (the handler knows). No retries: a call is answered, refused or lost, once, and its caller decides.
+//! What a request means and who serves it (`requests` and the handlers behind it), what certificates say (`pki`), and
+//! who is a member (the handler). There are no retries: a call is answered, refused or lost once, and its caller
+//! decides what follows.
 //!
 //! # Invariants
 //!
-//! - The handler hears of every request at most once, and of the end of every stream that it did not end itself.
-//! - Every call gets exactly one last reply, unless it is abandoned, and never while it is being made.
+//! - The handler sees every request at most once, and the end of every stream that it did not end itself.
+//! - Every call that is not abandoned gets exactly one final reply, and never while the call is being made.
 //! - `connected` and `disconnected` alternate for each peer.
-//! - Nothing that arrives can make the loop panic, and no connection can make another wait for more than its share of a
-//!   turn.
+//! - No input can make the loop panic, and no connection can delay another by more than its share of a turn.
 //!
-//! Files: `run` the loop, `accept` and `dial` the two ways a connection begins, `session` its life, `calls` streams and
-//! credit, `peers` the decisions about peers (no sockets, no clock), `link` socket and TLS, `wire` frames, `connection` the
-//! table, `http` the probes, `meters` the counters, `requests` the machine that gives every request its one answer.
+//! # Files
+//!
+//! | file | job |
+//! |---|---|
+//! | `run` | the loop |
+//! | `accept`, `dial` | the two ways in which a connection starts |
+//! | `session` | the life of a connection |
+//! | `calls` | streams and credit |
+//! | `peers` | decisions about peers, without sockets or a clock |
+//! | `link`, `wire` | the socket with its TLS, and frames |
+//! | `connection` | the table of connections |
+//! | `http`, `meters` | probes and counters |
+//! | `requests` | the machine that gives every request exactly one answer |
 
 mod accept;
 mod calls;

@@ -229,7 +229,7 @@ impl World {
     }
 
     /// Tells `one` what became of its link to `other`. One thread of it sees that in order: the end of a connection is never
-    /// heard after the beginning of the next (seed 302800).
+    /// heard after the beginning of the next.
     fn tell_link(&mut self, one: NodeId, other: NodeId, at: Instant, up: bool, refused: bool) {
         let last = self.last_link.entry((one, other)).or_default();
         let at = at.max(*last + Duration::from_micros(1));

@@ -1,12 +1,12 @@
 //! A flood of reads gives way to writes that queue.
 //!
-//! No write waits for a read, but both take the socket thread and the same processors, and a read is over sooner: 128 clients that
-//! read in a loop took a third from 128 that write. So while thousands of writes a second find a queue at this manager, linearizable
-//! reads of connections that do nothing else wait until there were [`WRITES_PER_READ`] writes for each, or for [`PATIENCE`]. They
-//! wait before their round begins, and are as fresh as any.
+//! No write waits for a read, but both use the socket thread and the same processors, so clients that read in a loop
+//! slow down writers. While thousands of writes a second queue at this manager, linearizable reads of connections that
+//! only read wait for [`WRITES_PER_READ`] writes each, or for [`PATIENCE`]. They wait before their round starts, so
+//! they are as fresh as any other read.
 //!
-//! A follower does the same while it applies as many changes of a leader that advertises the same host: on two cores its readers took
-//! a quarter from that leader's writers. With a core of their own they took nothing, so followers elsewhere hold back nobody for it.
+//! A follower does the same while it applies as many changes from a leader that advertises the same host, because its
+//! readers compete with that leader for processors. Followers on other hosts delay no reads for it.
 //!
 //! Not held back: the first [`STREAK`] reads of a connection after a pause or a write, and so what people type, what polls and what
 //! reads in order to write; a read whose time is nearly over; lists, which take turns of their own; stale reads, status and watches.

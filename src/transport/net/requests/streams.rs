@@ -35,8 +35,7 @@ const BYTES_PER_TURN: usize = 1 << 20;
 const SEARCHES_PER_TURN: usize = 16;
 /// Streams with news that are worth a rest.
 const MANY: u32 = 100;
-/// From the end of one round of sending news to the next, for each stream that had news: twice what it takes to tell it on a
-/// 2 GHz Xeon.
+/// The pause between two rounds of sending events, for each stream that had some: about twice the cost of a send.
 const REST: Duration = Duration::from_micros(30);
 /// The most of that in all. A round that takes longer than its rest does not put off the next any further.
 const LONGEST_REST: Duration = Duration::from_millis(30);

@@ -1,9 +1,8 @@
 //! Updates of one object, one at a time.
 //!
-//! An update is made from the object as it is, and apply takes it only while the object still is so. Of many that are
-//! under way at once only the first would be taken, and the others built again, to meet the same: 128 writers of one
-//! object got 460 writes a second between them, and 85 of 100 were refused after eight rebuilds. So whoever comes while a
-//! change of the object is under way waits for its outcome, and is decided on then.
+//! An update is built from the current object, and apply accepts it only if the object is unchanged. Of many concurrent
+//! updates only the first would succeed, and the others would be rebuilt and conflict again. So a request waits for the
+//! outcome of the object's change in flight, and is decided afterwards.
 
 use super::*;
 
