@@ -174,8 +174,15 @@ impl Failure {
 /// How hints call the command that failed.
 const SAME_COMMAND: &str = "the same command";
 
+/// How a manager from before services refuses their requests. Its hint, to use an older command line, would mislead.
+const PREDATES_SERVICES: &str = "version 2 of the format is newer than this build understands (up to 1)";
+
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
+        if status.message.ends_with(PREDATES_SERVICES) {
+            return Self::refused(status.code, "this manager or the leader runs a version of skep without services")
+                .with_hint("upgrade every manager, one at a time; `skep members` lists them");
+        }
         Self::refused(status.code, status.message).with_hint(status.hint)
     }
 }
