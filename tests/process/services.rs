@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use skep::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 
-use super::swarm::eventually;
+use super::swarm::{binary, eventually};
 use super::workloads::{Cluster, is_alive, pids, run_on, signal};
 
 const NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
@@ -170,6 +170,23 @@ fn every_manager_serves_all_logs_and_names_a_node_that_does_not_answer() {
     let partial = cluster.run("service logs talk");
     assert!(partial.stderr.contains("node w2 does not answer"), "{partial:?}");
     assert_eq!(partial.ok().matches("| first").count(), 4);
+}
+
+#[test]
+fn following_logs_shows_new_tasks_and_ends_with_the_service() {
+    let cluster = Cluster::start(1, 0);
+    cluster.run("service create --name talk host sh -c 'echo slot $SKEP_TASK_SLOT; exec sleep 1000'").ok();
+    let output = cluster.shared_dir().join("output");
+    let mut command = binary();
+    command.args(["service", "logs", "--follow", "--raw", "talk", "--socket"]).arg(cluster.manager().socket());
+    let mut follower = command.stdout(fs::File::create(&output).unwrap()).spawn().unwrap();
+    let await_output = |text| eventually(text, || (fs::read_to_string(&output).unwrap() == text).then_some(()));
+    await_output("slot 1\n");
+    cluster.run("service scale talk=2").ok();
+    await_output("slot 1\nslot 2\n");
+    cluster.run("service rm talk").ok();
+    eventually("the command ends", || follower.try_wait().unwrap());
+    assert!(follower.wait().unwrap().success());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! A file has Docker's format: `NAME=VALUE` on each line, the value taken as it is, quotes included. Blank lines and
 //! lines that begin with `#` are skipped. A name alone takes its value from the caller's environment.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::invalid;
@@ -42,7 +43,7 @@ fn parse_file(
     inherit: impl Fn(&str) -> Option<String>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<String>, Failure> {
-    let mut variables = Vec::new();
+    let (mut variables, mut reported) = (Vec::new(), BTreeSet::new());
     for (number, line) in file.lines() {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
@@ -56,6 +57,9 @@ fn parse_file(
         }
         if has_value {
             variables.push(line.to_owned());
+            if let Some(kept) = dotenv_syntax(&line[name.len() + 1..]).filter(|kept| reported.insert(*kept)) {
+                warnings.push(file.error(number, &format!("{kept}, here and on any later line")).message);
+            }
         } else if let Some(value) = inherit(name) {
             variables.push(format!("{name}={value}"));
         } else {
@@ -63,6 +67,17 @@ fn parse_file(
         }
     }
     Ok(variables)
+}
+
+/// What a shell or Compose would strip from the value, and Docker's format keeps.
+fn dotenv_syntax(value: &str) -> Option<&'static str> {
+    if ['"', '\''].iter().any(|quote| value.strip_prefix(*quote).is_some_and(|rest| rest.ends_with(*quote))) {
+        Some("quotes are part of the value")
+    } else if value.contains(" #") || value.contains("\t#") {
+        Some("a # and the text after it are part of the value")
+    } else {
+        (value.trim() != value).then_some("white space around the value is part of it")
+    }
 }
 
 const NOT_SET: &str = "left out, because it has no value and is not set in this environment";
@@ -83,7 +98,17 @@ mod tests {
     fn values_are_taken_as_they_are_and_bare_names_are_inherited() -> Result<(), Failure> {
         let (variables, warnings) = check("# note\r\n\r\n  A=\"x y\" # z\r\nB=\nSET \nUNSET\nC=a=b")?;
         assert_eq!(variables, ["A=\"x y\" # z", "B=", "SET=here", "C=a=b"]);
-        assert_eq!(warnings, [format!("f, line 6: {NOT_SET}")]);
+        assert_eq!(warnings[1..], [format!("f, line 6: {NOT_SET}")]);
+        Ok(())
+    }
+
+    #[test]
+    fn syntax_that_a_shell_would_strip_is_kept_with_one_warning_for_each_kind() -> Result<(), Failure> {
+        let (variables, warnings) = check("A=a#b\nB='hunter2'\nC=\"c\"\nD=d # note\nE=e \n")?;
+        assert_eq!(variables, ["A=a#b", "B='hunter2'", "C=\"c\"", "D=d # note", "E=e "]);
+        let lines: Vec<_> = warnings.iter().filter_map(|warning| warning.split(':').next()).collect();
+        assert_eq!(lines, ["f, line 2", "f, line 4", "f, line 5"]);
+        assert!(!warnings.concat().contains("hunter2"));
         Ok(())
     }
 
