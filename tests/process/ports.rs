@@ -120,6 +120,24 @@ fn without_a_daemon_an_unhealthy_task_gets_no_requests_until_it_recovers() {
 }
 
 #[test]
+fn a_task_answers_its_open_connection_before_it_is_signalled() {
+    let Some(cluster) = start(1) else { return };
+    create(&cluster, "--constraint node.hostname==w1");
+    await_tasks(cluster.host("m1"), 1);
+    let mut open = TcpStream::connect((cluster.host("m1"), port())).unwrap();
+    cluster.run("service scale -d web=0").ok();
+    let tasks = cluster.node("w1").dir.join("shim/tasks");
+    eventually("the shim is told to stop the task", || {
+        let mut records =
+            std::fs::read_dir(&tasks).ok()?.flatten().map(|task| std::fs::read_to_string(task.path().join("record")));
+        let is_draining = |record: &str| record.contains("published_port") && record.contains("requested");
+        records.any(|record| record.is_ok_and(|record| is_draining(&record))).then_some(())
+    });
+    open.write_all(b"hello\n").unwrap();
+    assert!(io::read_to_string(open).unwrap().ends_with(" 1"));
+}
+
+#[test]
 fn a_port_that_a_node_cannot_bind_is_explained_and_retried() {
     let Some(cluster) = start(0) else { return };
     let other = TcpListener::bind((cluster.host("m1"), port())).unwrap();

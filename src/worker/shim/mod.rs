@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use crate::types::ObjectId;
 
 mod cgroup;
+mod connections;
 mod directories;
 mod executor;
 mod health;

@@ -1,4 +1,4 @@
-//! What `/proc` says about processes and connections.
+//! What `/proc` says about processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -104,19 +104,6 @@ pub fn orphans(tasks: &BTreeMap<ObjectId, Option<i32>>) -> Vec<i32> {
         .collect()
 }
 
-/// The local TCP ports with a connection that the local side has not closed.
-pub fn connected_ports() -> BTreeSet<u16> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-    tables.iter().flat_map(|table| table.lines()).filter_map(connected_port).collect()
-}
-
-fn connected_port(line: &str) -> Option<u16> {
-    let mut fields = line.split_ascii_whitespace();
-    let (local, state) = (fields.nth(1)?, fields.nth(1)?);
-    // ESTABLISHED, SYN_RECV and CLOSE_WAIT.
-    matches!(state, "01" | "03" | "08").then(|| u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok())?
-}
-
 /// The path of this program. A symbolic link that it was started by is kept, because an upgrade may change the link.
 pub fn own_program() -> io::Result<PathBuf> {
     let called = std::env::args_os().next().map(PathBuf::from);
@@ -146,11 +133,5 @@ mod tests {
         let id = stat(own_pid()).unwrap().id;
         assert!(id.is_alive());
         assert!(!ProcessId { start_ticks: id.start_ticks + 1, ..id }.is_alive());
-    }
-
-    #[test]
-    fn listening_and_closed_sockets_are_no_connections() {
-        let check = |state: &str| connected_port(&format!("  0: 0100007F:4E20 0100007F:9C40 {state} 0:0"));
-        assert_eq!(["01", "08", "0A", "06"].map(check), [Some(20000), Some(20000), None, None]);
     }
 }

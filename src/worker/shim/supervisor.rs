@@ -8,6 +8,7 @@ use std::time::Duration;
 use mio::{Registry, Token};
 use rustix::process::{Pid, Signal, WaitOptions};
 
+use super::connections::ConnectionScanner;
 use super::ports::TaskPorts;
 use super::protocol::Settings;
 use super::record::{Exit, Origin, Status, StopCause};
@@ -57,7 +58,7 @@ impl Supervisor {
             ports: TaskPorts::default(),
             children: BTreeMap::new(),
             has_daemon: false,
-            connected_ports: None,
+            connections: ConnectionScanner::default(),
             cleanups: Vec::new(),
         };
         let mut supervisor = Self {

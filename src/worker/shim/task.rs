@@ -1,6 +1,6 @@
 //! The life of one task in the shim, from its start or recovery to its terminal status.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, PipeReader, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
@@ -11,6 +11,7 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::process::{Pid, PidfdFlags};
 
+use super::connections::ConnectionScanner;
 use super::health::Health;
 use super::output::Output;
 use super::ports::TaskPorts;
@@ -34,8 +35,7 @@ pub struct Context {
     pub children: BTreeMap<i32, ObjectId>,
     /// Without a daemon nothing would replace an unhealthy task, so it is not stopped.
     pub has_daemon: bool,
-    /// The last result of [`procfs::connected_ports`], and its time.
-    pub connected_ports: Option<(Instant, BTreeSet<u16>)>,
+    pub connections: ConnectionScanner,
     /// Threads that delete scratch directories.
     pub cleanups: Vec<Thread>,
 }
@@ -61,8 +61,8 @@ enum Phase {
     Active,
     /// Out of the local proxy, and waiting for its connections to close.
     Draining {
+        since: Instant,
         check_at: Instant,
-        until: Instant,
     },
     /// It has had its stop signal, or with `None` also `SIGKILL`.
     Stopping {
@@ -263,11 +263,12 @@ impl Task {
         }
         match self.phase {
             Phase::Active => self.check_health(now, context),
-            Phase::Draining { check_at, until } if now >= check_at => {
-                if now < until && self.has_connections(now, context) {
-                    self.phase = Phase::Draining { check_at: until.min(now + DRAIN_POLL), until };
-                } else {
+            Phase::Draining { since, check_at } if now >= check_at => {
+                let until = since + LONGEST_DRAIN;
+                if now >= until || context.connections.are_closed(&self.tcp_ports(), since + SHORTEST_DRAIN, now) {
                     self.send_stop_signal(now);
+                } else {
+                    self.phase = Phase::Draining { since, check_at: until.min(now + DRAIN_POLL) };
                 }
             }
             Phase::Stopping { kill_at: Some(kill_at) } if now >= kill_at => {
@@ -288,19 +289,16 @@ impl Task {
         if status.state == TaskState::Running
             && status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress)
         {
-            self.phase = Phase::Draining { check_at: now + SHORTEST_DRAIN, until: now + LONGEST_DRAIN };
+            self.phase = Phase::Draining { since: now, check_at: now + SHORTEST_DRAIN };
             self.save();
         } else {
             self.send_stop_signal(now);
         }
     }
 
-    /// Other nodes connect to the task directly, so only the kernel knows all its connections.
-    fn has_connections(&self, now: Instant, context: &mut Context) -> bool {
-        context.connected_ports.take_if(|(read_at, _)| now.since(*read_at) >= DRAIN_POLL / 2);
-        let (_, connected) = context.connected_ports.get_or_insert_with(|| (now, procfs::connected_ports()));
-        let tcp_ports = self.record.status.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
-        tcp_ports.filter_map(|port| port.published_port.try_into().ok()).any(|port| connected.contains(&port))
+    fn tcp_ports(&self) -> Vec<u16> {
+        let ports = self.record.status.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        ports.filter_map(|port| port.published_port.try_into().ok()).collect()
     }
 
     /// Sends the signal unless an earlier shim did, and waits for the rest of the grace period.
@@ -450,7 +448,7 @@ impl Probe {
 /// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
 const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
 const LONGEST_DRAIN: Duration = Duration::from_secs(2);
-const DRAIN_POLL: Duration = Duration::from_millis(50);
+const DRAIN_POLL: Duration = Duration::from_millis(10);
 const ADOPTION_POLL: Duration = Duration::from_millis(250);
 const PROBE_READ_BYTES: u64 = 1 << 20;
 const PROBE_OUTPUT_BYTES: usize = 512;
