@@ -187,7 +187,7 @@ impl<'a> Starter<'a> {
 
         let reserve = Reserve::new(Arc::new(RealDisk), &dir.raft(), segment_bytes(self.file.profile));
         let (space, space_thread) =
-            space::spawn(reserve, self.file.profile, store.clone(), self.raft.clone(), &self.metrics)
+            space::spawn(reserve, reader.clone(), self.file.profile, store.clone(), self.raft.clone(), &self.metrics)
                 .map_err(internal)?;
         let (snapshot_jobs, snapshot_thread) = snapshots::spawn_writer(
             store.clone(),

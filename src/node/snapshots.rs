@@ -121,7 +121,10 @@ pub fn spawn_writer(
                 continue;
             }
             if let Job::Tidy = job {
-                remove_old_keys(&snapshots, &recorded);
+                // Files that have replaced a lost log are not this manager's to remove.
+                if !raft.report().disk.is_log_lost() {
+                    remove_old_keys(&snapshots, &recorded);
+                }
                 continue;
             }
             let begin = monotonic();

@@ -1,6 +1,7 @@
-//! The thread that watches how full the disk is, and keeps the log's reserve.
+//! The thread that watches how full the disk is, keeps the log's reserve, and checks that the log's files are still there.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::sys::thread::{self, Thread};
 use crate::sys::time::monotonic;
 use crate::types::api::{DiskLevel, DiskSpace};
 use crate::types::object::Profile;
-use crate::wal::Reserve;
+use crate::wal::{FileMonitor, LogReader, Loss, Reserve};
 
 /// Between two looks at a disk with plenty of room, and at one with little.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(200));
@@ -28,6 +29,7 @@ const fn plenty_bytes(profile: Profile) -> u64 {
 /// Looks once, then starts the thread. It ends when the sender is dropped.
 pub fn spawn(
     reserve: Reserve,
+    log: LogReader,
     profile: Profile,
     store: Arc<Store>,
     raft: Handle,
@@ -39,9 +41,13 @@ pub fn spawn(
     let level = metrics.gauge("skep_disk_level");
     let mut last = DiskSpace::default();
     let mut failing = false;
+    let mut files = Files { monitor: FileMonitor::new(log.clone()), log, loss: None };
     let mut look = move || -> Duration {
-        let state_bytes = store.view(State::all_bytes);
-        match reserve.check(last.level, state_bytes) {
+        let space = match files.check(&raft) {
+            Some(lost) => Ok(lost),
+            None => reserve.check(last.level, store.view(State::all_bytes)),
+        };
+        match space {
             Ok(space) => {
                 failing = false;
                 free.set(space.free_bytes);
@@ -73,8 +79,39 @@ pub fn spawn(
     Ok((sender, thread))
 }
 
+/// Acts on files of the log that were removed or replaced.
+struct Files {
+    monitor: FileMonitor,
+    log: LogReader,
+    /// What the last check found.
+    loss: Option<Loss>,
+}
+
+impl Files {
+    /// Orders a snapshot if that repairs the log. Returns the report for raft if nothing can.
+    fn check(&mut self, raft: &Handle) -> Option<DiskSpace> {
+        let loss = self.monitor.check();
+        match &loss {
+            _ if loss == self.loss => {}
+            None => log::info!("the log is complete again"),
+            Some(Loss::OpenSegment(path)) => log::error!("{} is no longer the file that was opened", path.display()),
+            Some(Loss::Replaceable(path)) => {
+                log::error!("{} was removed or replaced: writing a snapshot that makes it unnecessary", path.display());
+                raft.internal(Input::Event(Event::Retire { upto: self.log.last().index }));
+            }
+        }
+        self.loss = loss;
+        let Some(Loss::OpenSegment(path)) = &self.loss else { return None };
+        Some(DiskSpace::log_lost(path.parent().unwrap_or(Path::new("")).display().to_string()))
+    }
+}
+
 fn tell(before: &DiskSpace, now: &DiskSpace) {
-    if now.level == before.level {
+    if let Some((message, hint)) = now.log_loss().filter(|_| !before.is_log_lost()) {
+        log::error!("{message}; {hint}");
+        return;
+    }
+    if now.level == before.level || before.is_log_lost() && now.level == DiskLevel::Ok {
         return;
     }
     let DiskSpace { free_bytes, needed_bytes, dir, .. } = now;

@@ -28,6 +28,7 @@ mod leave;
 #[allow(dead_code)]
 mod linear;
 mod links;
+mod lost_log;
 mod mounted;
 mod moved;
 mod partition;

@@ -96,6 +96,11 @@ impl Catalog {
         self.segments.front().map_or(0, |listed| listed.segment.header.sequence)
     }
 
+    /// The segments, oldest first, each with the end of its last batch.
+    pub(super) fn segments(&self) -> Vec<(Arc<Segment>, u64)> {
+        self.segments.iter().map(|listed| (listed.segment.clone(), listed.end)).collect()
+    }
+
     /// The first entry that any batch holds.
     pub(super) fn first_held(&self) -> Option<Index> {
         self.segments.iter().find_map(Listed::first)

@@ -29,6 +29,9 @@ pub fn http(path: &str, context: &Context, store: &Store, metrics: &Metrics) -> 
 
 fn not_ready(context: &Context, store: &Store) -> Option<String> {
     let raft = &context.raft;
+    if let Some((message, _)) = raft.disk.log_loss() {
+        return Some(message);
+    }
     match raft.state {
         RaftState::Joining | RaftState::Worker => Some("this node has not joined the swarm yet".to_owned()),
         RaftState::Leader if raft.serving => None,

@@ -31,6 +31,7 @@ pub(super) fn status(state: &State, context: &Context) -> StatusReport {
         cluster_id: context.cluster_id,
         state: match (joined, known) {
             (false, _) => "joining",
+            _ if raft.disk.is_log_lost() => "log lost",
             (true, true) => "ready",
             (true, false) => "no leader",
         }
@@ -208,7 +209,10 @@ fn warnings(state: &State, context: &Context) -> Vec<String> {
         warnings.extend(clock_warning(&name, link));
         warnings.extend(sync_warning(&name, link.sync_us));
         if link.disk_low {
-            warnings.push(format!("the disk of {name} is almost full: it takes no changes while it leads"));
+            // A ping does not tell a lost log from a full disk.
+            let is_full = context.full_disks.contains(&link.node_id);
+            let or_lost = if is_full { " (or its log was removed: see `skep status` there)" } else { "" };
+            warnings.push(format!("the disk of {name} is almost full: it takes no changes while it leads{or_lost}"));
         }
     }
     warnings.extend(sync_warning("this manager", context.sync_us));
@@ -327,6 +331,9 @@ fn sync_warning(name: &str, sync_us: u64) -> Option<String> {
 }
 
 fn disk_warning(disk: &DiskSpace) -> Option<String> {
+    if let Some((message, hint)) = disk.log_loss() {
+        return Some(format!("{message}; {hint}"));
+    }
     let DiskSpace { level, free_bytes, needed_bytes, dir, .. } = disk;
     let consequence = match level {
         DiskLevel::Ok => return None,

@@ -225,6 +225,27 @@ pub struct DiskSpace {
     pub dir: String,
 }
 
+impl DiskSpace {
+    /// The report for a log whose open segment was removed or replaced: a full disk with no segments, where freeing space does not
+    /// help. Like any full disk it makes a manager refuse entries and hand over, and peers of every version understand that.
+    pub(crate) fn log_lost(dir: String) -> Self {
+        Self { level: DiskLevel::Full, dir, ..Self::default() }
+    }
+
+    pub(crate) fn is_log_lost(&self) -> bool {
+        self.level == DiskLevel::Full && self.segments == 0 && self.needed_bytes == 0
+    }
+
+    /// If the log is lost: what happened, and what to do about it.
+    pub(crate) fn log_loss(&self) -> Option<(String, &'static str)> {
+        let hint = "do not stop it yet, because its state is only in memory: run `skep backup save FILE --stale` on it; if the \
+                    other managers are a majority, run `skep node rm --force NODE` on one of them and join again with an \
+                    empty data directory; otherwise stop it, move its data directory aside and run `skep backup restore FILE`";
+        let message = || format!("the log in {} was removed or replaced, so its manager accepts no writes", self.dir);
+        self.is_log_lost().then(|| (message(), hint))
+    }
+}
+
 /// How far a member is, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {

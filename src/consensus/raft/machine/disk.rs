@@ -15,7 +15,8 @@ impl Machine {
         self.disk = space;
         let position = self.node.store().snapshot_mark().position;
         // What is kept for followers that lag may go at once; a snapshot that is due is asked for with the others.
-        if self.disk.level != DiskLevel::Ok && position.index.0 > 0 {
+        // Files that have replaced a lost log are not this manager's to remove.
+        if self.disk.level != DiskLevel::Ok && position.index.0 > 0 && !self.disk.is_log_lost() {
             self.compact(position);
         }
     }
@@ -26,6 +27,9 @@ impl Machine {
         let DiskSpace { level, free_bytes, needed_bytes, dir, .. } = &self.disk;
         if *level == DiskLevel::Ok {
             return self.others_without_room();
+        }
+        if let Some((message, hint)) = self.disk.log_loss() {
+            return Some(Status::new(Code::ResourceExhausted, message).with_hint(hint));
         }
         if *level == DiskLevel::Low && only_removes(command) {
             return self.others_without_room();
@@ -93,7 +97,8 @@ impl Machine {
         let level = self.disk.level;
         if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= LEADING_LAG) {
             self.handed_over_at = Some(now);
-            log::warn!("the disk is almost full: handing leadership over");
+            let why = if self.disk.is_log_lost() { "the log is lost" } else { "the disk is almost full" };
+            log::warn!("{why}: handing leadership over");
         }
     }
 

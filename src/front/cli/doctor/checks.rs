@@ -258,6 +258,7 @@ fn state(facts: &Facts) -> Vec<Found> {
                 false => "see quorum below; until then reads work with --stale",
             },
         ),
+        ("log lost", _) => fail("its log was removed or replaced", "do not stop it yet: see warnings below"),
         (other, _) => fail(
             format!("{other}, at log index {} of {}", raft.applied, raft.commit),
             "it waits for the leader to send it the log: the leader must be able to reach it at its address",
@@ -461,7 +462,9 @@ fn disk_space(facts: &Facts) -> Vec<Found> {
     let Some((free, total, inodes)) = facts.dir.disk else { return Vec::new() };
     let said = format!("{} of {} are free", size(free), size(total));
     let hint = "free space there, or move the directory to a larger disk while the manager is stopped";
-    let low = told(facts).map(|told| &told.diagnosis.raft.disk).filter(|disk| disk.level != DiskLevel::Ok);
+    let low = told(facts)
+        .map(|told| &told.diagnosis.raft.disk)
+        .filter(|disk| disk.level != DiskLevel::Ok && !disk.is_log_lost());
     if let Some(DiskSpace { free_bytes, needed_bytes, dir, .. }) = low {
         let (free, needed) = (size(*free_bytes), size(*needed_bytes));
         return fail(format!("{free} are free at {dir}: changes are refused until there are {needed} more"), hint);
