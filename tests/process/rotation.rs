@@ -208,3 +208,18 @@ fn a_worker_that_a_rotation_went_on_without_hears_that_it_must_join_again() {
     assert_eq!(swarm.managers[0].json(&["node", "ls"]).as_array().unwrap().len(), 2);
     swarm.managers[0].stop();
 }
+
+#[test]
+fn the_swarm_moves_through_roots_that_other_tools_made() {
+    let mut swarm = Swarm::of(2);
+    for name in ["rsa4096-pkcs1", "repeated-attributes", "p384-sec1"] {
+        let file = format!("{}/tests/roots/{name}.pem", env!("CARGO_MANIFEST_DIR"));
+        let manager = &swarm.managers[0];
+        manager.skep(&["ca", "rotate", "--cert", &file, "--key", &file, "--wait"]).ok();
+        let trusted = std::fs::read_to_string(manager.dir.join("pki/root.crt")).unwrap();
+        assert!(std::fs::read_to_string(&file).unwrap().contains(&trusted), "{name}: --wait returned too early");
+        check_root(&swarm, &digest(manager));
+    }
+    swarm.join(|_| {});
+    swarm.converge();
+}

@@ -1,16 +1,19 @@
 //! The root certificate authority: makes itself once, then signs nodes' requests.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyUsagePurpose, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose,
+    SanType, SerialNumber,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use time::OffsetDateTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::der_parser::asn1_rs::Tag;
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
@@ -20,6 +23,7 @@ use crate::sys::entropy::Entropy;
 use crate::types::{ClusterId, NodeId, Role, Timestamp};
 
 mod cross;
+mod sign;
 
 pub use cross::{RootFacts, root_facts};
 
@@ -34,7 +38,9 @@ pub struct RootCa {
     /// Stands at the end of every chain: this root's certificate signed by the one before it. `None` but in a rotation.
     cross_signed: Option<String>,
     key: PrivateKey,
-    issuer: Issuer<'static, Signer>,
+    signer: Signer,
+    /// The subject key identifier in the root's certificate.
+    key_identifier: Option<Vec<u8>>,
     /// The DER subject of the root; must be the issuer of what it signs, byte for byte.
     subject: Vec<u8>,
     /// Of the public key, as [`identity::key_digest`] prints it.
@@ -68,7 +74,15 @@ impl RootCa {
     /// # Errors
     /// When either is unreadable, they do not belong together, or the certificate may not sign.
     pub fn load(certificate_pem: &str, key_pem: &str) -> Result<Self, PkiError> {
-        Self::with_key(certificate_pem.to_owned(), PrivateKey::from_pem(key_pem, "root key")?)
+        let public_key = |der: &CertificateDer<'_>| PublicKey::read(identity::parse(der).ok()?.public_key(), ROOT).ok();
+        let candidates: Vec<PublicKey> =
+            pem::certificates(certificate_pem, ROOT)?.iter().filter_map(public_key).collect();
+        Self::with_key(certificate_pem.to_owned(), PrivateKey::from_pem_among(key_pem, "root key", &candidates)?)
+    }
+
+    /// Whether builds below feature level 3 can use this root. They know ed25519 and P-256 only, and sign only under simple names.
+    pub(crate) fn suits_older_nodes(&self) -> bool {
+        self.key.public().is_basic() && identity::parse(&self.certificate).is_ok_and(|root| is_simple(root.subject()))
     }
 
     /// All root certificates, PEM: what is handed out and what join tokens hold the digest of.
@@ -126,12 +140,7 @@ impl RootCa {
         params.use_authority_key_identifier_extension = true;
         (params.not_before, params.not_after) = self.validity_within(now_ms, validity)?;
 
-        let certificate = params.signed_by(&public, &self.issuer).map_err(signing)?;
-        if identity::parse(certificate.der())?.issuer().as_raw() != self.subject {
-            // A given root may write its name in a form that rcgen does not repeat; verifiers compare bytes.
-            return Err(PkiError::Signing("the root's name cannot be repeated in a node's certificate".to_owned()));
-        }
-        let mut chain = certificate.pem();
+        let mut chain = self.sign(&params, &public, None)?;
         chain.push_str(self.cross_signed.as_deref().unwrap_or_default());
         Ok(chain)
     }
@@ -145,8 +154,6 @@ impl RootCa {
                 continue;
             }
             check_authority(&der)?;
-            check_name(certificate.subject())?;
-            let issuer = Issuer::from_ca_cert_der(&der, key.signer()).map_err(signing)?;
             let subject = certificate.subject().as_raw().to_vec();
             let key_digest = identity::key_digest(&certificate);
             let not_after_s = certificate.validity().not_after.timestamp();
@@ -155,8 +162,9 @@ impl RootCa {
                 certificate_pem,
                 certificate: der,
                 cross_signed: None,
+                signer: key.signer(),
                 key,
-                issuer,
+                key_identifier: key_identifier(&certificate),
                 subject,
                 key_digest,
                 not_after_s,
@@ -203,17 +211,22 @@ fn authority_usages() -> Vec<KeyUsagePurpose> {
     vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]
 }
 
-/// rcgen writes the root's name into what it signs, and panics on a type that no encoder can have written.
-fn check_name(name: &X509Name<'_>) -> Result<(), PkiError> {
-    let sound = name.iter_attributes().all(|attribute| {
-        let mut arcs = attribute.attr_type().iter().into_iter().flatten();
-        matches!((arcs.next(), arcs.next()), (Some(0 | 1), Some(0..40)) | (Some(2), Some(_)))
-    });
-    if sound {
-        Ok(())
-    } else {
-        Err(PkiError::Signing("the root's name has an attribute that cannot be written".to_owned()))
-    }
+fn key_identifier(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
+    certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
+        _ => None,
+    })
+}
+
+/// Whether each component of a name is a single text attribute, and no type of attribute occurs twice.
+fn is_simple(name: &X509Name<'_>) -> bool {
+    let mut seen = HashSet::new();
+    name.iter().all(|component| component.iter().count() == 1)
+        && name.iter_attributes().all(|attribute| {
+            let is_text =
+                matches!(attribute.attr_value().tag(), Tag::Utf8String | Tag::PrintableString | Tag::Ia5String);
+            is_text && seen.insert(attribute.attr_type().as_bytes())
+        })
 }
 
 /// Whether a request (PEM) can be signed, as far as the request goes: what [`RootCa::sign_request`] asks of it.
@@ -241,7 +254,9 @@ fn requested_key(request_pem: &str) -> Result<PublicKey, PkiError> {
         return Err(unreadable);
     }
     let info = &request.certification_request_info;
-    let public = PublicKey::read(&info.subject_pki, "key in the signing request")?;
+    let what = "key in the signing request";
+    let public = PublicKey::read(&info.subject_pki, what).ok().filter(PublicKey::is_basic);
+    let public = public.ok_or(PkiError::UnsupportedKey { what, found: "it is neither ed25519 nor P-256" })?;
     if !public.signs_with(&request.signature_algorithm.algorithm)
         || !public.verifies(info.raw, &request.signature_value.data)
     {

@@ -1,16 +1,16 @@
-//! Key pairs of nodes and roots: ed25519 is what we make, P-256 is accepted from others.
+//! Key pairs of nodes and roots: skep makes ed25519 keys. Nodes may also use P-256, and roots P-256, P-384 or RSA.
 
 use std::fmt;
 
 use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::oid_registry;
 use x509_parser::x509::SubjectPublicKeyInfo;
 use zeroize::{Zeroize, Zeroizing};
 
-use super::{PkiError, pem};
+use super::{PkiError, pem, pkcs8};
 use crate::sys::entropy::Entropy;
 
 /// A private key, PKCS#8. Wiped when dropped; its `Debug` shows the kind of key only.
@@ -21,37 +21,38 @@ pub struct PrivateKey {
 }
 
 impl PrivateKey {
-    /// Reads the first private key in PEM text: PKCS#8, ed25519 or P-256. `what` names the key in errors, such as
-    /// "node key".
+    /// Reads the first private key in PEM text: PKCS#8, SEC1 or PKCS#1; ed25519, P-256, P-384, or RSA of 2048, 3072 or 4096 bits.
+    /// `what` names the key in errors, such as "node key".
     ///
     /// # Errors
     /// [`PkiError::Unreadable`] and [`PkiError::UnsupportedKey`].
     pub fn from_pem(text: &str, what: &'static str) -> Result<Self, PkiError> {
-        if text.len() > MAX_KEY_BYTES {
-            return Err(PkiError::TooLarge { what, limit: MAX_KEY_BYTES });
-        }
-        let pkcs8 = match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
-            Ok(PrivateKeyDer::Pkcs8(key)) => Zeroizing::new(key.secret_pkcs8_der().to_vec()),
-            Ok(mut other) => {
-                other.zeroize();
-                return Err(PkiError::UnsupportedKey { what, found: "it is not in PKCS#8 form" });
-            }
-            Err(_) if text.contains("ENCRYPTED PRIVATE KEY") => {
-                return Err(PkiError::UnsupportedKey { what, found: "it is encrypted with a passphrase" });
-            }
-            Err(_) => return Err(PkiError::Unreadable { what }),
-        };
-        Self::from_pkcs8(pkcs8, what)
+        Self::from_pkcs8(read_pkcs8(text, what)?, what)
     }
 
-    /// From PKCS#8 (DER): ed25519 or P-256.
+    /// As [`Self::from_pem`], for a key that should belong to one of `candidates`. An EC key may then lack its public half.
+    pub(super) fn from_pem_among(text: &str, what: &'static str, candidates: &[PublicKey]) -> Result<Self, PkiError> {
+        let key = read_pkcs8(text, what)?;
+        let completed: Vec<_> =
+            candidates.iter().filter_map(|public| pkcs8::with_public_key(&key, &public.bytes)).collect();
+        if completed.is_empty() {
+            return Self::from_pkcs8(key, what);
+        }
+        // ring checks that the two halves belong together.
+        completed
+            .into_iter()
+            .find_map(|key| Self::from_pkcs8(key, what).ok())
+            .ok_or(PkiError::KeyMismatch { what: "root" })
+    }
+
+    /// From PKCS#8 (DER).
     pub(super) fn from_pkcs8(pkcs8: Zeroizing<Vec<u8>>, what: &'static str) -> Result<Self, PkiError> {
-        for algorithm in [Algorithm::Ed25519, Algorithm::P256] {
+        for algorithm in [Algorithm::Ed25519, Algorithm::P256, Algorithm::P384, Algorithm::Rsa] {
             if Signer::new(algorithm, &pkcs8).is_some() {
                 return Ok(Self { algorithm, pkcs8 });
             }
         }
-        Err(PkiError::UnsupportedKey { what, found: "it is neither ed25519 nor P-256" })
+        Err(PkiError::UnsupportedKey { what, found: UNSUPPORTED })
     }
 
     /// PKCS#8 (DER).
@@ -82,6 +83,28 @@ impl PrivateKey {
     }
 }
 
+/// The first private key in PEM text, converted to PKCS#8.
+fn read_pkcs8(text: &str, what: &'static str) -> Result<Zeroizing<Vec<u8>>, PkiError> {
+    if text.len() > MAX_KEY_BYTES {
+        return Err(PkiError::TooLarge { what, limit: MAX_KEY_BYTES });
+    }
+    let Ok(mut key) = PrivateKeyDer::from_pem_slice(pem::without_bom(text).as_bytes()) else {
+        let is_encrypted = text.contains("ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED");
+        return Err(if is_encrypted {
+            PkiError::UnsupportedKey { what, found: ENCRYPTED }
+        } else {
+            PkiError::Unreadable { what }
+        });
+    };
+    let converted = match &key {
+        PrivateKeyDer::Pkcs1(key) => Some(pkcs8::from_pkcs1(key.secret_pkcs1_der())),
+        PrivateKeyDer::Sec1(key) => pkcs8::from_sec1(key.secret_sec1_der()),
+        key => Some(Zeroizing::new(key.secret_der().to_vec())),
+    };
+    key.zeroize();
+    converted.ok_or(PkiError::Unreadable { what })
+}
+
 impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "<{:?} private key>", self.algorithm)
@@ -92,7 +115,7 @@ impl fmt::Debug for PrivateKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     algorithm: Algorithm,
-    /// Ed25519: 32 bytes. P-256: an uncompressed point, 65 bytes.
+    /// Ed25519: 32 bytes. P-256 and P-384: an uncompressed point. RSA: an `RSAPublicKey`, DER.
     bytes: Vec<u8>,
 }
 
@@ -102,16 +125,29 @@ impl PublicKey {
         let bytes = info.subject_public_key.data.to_vec();
         let oid = &info.algorithm.algorithm;
         let curve = info.algorithm.parameters.as_ref().and_then(|parameters| parameters.as_oid().ok());
-        if *oid == oid_registry::OID_SIG_ED25519 && bytes.len() == 32 && info.algorithm.parameters.is_none() {
-            Ok(Self { algorithm: Algorithm::Ed25519, bytes })
-        } else if *oid == oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY
-            && curve == Some(oid_registry::OID_EC_P256)
-            && (bytes.len(), bytes.first()) == (65, Some(&4))
-        {
-            Ok(Self { algorithm: Algorithm::P256, bytes })
-        } else {
-            Err(PkiError::UnsupportedKey { what, found: "it is neither ed25519 nor P-256" })
-        }
+        let is_point = |on, length| {
+            *oid == oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY
+                && curve == Some(on)
+                && (bytes.len(), bytes.first()) == (length, Some(&4))
+        };
+        let algorithm =
+            if *oid == oid_registry::OID_SIG_ED25519 && bytes.len() == 32 && info.algorithm.parameters.is_none() {
+                Algorithm::Ed25519
+            } else if is_point(oid_registry::OID_EC_P256, 65) {
+                Algorithm::P256
+            } else if is_point(oid_registry::OID_NIST_EC_P384, 97) {
+                Algorithm::P384
+            } else if *oid == oid_registry::OID_PKCS1_RSAENCRYPTION {
+                Algorithm::Rsa
+            } else {
+                return Err(PkiError::UnsupportedKey { what, found: UNSUPPORTED });
+            };
+        Ok(Self { algorithm, bytes })
+    }
+
+    /// Whether it is ed25519 or P-256: the kinds that nodes may have, and that every version can use in a root.
+    pub(super) const fn is_basic(&self) -> bool {
+        matches!(self.algorithm, Algorithm::Ed25519 | Algorithm::P256)
     }
 
     /// Whether `signature` over `message` was made with the private half.
@@ -119,6 +155,8 @@ impl PublicKey {
         let algorithm: &dyn signature::VerificationAlgorithm = match self.algorithm {
             Algorithm::Ed25519 => &signature::ED25519,
             Algorithm::P256 => &signature::ECDSA_P256_SHA256_ASN1,
+            Algorithm::P384 => &signature::ECDSA_P384_SHA384_ASN1,
+            Algorithm::Rsa => &signature::RSA_PKCS1_2048_8192_SHA256,
         };
         signature::UnparsedPublicKey::new(algorithm, &self.bytes).verify(message, signature).is_ok()
     }
@@ -129,6 +167,8 @@ impl PublicKey {
             == match self.algorithm {
                 Algorithm::Ed25519 => oid_registry::OID_SIG_ED25519,
                 Algorithm::P256 => oid_registry::OID_SIG_ECDSA_WITH_SHA256,
+                Algorithm::P384 => oid_registry::OID_SIG_ECDSA_WITH_SHA384,
+                Algorithm::Rsa => oid_registry::OID_PKCS1_SHA256WITHRSA,
             }
     }
 }
@@ -158,7 +198,7 @@ pub fn generate_key(entropy: &mut dyn Entropy) -> PrivateKey {
 /// A request, in PEM, to certify `key`. It names no subject: the authority decides that.
 ///
 /// # Errors
-/// [`PkiError::Signing`], which only a P-256 key can cause.
+/// [`PkiError::Signing`], which an ed25519 key cannot cause.
 pub fn signing_request(key: &PrivateKey) -> Result<String, PkiError> {
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -172,6 +212,8 @@ pub fn signing_request(key: &PrivateKey) -> Result<String, PkiError> {
 enum Algorithm {
     Ed25519,
     P256,
+    P384,
+    Rsa,
 }
 
 impl Algorithm {
@@ -179,6 +221,8 @@ impl Algorithm {
         match self {
             Self::Ed25519 => &rcgen::PKCS_ED25519,
             Self::P256 => &rcgen::PKCS_ECDSA_P256_SHA256,
+            Self::P384 => &rcgen::PKCS_ECDSA_P384_SHA384,
+            Self::Rsa => &rcgen::PKCS_RSA_SHA256,
         }
     }
 }
@@ -187,17 +231,19 @@ impl Algorithm {
 pub(super) enum Signer {
     Ed25519(Ed25519KeyPair),
     P256(Box<EcdsaKeyPair>),
+    P384(Box<EcdsaKeyPair>),
+    Rsa(Box<RsaKeyPair>),
 }
 
 impl Signer {
     fn new(algorithm: Algorithm, pkcs8: &[u8]) -> Option<Self> {
+        let ecdsa = |kind| EcdsaKeyPair::from_pkcs8(kind, pkcs8, &SystemRandom::new()).ok().map(Box::new);
         match algorithm {
             // "Maybe unchecked": OpenSSL and [`generate_key`] write keys without the public half.
             Algorithm::Ed25519 => Ed25519KeyPair::from_pkcs8_maybe_unchecked(pkcs8).ok().map(Self::Ed25519),
-            Algorithm::P256 => {
-                let kind = &signature::ECDSA_P256_SHA256_ASN1_SIGNING;
-                EcdsaKeyPair::from_pkcs8(kind, pkcs8, &SystemRandom::new()).ok().map(Box::new).map(Self::P256)
-            }
+            Algorithm::P256 => ecdsa(&signature::ECDSA_P256_SHA256_ASN1_SIGNING).map(Self::P256),
+            Algorithm::P384 => ecdsa(&signature::ECDSA_P384_SHA384_ASN1_SIGNING).map(Self::P384),
+            Algorithm::Rsa => RsaKeyPair::from_pkcs8(pkcs8).ok().map(Box::new).map(Self::Rsa),
         }
     }
 }
@@ -206,7 +252,8 @@ impl rcgen::PublicKeyData for Signer {
     fn der_bytes(&self) -> &[u8] {
         match self {
             Self::Ed25519(key) => key.public_key().as_ref(),
-            Self::P256(key) => key.public_key().as_ref(),
+            Self::P256(key) | Self::P384(key) => key.public_key().as_ref(),
+            Self::Rsa(key) => key.public_key().as_ref(),
         }
     }
 
@@ -214,6 +261,8 @@ impl rcgen::PublicKeyData for Signer {
         match self {
             Self::Ed25519(_) => Algorithm::Ed25519.of_rcgen(),
             Self::P256(_) => Algorithm::P256.of_rcgen(),
+            Self::P384(_) => Algorithm::P384.of_rcgen(),
+            Self::Rsa(_) => Algorithm::Rsa.of_rcgen(),
         }
     }
 }
@@ -222,13 +271,23 @@ impl rcgen::SigningKey for Signer {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         match self {
             Self::Ed25519(key) => Ok(key.sign(message).as_ref().to_vec()),
-            Self::P256(key) => {
+            Self::Rsa(key) => {
+                let mut signed = vec![0; key.public().modulus_len()];
+                key.sign(&signature::RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signed)
+                    .map_err(|_| rcgen::Error::RingUnspecified)?;
+                Ok(signed)
+            }
+            Self::P256(key) | Self::P384(key) => {
                 let signature = key.sign(&SystemRandom::new(), message).map_err(|_| rcgen::Error::RingUnspecified)?;
                 Ok(signature.as_ref().to_vec())
             }
         }
     }
 }
+
+pub(super) const ENCRYPTED: &str = "it is encrypted with a passphrase";
+/// ring signs with no other keys.
+const UNSUPPORTED: &str = "it is not ed25519, P-256, P-384, or RSA of 2048, 3072 or 4096 bits";
 
 /// An RSA key of 16,384 bits is smaller than this.
 const MAX_KEY_BYTES: usize = 16 << 10;
@@ -264,15 +323,15 @@ mod tests {
     }
 
     #[test]
-    fn other_forms_of_key_are_refused_by_name() {
+    fn unusable_keys_are_refused_by_name() {
         let check = |label: &str, body: &[u8], expected: &str| {
             let error = PrivateKey::from_pem(&pem::encode(label, body), "node key").unwrap_err();
             assert!(error.to_string().contains(expected), "{label}: {error}");
         };
-        check("EC PRIVATE KEY", &[1, 2, 3], "not in PKCS#8 form");
-        check("RSA PRIVATE KEY", &[1, 2, 3], "not in PKCS#8 form");
+        check("EC PRIVATE KEY", &[1, 2, 3], "no readable node key");
+        check("RSA PRIVATE KEY", &[1, 2, 3], UNSUPPORTED);
         check("ENCRYPTED PRIVATE KEY", &[1, 2, 3], "encrypted");
-        check("PRIVATE KEY", &[1, 2, 3], "neither ed25519 nor P-256");
+        check("PRIVATE KEY", &[1, 2, 3], UNSUPPORTED);
         check("CERTIFICATE", &[1, 2, 3], "no readable node key");
         let long = "x".repeat(MAX_KEY_BYTES + 1);
         assert!(matches!(PrivateKey::from_pem(&long, "node key"), Err(PkiError::TooLarge { .. })));

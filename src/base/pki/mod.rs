@@ -44,12 +44,14 @@
 use crate::types::{Code, Status, Timestamp};
 
 pub mod ca;
+mod der;
 mod explain;
 pub mod identity;
 pub mod keyfile;
 mod keyring;
 pub mod keys;
 mod pem;
+mod pkcs8;
 pub mod seal;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -156,10 +158,13 @@ impl PkiError {
                  `skep token show`"
             }
             .to_owned(),
-            Self::UnsupportedKey { .. } => {
-                "use an ed25519 or P-256 key in PKCS#8 form; `openssl pkcs8 -topk8 -nocrypt` converts older forms"
-                    .to_owned()
+            Self::UnsupportedKey { found: keys::ENCRYPTED, .. } => {
+                "decrypt it with `openssl pkey -in FILE`, and pipe the result into `--key -`".to_owned()
             }
+            Self::UnsupportedKey { what: "root key", .. } => {
+                "make a root with a supported key, or let `skep ca rotate` make one".to_owned()
+            }
+            Self::UnsupportedKey { .. } => "use an ed25519 or P-256 key".to_owned(),
             Self::Unreadable { what: "signing request" } | Self::RequestSignature => {
                 "send a PKCS#10 request in PEM form, signed with its own key, as `skep run --join` makes it".to_owned()
             }
@@ -170,10 +175,7 @@ impl PkiError {
             Self::KeyMismatch { .. } => "give the certificate and the key that were made together".to_owned(),
             Self::NotAnAuthority => "give a CA certificate (basic constraints CA:TRUE, key usage certSign)".to_owned(),
             Self::NoSuccessor => "give a CA certificate without a path length, or with 1 or more".to_owned(),
-            Self::UnfitRoot(_) => {
-                "give a CA certificate without name constraints and other limits, with a subject of plain text"
-                    .to_owned()
-            }
+            Self::UnfitRoot(_) => "give a CA certificate without name constraints and other limits".to_owned(),
             Self::OtherSwarm => "connect to a manager of the swarm that this node belongs to".to_owned(),
             Self::OtherProtocol => "check that the address and port are those of a skep manager".to_owned(),
             Self::Tls(error) => explain(error).1,

@@ -12,10 +12,15 @@ pub(super) fn certificates(text: &str, what: &'static str) -> Result<Vec<Certifi
     if text.len() > MAX_BUNDLE_BYTES {
         return Err(PkiError::TooLarge { what, limit: MAX_BUNDLE_BYTES });
     }
-    let chain = CertificateDer::pem_slice_iter(text.as_bytes())
+    let chain = CertificateDer::pem_slice_iter(without_bom(text).as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|_| PkiError::Unreadable { what })?;
     if chain.is_empty() { Err(PkiError::Unreadable { what }) } else { Ok(chain) }
+}
+
+/// Some editors begin a file with a byte order mark, which would hide a `-----BEGIN` on the first line.
+pub(super) fn without_bom(text: &str) -> &str {
+    text.trim_start_matches('\u{FEFF}')
 }
 
 /// PEM text of `der`. Wiped when dropped, because `der` may be a private key.

@@ -56,3 +56,8 @@ pub fn member(root: &RootCa, key: PrivateKey, node: NodeId, cluster: ClusterId, 
     let chain = root.sign_request(&request, node, Role::Manager, cluster, now_ms, HOUR, entropy).unwrap();
     NodeIdentity::new(&chain, key).unwrap()
 }
+
+/// A file of `tests/roots`: a root certificate with its key, in a form that other tools write.
+pub fn root_file(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/tests/roots/{name}.pem", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}

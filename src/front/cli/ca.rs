@@ -10,11 +10,12 @@ use super::exit::{Ended, Exit, Failure};
 use super::output::{Output, Written, clean, table, tell};
 use super::session::{Session, read_data, unexpected};
 use crate::client::{given_root, own_root};
+use crate::pki::root_digest;
 use crate::sys::entropy::OsEntropy;
 use crate::sys::time::{monotonic, wall_ms};
 use crate::types::Code;
 use crate::types::api::{
-    Answer, NewRoot, QueryKind, RootCaReport, RootCertificate, RotationNode, RotationReport, Write,
+    Answer, Call, NewRoot, QueryKind, RootCaReport, RootCertificate, RotationNode, RotationReport, Write,
 };
 use crate::types::object::Standing;
 
@@ -97,6 +98,7 @@ fn wait(session: &mut Session, mut report: RootCaReport, target: &str) -> Ended 
     loop {
         let now = match &report.rotation {
             None if report.digest == target => {
+                wait_for_root_file(session, target);
                 let done = match session.out.json {
                     true => json!({ "digest": target, "done": true }).to_string(),
                     false => format!("the root certificate is {target}"),
@@ -142,6 +144,21 @@ fn wait(session: &mut Session, mut report: RootCaReport, target: &str) -> Ended 
         })?;
     }
 }
+
+/// A manager replaces its `pki/root.crt` shortly after the rotation ends, and a script may copy that file next. Gives up where the
+/// file cannot be read or does not change: the rotation has ended all the same.
+fn wait_for_root_file(session: &mut Session, target: &str) {
+    let Ok(Answer::Diagnosis(diagnosis)) = session.client.call(Call::Diagnose, &(), session.timeout) else { return };
+    // The log's path is relative to the manager's working directory if its --data-dir is.
+    let beside = [Path::new(&diagnosis.raft.disk.dir), &session.socket].map(|path| path.with_file_name("pki/root.crt"));
+    let Some(file) = beside.iter().find(|file| file.is_absolute() && file.exists()).or(beside.last()) else { return };
+    let deadline = monotonic() + ROOT_FILE_PATIENCE;
+    while std::fs::read_to_string(file).is_ok_and(|roots| root_digest(&roots) != target) && monotonic() < deadline {
+        std::thread::sleep(LOOK / 5);
+    }
+}
+
+const ROOT_FILE_PATIENCE: Duration = Duration::from_secs(10);
 
 const GOES_ON: &str = "the rotation goes on without this command: `skep ca show` tells how far it is";
 

@@ -21,7 +21,7 @@ use crate::types::object::{
 use crate::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timestamp};
 
 use super::write::{No, resolve};
-use super::{Context, report};
+use super::{Context, refusal, report};
 
 /// The cluster object with the rotation in it that this asks for.
 pub(super) fn rotate(
@@ -53,7 +53,7 @@ pub(super) fn rotate(
             return Err(No::Now(Status::new(Code::InvalidArgument, message).with_hint("leave out --skip")));
         }
         cluster.root_ca.rotation = None;
-        cluster.root_ca.key = root.key.clone();
+        cluster.root_ca.key = successor.key;
         return Ok(cluster);
     }
     successor.check_lifetime(now_ms)?;
@@ -62,7 +62,7 @@ pub(super) fn rotate(
     }
     if let Some(rotation) = &mut cluster.root_ca.rotation {
         if rotation.certificate == successor.facts.pem {
-            rotation.key = root.key.clone();
+            rotation.key = successor.key;
             rotation.skip.extend(skip);
             check_majority(state, &rotation.skip)?;
             return Ok(cluster);
@@ -72,11 +72,14 @@ pub(super) fn rotate(
         }
     }
     check_majority(state, &skip)?;
+    if !successor.suits_older_nodes {
+        check_versions(state, &skip)?;
+    }
     let join_tokens = checked_tokens(&root.join_tokens, &successor.facts.pem)?;
     let cross_signed = cross_signed(&cluster, &successor, change, now_ms)?;
     cluster.root_ca.rotation = Some(RootRotation {
         certificate: successor.facts.pem,
-        key: root.key.clone(),
+        key: successor.key,
         cross_signed_certificate: cross_signed,
         issuer: successor.facts.issuer,
         join_tokens,
@@ -89,8 +92,9 @@ pub(super) fn rotate(
 /// A root that may become the swarm's as far as it alone can tell.
 struct Successor {
     facts: RootFacts,
-    certificate: String,
+    /// PKCS#8 PEM, whatever form was given: older managers read no other.
     key: Sensitive,
+    suits_older_nodes: bool,
 }
 
 fn successor(root: &NewRoot) -> Result<Successor, Status> {
@@ -115,8 +119,9 @@ fn successor(root: &NewRoot) -> Result<Successor, Status> {
         let message = "the desired CA certificate cannot contain multiple certificates";
         return Err(invalid(message).with_hint("give the root alone, without the certificates above or below it"));
     };
-    let successor = Successor { facts, certificate: root.certificate.clone(), key: root.key.clone() };
-    successor.load()?;
+    let loaded = load(&facts.pem, &root.key)?;
+    let key = Sensitive(loaded.key().to_pem().as_bytes().to_vec());
+    let successor = Successor { facts, key, suits_older_nodes: loaded.suits_older_nodes() };
     if successor.facts.path_length == Some(0) {
         let message = "the CA certificate may sign nodes only, not the root that is to follow it (path length 0): the \
                        swarm could never leave it";
@@ -125,13 +130,12 @@ fn successor(root: &NewRoot) -> Result<Successor, Status> {
     Ok(successor)
 }
 
-impl Successor {
-    fn load(&self) -> Result<RootCa, Status> {
-        let unreadable = || Status::from(PkiError::Unreadable { what: "root key" });
-        let key = std::str::from_utf8(&self.key.0).map_err(|_| unreadable())?;
-        Ok(RootCa::load(&self.certificate, key)?)
-    }
+fn load(certificate: &str, key: &Sensitive) -> Result<RootCa, Status> {
+    let key = std::str::from_utf8(&key.0).map_err(|_| PkiError::Unreadable { what: "root key" })?;
+    Ok(RootCa::load(certificate, key)?)
+}
 
+impl Successor {
     fn check_lifetime(&self, now_ms: u64) -> Result<(), Status> {
         let (begin, end) = (Timestamp(self.facts.not_before_ms), Timestamp(self.facts.not_after_ms));
         let (message, hint) = if begin.0 > now_ms {
@@ -157,7 +161,8 @@ fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_
     let key = std::str::from_utf8(&root_ca.key.0).unwrap_or_default();
     let current = RootCa::load(&root_ca.certificate, key).map_err(|error| No::Now(broken(&error)))?;
     let entropy = &mut Derived { change, blocks: 0 };
-    let cross_signed = match current.cross_sign(&successor.load()?, entropy) {
+    let next = load(&successor.facts.pem, &successor.key)?;
+    let cross_signed = match current.cross_sign(&next, entropy) {
         Ok(cross_signed) => cross_signed,
         Err(PkiError::NoSuccessor) => {
             let message = "the present root certificate may sign nodes only, not the root that is to follow it (path \
@@ -167,7 +172,7 @@ fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_
         }
         Err(error) => return Err(No::Now(error.into())),
     };
-    let rehearsed = successor.load()?.succeeding(cross_signed.clone());
+    let rehearsed = next.succeeding(cross_signed.clone());
     rehearsed.rehearse(&root_ca.certificate, cluster.id, now_ms, entropy).map_err(|error| No::Now(error.into()))?;
     Ok(cross_signed)
 }
@@ -189,6 +194,26 @@ fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), No> {
         "skipping {lost} of {all} managers that vote would leave {left}, and {majority} are needed: the swarm would stop"
     );
     Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint("start those managers again, and skip fewer")))
+}
+
+/// Refuses while an older build takes part: as a manager it could not sign, and as a worker it could not report its new issuer.
+fn check_versions(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), No> {
+    let is_outdated = |node: &&Node| {
+        let is_exempt =
+            state.member_of(node.id).is_some() || skip.contains(&node.id) || node.certificate.certificate.is_empty();
+        !is_exempt && node.description.feature_level().is_none_or(|level| level < ANY_ROOT_LEVEL)
+    };
+    let mut nodes = state.iter(Kind::Node).filter_map(|stored| node_of(&stored.object));
+    let who = if state.feature_level() < ANY_ROOT_LEVEL {
+        "a manager".to_owned()
+    } else if let Some(node) = nodes.find(is_outdated) {
+        format!("node {}", refusal::name(state, Kind::Node, node.id.into()))
+    } else {
+        return Ok(());
+    };
+    let message = format!("{who} may run an older skep, which cannot use a root with this kind of key or subject");
+    let hint = "upgrade every node first, or give an ed25519 or P-256 root whose subject repeats no attribute";
+    Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)))
 }
 
 fn checked_tokens(tokens: &JoinTokens, root_pem: &str) -> Result<JoinTokens, Status> {
@@ -353,6 +378,9 @@ impl Entropy for Derived {
 
 /// A root lasts at least this long when it becomes the target: a year, as in Docker Swarm.
 const MIN_LIFETIME_MS: u64 = 365 * 86_400_000;
+
+/// The feature level from which nodes can use roots with RSA and P-384 keys, and with any subject.
+const ANY_ROOT_LEVEL: u32 = 3;
 
 /// Nodes that a line of `skep status` names.
 const MAX_WARNED: usize = 5;

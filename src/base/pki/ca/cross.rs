@@ -1,10 +1,6 @@
 //! How one root hands over to the next.
 
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, KeyIdMethod};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::der_parser::asn1_rs::Tag;
-use x509_parser::extensions::ParsedExtension;
-use x509_parser::x509::X509Name;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyIdMethod};
 
 use super::super::{NodeIdentity, signing_request};
 use super::*;
@@ -56,15 +52,13 @@ impl RootCa {
     /// root that has expired must still be able to hand over.
     ///
     /// # Errors
-    /// [`PkiError::NoSuccessor`] when this root may sign nodes only; [`PkiError::UnfitRoot`] when one of the names is in a
-    /// form that cannot be repeated byte for byte.
+    /// [`PkiError::NoSuccessor`] when this root may sign nodes only.
     pub fn cross_sign(&self, successor: &Self, entropy: &mut dyn Entropy) -> Result<String, PkiError> {
         if self.path_length == Some(0) {
             return Err(PkiError::NoSuccessor);
         }
         let given = identity::parse(&successor.certificate)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = repeated(given.subject())?;
         params.serial_number = Some(serial(entropy));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = authority_usages();
@@ -75,12 +69,7 @@ impl RootCa {
         }
         params.not_before = given.validity().not_before.to_datetime();
         params.not_after = given.validity().not_after.to_datetime();
-        let signed = params.signed_by(&successor.key.public(), &self.issuer).map_err(signing)?;
-        let made = identity::parse(signed.der())?;
-        if made.subject().as_raw() != successor.subject || made.issuer().as_raw() != self.subject {
-            return Err(cannot_repeat());
-        }
-        Ok(signed.pem())
+        self.sign(&params, &successor.key.public(), Some(&successor.subject))
     }
 
     /// This root as the successor of another: `cross_signed` (PEM, from [`Self::cross_sign`]) ends every chain it signs.
@@ -101,46 +90,18 @@ impl RootCa {
         now_ms: u64,
         entropy: &mut dyn Entropy,
     ) -> Result<(), PkiError> {
-        let request = signing_request(&self.key)?;
+        let key = generate_key(entropy);
+        let request = signing_request(&key)?;
         for role in [Role::Worker, Role::Manager] {
             let validity = Duration::from_secs(3600);
             let chain = self.sign_request(&request, NodeId(0), role, cluster, now_ms, validity, entropy)?;
-            let identity = NodeIdentity::new(&chain, self.key.clone())?;
+            let identity = NodeIdentity::new(&chain, key.clone())?;
             for roots_pem in [roots_pem, self.certificate_pem()] {
                 identity.verify(roots_pem, now_ms).map_err(|error| PkiError::UnfitRoot(error.to_string()))?;
             }
         }
         Ok(())
     }
-}
-
-/// The name as rcgen writes it; whoever uses it compares the bytes.
-fn repeated(name: &X509Name<'_>) -> Result<DistinguishedName, PkiError> {
-    let mut repeated = DistinguishedName::new();
-    for attribute in name.iter_attributes() {
-        let arcs: Vec<u64> = attribute.attr_type().iter().ok_or_else(cannot_repeat)?.collect();
-        let value = attribute.attr_value();
-        let text = std::str::from_utf8(value.data).map_err(|_| cannot_repeat())?;
-        let value = match value.header.tag() {
-            Tag::Utf8String => DnValue::Utf8String(text.to_owned()),
-            Tag::PrintableString => DnValue::PrintableString(text.try_into().map_err(signing)?),
-            Tag::Ia5String => DnValue::Ia5String(text.try_into().map_err(signing)?),
-            _ => return Err(cannot_repeat()),
-        };
-        repeated.push(DnType::from_oid(&arcs), value);
-    }
-    Ok(repeated)
-}
-
-fn cannot_repeat() -> PkiError {
-    PkiError::UnfitRoot("its subject cannot be repeated in other certificates".to_owned())
-}
-
-fn key_identifier(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
-    certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
-        _ => None,
-    })
 }
 
 #[cfg(test)]

@@ -111,3 +111,52 @@ fn facts_are_those_of_every_root_in_the_text() {
     let node = manager(&ours, NODE, NOW_MS);
     assert_eq!(root_facts(node.chain_pem()), Err(PkiError::NotAnAuthority));
 }
+
+#[test]
+fn roots_made_by_other_tools_take_over_sign_and_hand_over() {
+    for (name, suits_older_nodes) in [
+        ("p256-sec1", true),
+        ("p256-no-public-key", true),
+        ("p384-pkcs8", false),
+        ("p384-sec1", false),
+        ("rsa2048-pkcs8", false),
+        ("rsa4096-pkcs1", false),
+        ("repeated-attributes", false),
+        ("multi-valued-name", false),
+    ] {
+        let file = root_file(name);
+        let given = || RootCa::load(&file, &file).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert_eq!(given().suits_older_nodes(), suits_older_nodes, "{name}");
+        assert_eq!(PrivateKey::from_pem(&given().key().to_pem(), "key").unwrap().public(), given().key().public());
+        for (old, new) in [(root(1), given()), (given(), root(2))] {
+            let new = succeeding(&old, new);
+            let node = manager(&new, NODE, NOW_MS);
+            for roots in [old.certificate_pem(), new.certificate_pem()] {
+                assert_eq!(node.verify(roots, NOW_MS), Ok(()), "{name}");
+                assert_eq!(issuer_of(node.chain_pem(), roots).as_deref(), Ok(new.issuer()), "{name}");
+            }
+            let cross = &certificates(node.chain_pem())[1];
+            assert!(identity::is_signed_by(cross, &certificates(old.certificate_pem())[0]), "{name}");
+        }
+    }
+}
+
+#[test]
+fn an_unsupported_root_key_is_refused_with_the_supported_kinds() {
+    for name in ["rsa1024", "p521"] {
+        let error = RootCa::load(&root_file(name), &root_file(name)).unwrap_err();
+        assert!(error.to_string().contains("P-384, or RSA of 2048"), "{name}: {error}");
+    }
+    let error = RootCa::load(&root_file("p256-sec1"), &root_file("p256-no-public-key")).unwrap_err();
+    assert_eq!(error, PkiError::KeyMismatch { what: "root" });
+}
+
+#[test]
+fn a_byte_order_mark_is_ignored() {
+    let root = root(1);
+    let marked = |text: &str| format!("\u{FEFF}{text}");
+    assert_eq!(
+        RootCa::load(&marked(root.certificate_pem()), &marked(&root.key().to_pem())).unwrap().issuer(),
+        root.issuer()
+    );
+}
