@@ -29,6 +29,7 @@ mod leave;
 mod linear;
 mod links;
 mod lost_log;
+mod metrics;
 mod mounted;
 mod moved;
 mod partition;

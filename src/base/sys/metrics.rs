@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::metrics_text::{write_header, write_successor};
+
 /// A number that only grows.
 #[derive(Clone, Debug, Default)]
 pub struct Counter(Arc<AtomicU64>);
@@ -73,7 +75,8 @@ impl Gauge {
 #[derive(Clone, Debug, Default)]
 pub struct Histogram(Arc<Buckets>);
 
-const BUCKETS: usize = 25;
+/// The last bucket has no upper bound.
+const BUCKETS: usize = 26;
 
 #[derive(Debug, Default)]
 struct Buckets {
@@ -196,7 +199,7 @@ impl Metrics {
                 Metric::Histogram(_) => "histogram",
             };
             if family != last_family {
-                let _ = writeln!(text, "# TYPE {family} {kind}");
+                write_header(&mut text, family, kind);
                 family.clone_into(&mut last_family);
             }
             match metric {
@@ -205,6 +208,7 @@ impl Metrics {
                 }
                 Metric::Gauge(gauge) => {
                     let _ = writeln!(text, "{name} {}", gauge.get());
+                    write_successor(&mut text, name, &[(String::new(), gauge.get().into())]);
                 }
                 Metric::Histogram(histogram) => render_histogram(&mut text, name, histogram),
             }
@@ -225,8 +229,10 @@ fn render_histogram(text: &mut String, name: &str, histogram: &Histogram) {
     let mut total = 0;
     for (bucket, count) in histogram.0.counts.iter().enumerate() {
         total += count.load(Relaxed);
-        let bound = (1_u64 << bucket) as f64 / 1e6;
-        let _ = writeln!(text, "{name}_bucket{{le=\"{bound}\"}} {total}");
+        if bucket < BUCKETS - 1 {
+            let bound = (1_u64 << bucket) as f64 / 1e6;
+            let _ = writeln!(text, "{name}_bucket{{le=\"{bound}\"}} {total}");
+        }
     }
     let _ = writeln!(text, "{name}_bucket{{le=\"+Inf\"}} {total}");
     let _ = writeln!(text, "{name}_sum {}", histogram.0.sum_us.load(Relaxed) as f64 / 1e6);
@@ -264,6 +270,16 @@ mod tests {
         metrics.queue("b").set(2);
         let expected =
             "# TYPE skep_queue_depth gauge\nskep_queue_depth{queue=\"a\"} 1\nskep_queue_depth{queue=\"b\"} 2\n";
-        assert_eq!(metrics.render(), expected);
+        assert_eq!(
+            metrics.render(),
+            format!("# HELP skep_queue_depth Items waiting in an internal queue.\n{expected}")
+        );
+    }
+
+    #[test]
+    fn a_duration_above_the_last_bound_is_counted_under_infinity_only() {
+        let metrics = Metrics::default();
+        metrics.histogram("h").record(Duration::from_secs(60));
+        assert!(metrics.render().contains("h_bucket{le=\"16.777216\"} 0\nh_bucket{le=\"+Inf\"} 1\n"));
     }
 }

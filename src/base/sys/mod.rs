@@ -17,6 +17,7 @@ pub mod heavy;
 pub mod limits;
 pub mod memory;
 pub mod metrics;
+pub(crate) mod metrics_text;
 pub mod queue;
 pub mod stage;
 pub mod thread;

@@ -1,9 +1,8 @@
 //! The `--http` listener's three pages: for load balancers and for Prometheus.
 
-use std::fmt::Write as _;
-
 use crate::store::Store;
 use crate::sys::metrics::Metrics;
+use crate::sys::metrics_text::write_gauges;
 use crate::types::Kind;
 use crate::types::api::{LinkReport, RaftState};
 
@@ -82,12 +81,7 @@ fn gauges(context: &Context, store: &Store) -> String {
 }
 
 /// One metric with its labels; nothing when there is nothing to say.
-fn family<V: std::fmt::Display>(text: &mut String, name: &str, values: impl IntoIterator<Item = (String, V)>) {
-    let mut values = values.into_iter().peekable();
-    if values.peek().is_some() {
-        let _ = writeln!(text, "# TYPE {name} gauge");
-    }
-    for (labels, value) in values {
-        let _ = writeln!(text, "{name}{labels} {value}");
-    }
+fn family<V: Into<i128>>(text: &mut String, name: &str, values: impl IntoIterator<Item = (String, V)>) {
+    let samples: Vec<_> = values.into_iter().map(|(labels, value)| (labels, value.into())).collect();
+    write_gauges(text, name, &samples);
 }

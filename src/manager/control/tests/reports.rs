@@ -257,6 +257,8 @@ fn http_pages_answer_for_machines() {
         "skep_store_objects{kind=\"config\"} 1".to_owned(),
         "skep_store_objects{kind=\"node\"} 3".to_owned(),
         format!("skep_peer_rtt_us{{peer=\"{peer}\"}} 150"),
+        format!("skep_peer_rtt_seconds{{peer=\"{peer}\"}} 0.00015"),
+        format!("skep_peer_clock_offset_seconds{{peer=\"{peer}\"}} -0.005"),
         format!("skep_peer_clock_offset_ms{{peer=\"{peer}\"}} -5"),
     ] {
         assert!(body.lines().any(|own| own == line), "{line} is missing in\n{body}");

@@ -1,0 +1,115 @@
+//! The Prometheus text format: help lines, and the successors of deprecated names.
+
+use std::fmt::{Display, Write as _};
+
+/// Writes the `# HELP` and `# TYPE` lines of a family. A metric that an embedder added has no help.
+pub(crate) fn write_header(text: &mut String, family: &str, kind: &str) {
+    if let Some(renamed) = RENAMED.iter().find(|renamed| renamed.old == family) {
+        let _ = writeln!(text, "# HELP {family} Deprecated: use {}.", renamed.new);
+    } else if let Some((_, help)) = HELP.iter().find(|(name, _)| *name == family) {
+        let _ = writeln!(text, "# HELP {family} {help}");
+    }
+    let _ = writeln!(text, "# TYPE {family} {kind}");
+}
+
+/// Writes a family of gauges, each with its labels in braces, and the family's successor if it is deprecated.
+pub(crate) fn write_gauges(text: &mut String, family: &str, samples: &[(String, i128)]) {
+    write_family(text, family, "gauge", samples.iter().map(|(labels, value)| (labels, value)));
+    write_successor(text, family, samples);
+}
+
+/// If `family` is deprecated, writes its samples under the new name and in the new unit.
+pub(super) fn write_successor(text: &mut String, family: &str, samples: &[(String, i128)]) {
+    if let Some(Renamed { new, kind, divisor, .. }) = RENAMED.iter().find(|renamed| renamed.old == family) {
+        write_family(text, new, kind, samples.iter().map(|(labels, value)| (labels, *value as f64 / divisor)));
+    }
+}
+
+fn write_family<'a>(
+    text: &mut String,
+    family: &str,
+    kind: &str,
+    samples: impl Iterator<Item = (&'a String, impl Display)>,
+) {
+    for (position, (labels, value)) in samples.enumerate() {
+        if position == 0 {
+            write_header(text, family, kind);
+        }
+        let _ = writeln!(text, "{family}{labels} {value}");
+    }
+}
+
+/// A released gauge whose name or type breaks Prometheus's conventions.
+struct Renamed {
+    old: &'static str,
+    new: &'static str,
+    kind: &'static str,
+    /// Converts the old unit to the new one.
+    divisor: f64,
+}
+
+const RENAMED: [Renamed; 6] = [
+    Renamed { old: "skep_peer_clock_offset_ms", new: "skep_peer_clock_offset_seconds", kind: "gauge", divisor: 1e3 },
+    Renamed { old: "skep_peer_rtt_us", new: "skep_peer_rtt_seconds", kind: "gauge", divisor: 1e6 },
+    Renamed { old: "skep_peer_sync_us", new: "skep_peer_sync_seconds", kind: "gauge", divisor: 1e6 },
+    // OpenMetrics drops `_total` from a counter's family name, so `skep_raft_elections_total` would collide with the old name.
+    Renamed { old: "skep_raft_elections", new: "skep_raft_elections_started_total", kind: "counter", divisor: 1.0 },
+    Renamed { old: "skep_raft_leaderless_ms", new: "skep_raft_leaderless_seconds", kind: "gauge", divisor: 1e3 },
+    Renamed { old: "skep_scrub_last_pass_ms", new: "skep_scrub_last_pass_seconds", kind: "gauge", divisor: 1e3 },
+];
+
+const HELP: &[(&str, &str)] = &[
+    ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
+    ("skep_apply_entries_total", "Log entries applied to the store."),
+    ("skep_disk_free_bytes", "Free space on the log's file system."),
+    ("skep_disk_level", "0: there is room; 1: almost full; 2: full, or the log is lost."),
+    ("skep_disk_reserve_bytes", "Space reserved for a segment and a snapshot."),
+    ("skep_net_connections", "Open connections, by class."),
+    ("skep_net_dials_total", "Outgoing connection attempts, by result."),
+    ("skep_net_dropped_raft_total", "Raft messages dropped before they were sent, by lane."),
+    ("skep_net_evicted_total", "Connections closed to make room for new ones."),
+    ("skep_net_handshakes_total", "TLS handshakes, by result."),
+    ("skep_net_malformed_total", "Malformed input received, by cause."),
+    ("skep_net_over_credit_total", "Times that a stream exceeded its flow control credit."),
+    ("skep_net_received_bytes_total", "Bytes received."),
+    ("skep_net_received_frames_total", "Frames received."),
+    ("skep_net_refused_requests_total", "Requests refused by the network layer."),
+    ("skep_net_sent_bytes_total", "Bytes sent."),
+    ("skep_net_sent_frames_total", "Frames sent."),
+    ("skep_net_slow_readers_total", "Connections closed because the other side read too slowly."),
+    ("skep_net_system_calls_total", "System calls on sockets."),
+    ("skep_peer_clock_offset_seconds", "How far another manager's clock is ahead of this one's."),
+    ("skep_peer_rtt_seconds", "Round-trip time to another manager."),
+    ("skep_peer_sync_seconds", "Median log sync time that another manager reports."),
+    ("skep_peer_up", "1 if the link to another manager is up."),
+    ("skep_queue_depth", "Items waiting in an internal queue."),
+    ("skep_raft_alarms", "Active alarms about replicas that disagree."),
+    ("skep_raft_applied_index", "Index of the last applied entry."),
+    ("skep_raft_commit_index", "Index of the last entry known to be committed."),
+    ("skep_raft_elections_started_total", "Elections that this manager started."),
+    ("skep_raft_events_total", "Events handled by the Raft thread."),
+    ("skep_raft_has_leader", "1 if this manager knows a leader."),
+    ("skep_raft_is_leader", "1 if this manager is the leader."),
+    ("skep_raft_last_index", "Index of the last entry in the log."),
+    ("skep_raft_leaderless_seconds", "Time since a leader was last known; 0 while one is."),
+    ("skep_raft_log_bytes", "Size of the log since the last snapshot."),
+    ("skep_raft_members", "Voters and learners."),
+    ("skep_raft_proposals_total", "Changes proposed on this manager."),
+    ("skep_raft_reads_total", "Linearizable reads requested on this manager."),
+    ("skep_raft_snapshot_index", "Index of the last snapshot."),
+    ("skep_raft_term", "The current Raft term."),
+    ("skep_requests", "Requests that have no answer yet."),
+    ("skep_requests_held", "Requests that wait for a leader."),
+    ("skep_scrub_checked_total", "Items checked by the background scrub of the store."),
+    ("skep_scrub_last_pass_seconds", "Duration of the last complete scrub."),
+    ("skep_scrub_passes_total", "Complete scrubs of the store."),
+    ("skep_snapshot_seconds", "Time to write a snapshot."),
+    ("skep_store_object_bytes", "Size of the stored objects, by kind."),
+    ("skep_store_objects", "Stored objects, by kind."),
+    ("skep_store_revision", "The store's current revision."),
+    ("skep_streams", "Open streams, such as watches."),
+    ("skep_wal_batches_total", "Batches written to the log."),
+    ("skep_wal_bytes_total", "Bytes written to the log."),
+    ("skep_wal_sync_seconds", "Time to write and sync a group of log entries."),
+    ("skep_wal_syncs_total", "Syncs of the log."),
+];
