@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
+use memmap2::{MmapOptions, MmapRaw};
 
 /// A file mapped for reading, from its first byte to the length it had then.
 #[derive(Debug)]
@@ -61,17 +61,6 @@ impl Map {
         unsafe { std::ptr::copy_nonoverlapping(self.raw.as_ptr().add(start), target, len) };
         Ok(())
     }
-
-    /// Unmaps the pages that were read so far. They count as this process's memory otherwise, and after replaying a long
-    /// log that would be all of it.
-    pub(super) fn release(&self) {
-        // SAFETY: on a shared map of a file MADV_DONTNEED only drops page table entries: a later access finds the same
-        // bytes in the page cache or in the file. Nothing is ever stored through this map that could be lost.
-        let released = unsafe { self.raw.unchecked_advise(UncheckedAdvice::DontNeed) };
-        if let Err(error) = released {
-            log::debug!("a segment stays mapped in: {error}");
-        }
-    }
 }
 
 impl Drop for Map {
@@ -91,7 +80,7 @@ struct Slot {
     sequence: AtomicU64,
 }
 
-/// For a log of 4 GiB in the smallest segments. A media error under a map without a slot ends the process as any SIGBUS does.
+/// Far more than are mapped at a time. A media error under a map without a slot ends the process as any SIGBUS does.
 static SLOTS: [Slot; 1024] = [const { Slot::new() }; 1024];
 
 impl Slot {

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
@@ -23,8 +23,9 @@ pub(super) struct Segment {
     pub(super) header: SegmentHeader,
     pub(super) file: Arc<dyn File>,
     key: SegmentKey,
-    /// Through which the log of a manager that starts is read.
-    map: Option<Map>,
+    /// A starting manager reads through this map. It exists only from a read until [`Self::release`], because a whole log may not
+    /// fit into a 32-bit address space.
+    map: Mutex<Option<Arc<Map>>>,
     /// The manager runs: from now on the file is read, so that a disk that fails is an error for whoever reads, and not the end
     /// of a manager that could go on.
     is_replayed: AtomicBool,
@@ -47,19 +48,18 @@ impl Segment {
     pub(super) fn new(dir: &Path, header: SegmentHeader, file: Arc<dyn File>, key: &DataKey) -> Self {
         let name = name(header.sequence);
         let key = SegmentKey::derive(key, &header.salt);
-        Self { path: dir.join(&name), name, header, file, key, map: None, is_replayed: AtomicBool::new(true) }
+        Self {
+            path: dir.join(&name),
+            name,
+            header,
+            file,
+            key,
+            map: Mutex::default(),
+            is_replayed: AtomicBool::new(true),
+        }
     }
 
-    /// As [`Self::new`], read through a map until [`Self::replayed`]. A simulated disk has none.
-    fn mapped(dir: &Path, header: SegmentHeader, file: Arc<dyn File>, key: &DataKey) -> Result<Self, WalError> {
-        let mut segment = Self::new(dir, header, file, key);
-        let map = segment.file.os_file().map(|os_file| Map::new(os_file, segment.header.sequence));
-        segment.map = map.transpose().doing("map", &segment.path)?;
-        segment.is_replayed = AtomicBool::new(false);
-        Ok(segment)
-    }
-
-    /// Opens an existing segment and checks that it is whole and ours.
+    /// Opens an existing segment and checks that it is whole and ours. It is read through a map until [`Self::replayed`].
     pub(super) fn open(
         disk: &dyn Disk,
         dir: &Path,
@@ -81,7 +81,7 @@ impl Segment {
         let Some(key) = keys.of(header.key_id) else {
             return Err(WalError::WrongKey { file: name, found: header.key_id, expected: keys.newest().id() });
         };
-        Self::mapped(dir, header, file, &key)
+        Ok(Self { is_replayed: AtomicBool::new(false), ..Self::new(dir, header, file, &key) })
     }
 
     /// Copies bytes of the segment. They must not be written at the same time.
@@ -102,9 +102,19 @@ impl Segment {
         self.copy(offset, &mut bytes).map(|()| bytes)
     }
 
-    /// The map, as long as it is read through.
-    fn map(&self) -> Option<&Map> {
-        self.map.as_ref().filter(|_| !self.is_replayed.load(Relaxed))
+    /// The map, made on demand. `None` means that the file is read instead: after the replay, on a simulated disk, or if mapping
+    /// fails.
+    fn map(&self) -> Option<Arc<Map>> {
+        let file = self.file.os_file().filter(|_| !self.is_replayed.load(Relaxed))?;
+        let mut map = self.lock_map();
+        if map.is_none() {
+            *map = Map::new(file, self.header.sequence).ok().map(Arc::new);
+        }
+        map.clone()
+    }
+
+    fn lock_map(&self) -> MutexGuard<'_, Option<Arc<Map>>> {
+        self.map.lock().expect("no code panics while it holds this lock")
     }
 
     /// Copies what the disk delivers of these bytes, never through the map. In place of the rest stands [`FILLER`], neither
@@ -138,13 +148,12 @@ impl Segment {
     /// Nobody reads it through a map any more.
     pub(super) fn replayed(&self) {
         self.is_replayed.store(true, Relaxed);
+        self.release();
     }
 
-    /// Lets go of the memory that reading has mapped in; the page cache keeps the contents as long as it likes.
+    /// Unmaps the segment; the page cache keeps the contents as long as it likes.
     pub(super) fn release(&self) {
-        if let Some(map) = self.map() {
-            map.release();
-        }
+        *self.lock_map() = None;
     }
 
     /// The sector at `offset`.

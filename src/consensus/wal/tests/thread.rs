@@ -148,21 +148,9 @@ fn nothing_of_an_entry_can_be_read_from_the_disk() {
     }
 }
 
-/// Kilobytes of the files below `dir` that count as this process's memory.
-fn mapped_in(dir: &Path) -> u64 {
-    let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap();
-    let mut is_ours = false;
-    let mut sum = 0;
-    for line in smaps.lines() {
-        if let Some(rss) = line.strip_prefix("Rss:") {
-            sum += if is_ours { rss.trim().trim_end_matches(" kB").parse::<u64>().unwrap() } else { 0 };
-        } else if line.contains(" r--s ") {
-            is_ours = line.contains(dir.to_str().unwrap());
-        } else if line.contains('/') || line.contains(" 00:00 ") {
-            is_ours = false;
-        }
-    }
-    sum
+/// How many files below `dir` this process has mapped.
+fn mapped_in(dir: &Path) -> usize {
+    std::fs::read_to_string("/proc/self/maps").unwrap().matches(dir.to_str().unwrap()).count()
 }
 
 #[test]
@@ -172,9 +160,13 @@ fn a_replayed_log_does_not_stay_in_memory() {
     for index in 1..40 {
         wal.write(&[persist(entries(1, index..index + 1, 100_000), None)]).unwrap();
     }
+    let (keys, options) = (wal.keys.clone(), wal.options);
     drop(wal);
-    let (wal, recovered) = open_real(dir.path(), 1 << 20);
-    assert_eq!((recovered.last, mapped_in(dir.path())), (position(1, 39), 0));
+    let mut most = 0;
+    let count = |_| most = most.max(mapped_in(dir.path()));
+    let (wal, recovered) =
+        Wal::open_reading(Arc::new(crate::sys::files::RealDisk), dir.path(), keys, options, count).unwrap();
+    assert_eq!((recovered.last, most, mapped_in(dir.path())), (position(1, 39), 1, 0));
     assert_eq!(wal.reader().read(Index(1), Index(40), u64::MAX).unwrap().len(), 39);
     assert_eq!(mapped_in(dir.path()), 0);
 }
