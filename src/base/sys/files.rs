@@ -141,6 +141,10 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(dir)?;
+        // ramfs and some FUSE file systems report no size at all.
+        if stat.f_blocks == 0 {
+            return Ok(u64::MAX);
+        }
         // Without what is set aside for root: a manager need not be root.
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
@@ -257,5 +261,10 @@ mod tests {
         let open = || answers.next().expect("no more attempts").map(|()| std::fs::File::open("/dev/null"))?;
         assert!(patiently(open).is_ok() && answers.next().is_none());
         assert!(patiently(|| Err(Errno::NOENT.into())).is_err());
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        assert_eq!(RealDisk.free_bytes(Path::new("/proc")).ok(), Some(u64::MAX));
     }
 }

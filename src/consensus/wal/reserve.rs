@@ -9,6 +9,7 @@
 //! reserve still have room for what a manager cannot refuse: votes, what is already in the log, and a snapshot.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -58,7 +59,10 @@ impl Reserve {
         let target = wanted.saturating_add(wanted / 8);
         let has_spare = [SPARE, UNFINISHED].into_iter().any(|name| length(disk.as_ref(), &dir.join(name)) > 0);
         let mut held = length(disk.as_ref(), &dir.join(RESERVE));
-        let mut free = disk.free_bytes(dir)?;
+        // ZFS answers fallocate with a sparse file. What the reserve does not hold is kept out of the free space instead.
+        let unbacked = || sparse_bytes(disk.as_ref(), &dir.join(RESERVE));
+        let free_bytes = || disk.free_bytes(dir).map(|free| free.saturating_sub(unbacked()));
+        let mut free = free_bytes()?;
         let missing = |held: u64| if held < wanted { target - held } else { 0 };
         let room = missing(held) + low + if has_spare { 0 } else { *segment_bytes };
         // A state that became much smaller gives some back.
@@ -66,7 +70,7 @@ impl Reserve {
             refused.skip -= 1;
         } else if held < wanted && free >= room || held > target.saturating_mul(2) {
             held = self.fill(target)?;
-            free = disk.free_bytes(dir)?;
+            free = free_bytes()?;
             if held >= wanted {
                 *refused = Refused::default();
             } else {
@@ -96,8 +100,9 @@ impl Reserve {
         let needed = (missing(held) + spare + segment_bytes).saturating_sub(usable);
         let needed_bytes = if level == DiskLevel::Ok { 0 } else { needed };
         let segments = super::segment::sequences(&disk.list(dir)?).len() as u64;
+        let reserve_bytes = held.saturating_sub(unbacked());
         let dir = dir.display().to_string();
-        Ok(DiskSpace { level, free_bytes: free, reserve_bytes: held, segments, needed_bytes, dir })
+        Ok(DiskSpace { level, free_bytes: free, reserve_bytes, segments, needed_bytes, dir })
     }
 
     /// Makes the reserve so long; how long it is then. That it may be gone after a crash does no harm.
@@ -164,4 +169,10 @@ pub fn with_reserve<T>(disk: &dyn Disk, dir: &Path, mut act: impl FnMut() -> io:
 
 fn length(disk: &dyn Disk, path: &Path) -> u64 {
     disk.open(path).and_then(|file| file.len()).unwrap_or(0)
+}
+
+/// How much of a file's length has no blocks on the disk.
+fn sparse_bytes(disk: &dyn Disk, path: &Path) -> u64 {
+    let metadata = disk.open(path).ok().and_then(|file| file.os_file()?.metadata().ok());
+    metadata.map_or(0, |metadata| metadata.len().saturating_sub(metadata.blocks().saturating_mul(512)))
 }

@@ -283,3 +283,12 @@ fn a_quota_that_nobody_tells_of_is_run_against_ever_less_often() {
     filled.check(DiskLevel::Ok);
     assert!(filled.has_reserve());
 }
+
+#[test]
+fn a_sparse_reserve_is_not_reported_as_held() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::File::create(dir.path().join("reserve")).unwrap().set_len(1 << 20).unwrap();
+    let reserve = Reserve::new(Arc::new(crate::sys::files::RealDisk), dir.path(), 1 << 20);
+    let space = reserve.check(DiskLevel::Ok, 0).unwrap();
+    assert!(space.level == DiskLevel::Ok && space.reserve_bytes < 1 << 16, "{space:?}");
+}
