@@ -5,8 +5,10 @@
 use std::io::{self, Read, Write};
 
 use mio::net::TcpStream;
+use time::OffsetDateTime;
+use time::macros::format_description;
 
-use crate::sys::time::Instant;
+use crate::sys::time::{Instant, wall_ms};
 
 /// A request head is no longer than this.
 const HEAD: usize = 8 << 10;
@@ -77,10 +79,11 @@ impl Exchange {
     /// Sets the answer; [`Exchange::step`] sends it.
     pub(super) fn answer(&mut self, status: u16, content_type: &str, body: &str) {
         let allow = if status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
-        let wants_body = !self.head.starts_with(b"HEAD ");
+        let wants_body = !self.head.trim_ascii_start().starts_with(b"HEAD ");
         self.answer = format!(
-            "HTTP/1.1 {status} {}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n{allow}Connection: close\r\n\r\n{}",
+            "HTTP/1.1 {status} {}\r\n{}Content-Type: {content_type}\r\nContent-Length: {}\r\n{allow}Connection: close\r\n\r\n{}",
             reason(status),
+            date_header(wall_ms()).unwrap_or_default(),
             body.len(),
             if wants_body { body } else { "" },
         )
@@ -122,7 +125,7 @@ pub(super) fn parse(head: &[u8]) -> Parsed {
     match request.parse(head) {
         Ok(httparse::Status::Complete(length)) if length > HEAD => Parsed::Refused(431),
         Ok(httparse::Status::Complete(_)) => match (request.method, request.path) {
-            (Some("GET" | "HEAD"), Some(path)) => Parsed::Get(path.split('?').next().unwrap_or(path).to_owned()),
+            (Some("GET" | "HEAD"), Some(target)) => Parsed::Get(path_of(target).to_owned()),
             _ => Parsed::Refused(405),
         },
         Ok(httparse::Status::Partial) if head.len() >= HEAD => Parsed::Refused(431),
@@ -130,6 +133,23 @@ pub(super) fn parse(head: &[u8]) -> Parsed {
         Err(httparse::Error::TooManyHeaders) => Parsed::Refused(431),
         Err(_) => Parsed::Refused(400),
     }
+}
+
+/// The path of a request target, which may be a whole URL (RFC 9112 section 3.2.2).
+fn path_of(target: &str) -> &str {
+    let target = target.split('?').next().unwrap_or(target);
+    match target.split_once("://") {
+        Some((scheme, rest)) if !scheme.contains('/') => rest.find('/').map_or("/", |start| &rest[start..]),
+        _ => target,
+    }
+}
+
+/// The `Date` line (RFC 9110 section 6.6.1).
+fn date_header(now_ms: u64) -> Option<String> {
+    let format =
+        format_description!("Date: [weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT");
+    let line = OffsetDateTime::from_unix_timestamp(i64::try_from(now_ms / 1000).ok()?).ok()?.format(format).ok()?;
+    Some(line + "\r\n")
 }
 
 /// The reason phrase of a status.
@@ -155,6 +175,8 @@ mod tests {
         let many = format!("GET /x HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(LINES + 1));
         for (head, expected) in [
             ("GET /metrics?name=a HTTP/1.1\r\nHost: h\r\n\r\n", Parsed::Get("/metrics".to_owned())),
+            ("GET http://h:80/readyz?a=/b HTTP/1.1\r\nHost: h\r\n\r\n", Parsed::Get("/readyz".to_owned())),
+            ("GET /a://b/c HTTP/1.0\r\n\r\n", Parsed::Get("/a://b/c".to_owned())),
             ("GET /healthz HTTP/1.0\r\n\r\n", Parsed::Get("/healthz".to_owned())),
             ("HEAD /readyz HTTP/1.1\r\n\r\n", Parsed::Get("/readyz".to_owned())),
             ("GET /healthz HTTP/1.1\r\nHost:", Parsed::Incomplete),
@@ -167,5 +189,10 @@ mod tests {
         ] {
             assert_eq!(parse(head.as_bytes()), expected, "{head:.60}");
         }
+    }
+
+    #[test]
+    fn the_date_is_in_the_format_of_the_rfc() {
+        assert_eq!(date_header(784_111_777_000).as_deref(), Some("Date: Sun, 06 Nov 1994 08:49:37 GMT\r\n"));
     }
 }

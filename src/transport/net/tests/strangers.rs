@@ -379,6 +379,8 @@ fn http_answers_a_get_and_nothing_else() {
     };
     let well = exchange(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n");
     assert!(well.starts_with("HTTP/1.1 200 OK\r\n") && well.ends_with("Connection: close\r\n\r\nwell\n"), "{well}");
+    let head = exchange(b"\r\nHEAD /healthz HTTP/1.1\r\nHost: x\r\n\r\n");
+    assert!(head.contains("\r\nDate: ") && head.ends_with("\r\n\r\n"), "{head}");
     let body = [b"POST /healthz HTTP/1.1\r\nContent-Length: 100000\r\n\r\n".to_vec(), vec![b'x'; 100_000]].concat();
     for (request, expected) in [
         (&b"GET /nothing HTTP/1.1\r\n\r\n"[..], "HTTP/1.1 404 "),
