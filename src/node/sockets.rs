@@ -69,7 +69,9 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
             io::ErrorKind::AddrNotAvailable => {
                 format!("this machine has no such address: choose one of its own with {flag}")
             }
-            io::ErrorKind::PermissionDenied => format!("ports below 1024 need root: choose another with {flag}"),
+            io::ErrorKind::PermissionDenied => format!(
+                "ports below 1024 need CAP_NET_BIND_SERVICE (under systemd: in CapabilityBoundingSet=): choose another with {flag}"
+            ),
             _ => String::new(),
         };
         let why = match error.kind() {
@@ -131,7 +133,9 @@ fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
         let id = group_id(group)
             .ok_or_else(|| StartError::refused(&what, format!("there is no group {group}"), "see `getent group`"))?;
         std::os::unix::fs::chown(&path, None, Some(id)).map_err(|error| {
-            StartError::new(StartFailure::Internal, &what, error, "run as root, or as a member of the group")
+            let hint =
+                format!("run as a member of the group; under systemd, add SupplementaryGroups={group} to the unit");
+            StartError::new(StartFailure::Internal, &what, error, hint)
         })?;
     }
     // The group is set before it is let in.

@@ -1,6 +1,6 @@
 //! What the system allows this process.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 
 /// Lets this process open `wanted` files and sockets at a time, or as many as it may: shells and service managers begin with
 /// 1024 for the sake of programs that use `select`. Gives what is allowed now; where it is too few, opening one fails.
@@ -12,11 +12,13 @@ pub fn allow_open_files(wanted: u64) -> u64 {
     now.current.unwrap_or(u64::MAX)
 }
 
-/// Keeps the memory of this process, with the keys in it, from being written to a disk when it crashes. Programs that take
-/// dumps over, such as systemd-coredump, keep to this limit too.
+/// Keeps the memory of this process, with the keys in it, from being written to a disk when it crashes.
 pub fn forbid_core_dumps() {
-    let limit = Rlimit { current: Some(0), ..getrlimit(Resource::Core) };
-    if let Err(error) = setrlimit(Resource::Core, limit) {
+    // The kernel ignores a limit of 0 when it pipes dumps to a program. A limit of 1 stops those too, and no file fits into it.
+    let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Core) };
+    // The hard limit may be 0. The flag is second choice, because it also hides /proc/PID/fd from the process's own user.
+    let result = setrlimit(Resource::Core, limit).or_else(|_| set_dumpable_behavior(DumpableBehavior::NotDumpable));
+    if let Err(error) = result {
         log::warn!("core dumps of this process cannot be forbidden: {error}");
     }
 }
@@ -41,5 +43,12 @@ mod tests {
         assert_eq!(check(None, None, 65_536), None);
         // Whatever it is here, this asks for nothing.
         assert!(allow_open_files(0) > 0);
+    }
+
+    #[test]
+    fn core_dumps_are_forbidden_in_a_way_that_also_holds_for_pipes() {
+        forbid_core_dumps();
+        let is_undumpable = rustix::process::dumpable_behavior() == Ok(DumpableBehavior::NotDumpable);
+        assert!(getrlimit(Resource::Core).current == Some(1) || is_undumpable);
     }
 }

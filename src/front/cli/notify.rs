@@ -13,7 +13,8 @@ use std::time::Duration;
 /// The way to the service manager, if there is one.
 #[derive(Debug, Default)]
 pub struct Notify {
-    socket: Option<UnixDatagram>,
+    /// Not connected: the service manager may bind its address anew.
+    socket: Option<(UnixDatagram, SocketAddr)>,
     watchdog: Option<Duration>,
 }
 
@@ -21,7 +22,7 @@ impl Notify {
     /// As the environment says.
     pub fn from_environment(variable: impl Fn(&str) -> Option<OsString>) -> Self {
         let socket = match variable("NOTIFY_SOCKET") {
-            Some(name) if !name.is_empty() => match connect(name.as_bytes()) {
+            Some(name) if !name.is_empty() => match open(name.as_bytes()) {
                 Ok(socket) => Some(socket),
                 Err(error) => {
                     log::warn!("the service manager's socket {} cannot be reached: {error}", name.to_string_lossy());
@@ -37,9 +38,10 @@ impl Notify {
         Self { socket, watchdog }
     }
 
-    /// How often to say that all is well: half of the time after which the service manager acts.
+    /// How often to say that all is well: a third of the time after which the service manager acts, so that one missed
+    /// message is not fatal.
     pub fn interval(&self) -> Option<Duration> {
-        self.socket.as_ref().and(self.watchdog).map(|limit| limit / 2)
+        self.socket.as_ref().and(self.watchdog).map(|limit| limit / 3)
     }
 
     /// The daemon listens.
@@ -58,24 +60,23 @@ impl Notify {
     }
 
     fn send(&self, message: &str) {
-        if let Some(socket) = &self.socket
-            && let Err(error) = socket.send(message.as_bytes())
+        if let Some((socket, address)) = &self.socket
+            && let Err(error) = socket.send_to_addr(message.as_bytes(), address)
         {
             log::warn!("the service manager cannot be told {:?}: {error}", message.trim_end());
         }
     }
 }
 
-fn connect(name: &[u8]) -> io::Result<UnixDatagram> {
+fn open(name: &[u8]) -> io::Result<(UnixDatagram, SocketAddr)> {
     let address = match name.strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(name))?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.connect_addr(&address)?;
     // A service manager that does not read must not stop the daemon.
     socket.set_nonblocking(true)?;
-    Ok(socket)
+    Ok((socket, address))
 }
 
 fn one_line(text: &str) -> String {
@@ -127,10 +128,10 @@ mod tests {
             pairs.extend(pid.map(|pid| ("WATCHDOG_PID", pid.to_string())));
             Notify::from_environment(environment(pairs)).interval()
         };
-        let half = Some(Duration::from_secs(5));
-        assert_eq!(interval(None, "10000000"), half);
-        assert_eq!(interval(Some(std::process::id()), "10000000"), half);
-        assert_eq!(interval(Some(1), "10000000"), None);
+        let third = Some(Duration::from_secs(5));
+        assert_eq!(interval(None, "15000000"), third);
+        assert_eq!(interval(Some(std::process::id()), "15000000"), third);
+        assert_eq!(interval(Some(1), "15000000"), None);
         assert_eq!(interval(None, "0"), None);
         assert_eq!(interval(None, "soon"), None);
     }
@@ -141,5 +142,18 @@ mod tests {
         notify.ready("");
         assert_eq!(notify.interval(), None);
         Notify::from_environment(environment(vec![("NOTIFY_SOCKET", "/nonexistent/socket".to_owned())])).alive();
+    }
+
+    #[test]
+    fn a_socket_that_is_bound_anew_still_gets_messages() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("notify");
+        let first = UnixDatagram::bind(&path).unwrap();
+        let notify = Notify::from_environment(environment(vec![("NOTIFY_SOCKET", path.display().to_string())]));
+        drop(first);
+        std::fs::remove_file(&path).unwrap();
+        let second = UnixDatagram::bind(&path).unwrap();
+        notify.alive();
+        assert_eq!(received(&second), "WATCHDOG=1\n");
     }
 }
