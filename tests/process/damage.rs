@@ -70,6 +70,7 @@ fn a_damaged_log_is_named_cut_off_after_a_yes_and_never_voted_with_again() {
     assert_eq!(shown.code, Some(5));
     let value: serde_json::Value = serde_json::from_str(&shown.stdout).unwrap();
     assert!(value["offset"] == offset && value["repaired"] == false, "{value}");
+    assert!(repair(b"", &["--dry-run"]).stdout.contains("a repair may lose acknowledged changes"));
     repair(b"no\n", &[]).refused(3, &["nothing was changed"]);
     assert_eq!(std::fs::read(&segment).unwrap(), damaged);
     let said = repair(b"yes\n", &[]);

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::exit::{Ended, Exit};
-use super::nodes::tolerance;
 use super::output::{clean, micros, seconds, table, word};
 use super::session::{Session, unexpected};
 use crate::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
@@ -12,7 +11,9 @@ use crate::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusR
 pub fn status(session: &mut Session) -> Ended {
     let Answer::Status(report) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
     if session.out.json {
-        session.out.document(&json!(report))?;
+        let mut document = json!(report);
+        document["tolerates_now"] = json!(tolerates_now(report.voters, report.reachable));
+        session.out.document(&document)?;
     } else {
         session.out.text(&status_text(&report))?;
     }
@@ -33,7 +34,7 @@ fn status_text(report: &StatusReport) -> String {
         Some(leader) => named(leader.to_string(), &report.leader_name),
         None => format!("none for {}", seconds(report.leaderless_ms)),
     };
-    let voters = format!("{} ({} reachable)", tolerance(report.voters as usize), report.reachable);
+    let voters = voters_text(report.voters, report.reachable);
     // Before there is a certificate there are neither of these.
     let known = |id: u128, text: String| if id == 0 { "none yet".to_owned() } else { text };
     let mut rows = vec![
@@ -93,6 +94,21 @@ fn status_text(report: &StatusReport) -> String {
     text
 }
 
+/// How many more voters may fail before the majority is lost. The report's `tolerates` assumes that all are up.
+const fn tolerates_now(voters: u32, reachable: u32) -> u32 {
+    reachable.saturating_sub(voters / 2 + 1)
+}
+
+fn voters_text(voters: u32, reachable: u32) -> String {
+    let s = if voters == 1 { "" } else { "s" };
+    let margin = match tolerates_now(voters, reachable) {
+        _ if reachable <= voters / 2 => "no majority".to_owned(),
+        more if reachable < voters => format!("tolerates {more} more"),
+        failures => format!("tolerates {failures}"),
+    };
+    format!("{voters} voter{s}, {margin} ({reachable} reachable)")
+}
+
 /// A worker has no log to speak of.
 fn worker_text(report: &StatusReport, node: &str) -> String {
     let manager = match &report.manager {
@@ -121,4 +137,22 @@ fn worker_text(report: &StatusReport, node: &str) -> String {
 fn certificate_text(certificate: &CertificateReport) -> String {
     let CertificateReport { role, expires_at, renews_at, .. } = certificate;
     format!("{} certificate until {expires_at}, renewed about {renews_at}", role.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voters_that_are_down_count_against_the_failures_that_are_tolerated() {
+        for (voters, reachable, expected) in [
+            (1, 1, "1 voter, tolerates 0 (1 reachable)"),
+            (3, 3, "3 voters, tolerates 1 (3 reachable)"),
+            (3, 2, "3 voters, tolerates 0 more (2 reachable)"),
+            (5, 4, "5 voters, tolerates 1 more (4 reachable)"),
+            (4, 2, "4 voters, no majority (2 reachable)"),
+        ] {
+            assert_eq!(voters_text(voters, reachable), expected);
+        }
+    }
 }

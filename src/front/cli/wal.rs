@@ -75,7 +75,12 @@ fn mend(out: &mut Output, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArg
     let plan = repair.what().clone();
     let shown = shown(&plan);
     if dry_run {
-        report(out, plan_row(&plan, false), &format!("{shown}\nnothing was changed"))?;
+        let verdict = if plan.covered {
+            "a repair would lose nothing, and this manager would stay a member"
+        } else {
+            "a repair may lose acknowledged changes, and this manager could not rejoin its swarm with this directory"
+        };
+        report(out, plan_row(&plan, false), &format!("{shown}\n{verdict}\nnothing was changed"))?;
         return Ok(Exit::Damaged);
     }
     let question = if plan.covered {
