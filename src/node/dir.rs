@@ -153,6 +153,9 @@ impl NodeFile {
 /// The shim makes its folder before the daemon starts, where it has a unit of its own.
 const HARMLESS: [&str; 7] =
     ["shim", "lost+found", "LOCK", "skep.sock", ".node.json.new", "stopped.json", ".stopped.json.new"];
+/// What version control, packages, file managers and storage systems put into a directory that is otherwise empty.
+const PLACEHOLDERS: [&str; 8] =
+    [".keep", ".gitkeep", ".gitignore", ".placeholder", ".DS_Store", ".snapshot", ".snapshots", ".zfs"];
 /// After a file could not be read or written.
 const MEND: &str =
     "look at the disk (`df`, `dmesg`) and at who may read and write there, and give the same command again";
@@ -281,7 +284,7 @@ impl DataDir {
             let why = format!("it holds {name} but no node.json: somebody removed a part of it");
             return Err(StartError::new(StartFailure::Damaged, what, why, LOST));
         }
-        match names.iter().find(|name| !HARMLESS.contains(&name.as_str())) {
+        match names.iter().find(|name| !is_harmless(&self.path, name)) {
             Some(name) => {
                 let why = format!("it holds {name}, which is not skep's");
                 Err(StartError::refused(what, why, "choose an empty directory with --data-dir"))
@@ -516,9 +519,11 @@ fn start(path: &Path) -> Option<Start> {
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Whether an empty directory may hold a file of this name.
-pub(super) fn is_harmless(name: &str) -> bool {
-    HARMLESS.contains(&name)
+/// Whether `dir` counts as empty although it holds `name`. Dot files with contents do not: they may mean a home directory.
+pub(super) fn is_harmless(dir: &Path, name: &str) -> bool {
+    let is_empty_file =
+        || std::fs::symlink_metadata(dir.join(name)).is_ok_and(|file| file.is_file() && file.len() == 0);
+    HARMLESS.contains(&name) || PLACEHOLDERS.contains(&name) || name.starts_with('.') && is_empty_file()
 }
 
 fn cannot_use(path: &Path) -> String {
@@ -619,6 +624,21 @@ mod tests {
             for fault in FAULTS {
                 check(Some((at, fault)));
             }
+        }
+    }
+
+    #[test]
+    fn placeholders_do_not_make_a_directory_foreign_but_a_home_directory_is() {
+        for (name, contents, is_usable) in
+            [(".gitignore", "*", true), (".keep_skep-0", "", true), (".bashrc", "x", false), ("notes", "", false)]
+        {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            std::fs::write(dir.path().join(name), contents).expect("it is writable");
+            assert_eq!(
+                DataDir::open(dir.path()).and_then(|dir| dir.refuse_foreign("test")).is_ok(),
+                is_usable,
+                "{name}"
+            );
         }
     }
 }

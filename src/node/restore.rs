@@ -58,7 +58,7 @@ pub fn check(path: &Path, state: &State) -> Result<(), StartError> {
     if dir::phase(path) == Some(Phase::Restoring) {
         return Ok(());
     }
-    match names.iter().find(|name| !dir::is_harmless(name)) {
+    match names.iter().find(|name| !dir::is_harmless(path, name)) {
         Some(name) => Err(taken(path, &format!("it is not empty: it holds {name}"))),
         None => Ok(()),
     }
