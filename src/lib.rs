@@ -94,6 +94,7 @@
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/cli` | what a person types and reads |
+//! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
 #[path = "worker/agent/mod.rs"]
 pub mod agent;
@@ -140,6 +141,8 @@ mod scheduler;
 mod settings;
 #[path = "worker/shim/mod.rs"]
 pub mod shim;
+#[cfg(test)]
+mod simulation;
 #[path = "consensus/store/mod.rs"]
 pub mod store;
 #[path = "base/sys/mod.rs"]

@@ -41,7 +41,7 @@ impl<'p, 'a> Plan<'p, 'a> {
             SlotKey::Number(number) => (number, None),
             SlotKey::Node(node) => (0, Some(node)),
         };
-        record.sequence = slot.entries.last().map_or(0, |last| last.record.sequence + 1);
+        record.sequence = slot.next_sequence();
         record.is_global_job = node_id.is_some() && service.spec.mode.is_job();
         let must_wait = must_wait || record.delay_ms > 0 || self.has_stopping_task(slot);
         let endpoint = service.spec.endpoint.clone().map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }));

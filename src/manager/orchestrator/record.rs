@@ -11,7 +11,7 @@ use crate::types::workload::GLOBAL_JOB_LABEL;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// How many tasks the slot had before this one.
+    /// Orders the tasks of a slot.
     pub sequence: u64,
     pub restarts: Restarts,
     /// The task starts no earlier than this after its creation.

@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
-use super::{global, restart};
+use super::{global, restart, update};
 use crate::scheduler::NEEDS_STOP_FIRST;
 use crate::types::object::{Task, TaskState};
 use crate::types::{Kind, Object};
@@ -27,7 +27,7 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
     let is_taken = match (newer, older) {
         (None, _) => refill(plan, slot),
         (Some(newer), Some(older)) => hand_over(plan, older, newer) || plan.start_if_due(slot, newer),
-        (Some(only), None) => plan.start_if_due(slot, only) || retry_start_first(plan, slot, only),
+        (Some(only), None) => plan.start_if_due(slot, only) || after_failed_attempt(plan, slot, only),
     };
     match newer {
         _ if is_taken => Step::Taken,
@@ -98,13 +98,20 @@ fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> b
     true
 }
 
-/// After a failed start-first update that goes on, tries the new spec again while the old task serves.
-fn retry_start_first(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, serving: &Entry<'_>) -> bool {
+/// A start-first replacement has ended while the old task serves. An update that goes on tries the new spec again. Otherwise
+/// the old task becomes the slot's newest, so that its own spec and restart count apply when it ends.
+fn after_failed_attempt(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, serving: &Entry<'_>) -> bool {
     let view = plan.view;
-    let failed = slot.newest().filter(|newest| newest.task.id != serving.task.id && view.has_failed_update(newest));
-    let record =
-        failed.filter(|_| !view.is_paused() && view.is_open(slot)).and_then(|it| restart::successor(view, it).ok());
-    record.map(|record| plan.create(slot, None, record, false)).is_some()
+    let Some(attempt) = slot.newest().filter(|newest| newest.task.id != serving.task.id) else { return false };
+    if view.has_failed_update(attempt) && !view.is_paused() {
+        let record = restart::successor(view, attempt).ok().filter(|_| view.is_open(slot));
+        return record.map(|record| plan.create(slot, None, record, false)).is_some();
+    }
+    let is_given_up = update::replacement_due(view, slot).is_none();
+    if is_given_up {
+        plan.set_record(serving.task, &Record { sequence: slot.next_sequence(), ..serving.record.clone() });
+    }
+    is_given_up
 }
 
 /// Ends the monitor period of a new task, or fails the slot if the task has not started in time.

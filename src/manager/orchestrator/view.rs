@@ -238,6 +238,10 @@ impl<'a> Slot<'a> {
         self.entries.iter().rfind(|entry| entry.task.desired_state != TaskState::Remove)
     }
 
+    pub fn next_sequence(&self) -> u64 {
+        self.entries.last().map_or(0, |last| last.record.sequence + 1)
+    }
+
     /// The tasks that are meant to run, oldest first.
     pub fn wanted(&self) -> impl DoubleEndedIterator<Item = &Entry<'a>> {
         self.entries.iter().filter(|entry| entry.task.is_wanted())

@@ -158,7 +158,7 @@ impl Logs {
             let status = &summary.task.status;
             // An orphaned or rejected task has no log that could be reached.
             let has_log = status.state >= TaskState::Starting && status.state <= TaskState::Failed;
-            let never_ran = status.state == TaskState::Shutdown && status.container.is_none();
+            let never_ran = status.state == TaskState::Shutdown && status.applied_by.is_none();
             let node = summary.task.node_id.filter(|_| has_log && !never_ran)?;
             Some((summary.task.id, node, status.state.is_terminal(), summary.name, summary.node_name))
         })?;

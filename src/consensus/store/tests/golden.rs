@@ -53,6 +53,31 @@ fn objects_keep_their_golden_bytes() {
 }
 
 #[test]
+fn a_change_of_tasks_keeps_its_golden_bytes() {
+    use crate::types::object::{GenericResource, TaskState};
+    use crate::types::workload::change::{TaskChange, TaskEdit, TaskOperation};
+    use crate::types::{Change, ChangeId, NodeId, ObjectId, Operation, Revision, Term, Timestamp};
+
+    let task =
+        samples::all().into_iter().find_map(|object| if let Object::Task(task) = object { Some(task) } else { None });
+    let task = task.unwrap();
+    let gpu = GenericResource::Named { kind: "gpu".to_owned(), value: "a".to_owned() };
+    let edits = [
+        TaskEdit::SetStatus(task.status.clone().into()),
+        TaskEdit::SetDesiredState(TaskState::Shutdown),
+        TaskEdit::Assign { node: NodeId(3), generic_resources: vec![gpu] },
+        TaskEdit::SetLabels([("skep.sequence".to_owned(), "1".to_owned())].into()),
+        TaskEdit::Remove,
+    ];
+    let tasks = edits.map(|edit| TaskOperation { task: ObjectId(2), edit }).into();
+    let operations = vec![Operation::Create(Object::Task(task))];
+    let change = Change { id: ChangeId(1), after: Revision(4), time: Timestamp(5), term: Some(Term(6)), operations };
+    let change = TaskChange { change, tasks };
+    check("task-change", &envelope::encode_v2(&change));
+    assert_eq!(envelope::decode_v2(&read("task-change")), Ok(change));
+}
+
+#[test]
 fn every_kind_survives_its_encoding_and_has_a_json_form() {
     for object in samples::all() {
         let bytes = envelope::encode(&object);

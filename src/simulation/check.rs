@@ -1,0 +1,316 @@
+//! The promises of docs/services.md and docs/updates.md as code. A broken one is a panic that names its number.
+//!
+//! They are judged from the store and from what really runs on the nodes, without the orchestrator's own code.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::node::SimNode;
+use super::world::World;
+use crate::control::workload;
+use crate::store::State;
+use crate::types::object::*;
+use crate::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
+use crate::types::{NodeId, Object, ObjectId, Selector};
+
+/// A service, and the number or the node of a slot.
+type SlotId = (Option<ObjectId>, String);
+
+#[derive(Default)]
+pub struct Checker {
+    started: BTreeSet<ObjectId>,
+    /// Services that have ever had the order start-first.
+    may_overlap: BTreeSet<ObjectId>,
+    completed: BTreeSet<(SlotId, u64)>,
+    were_healthy: BTreeSet<ObjectId>,
+    /// Secrets and the nodes that have had a task with them.
+    entitled: BTreeSet<(NodeId, ObjectId)>,
+    /// Nodes that have come back with less than their tasks hold.
+    pub shrunk: BTreeSet<NodeId>,
+}
+
+fn slot(task: &Task) -> SlotId {
+    (task.service_id, task.slot_name())
+}
+
+fn memory(task: &Task) -> i64 {
+    task.spec.resources.iter().flat_map(|resources| &resources.reservations).map(|reserved| reserved.memory_bytes).sum()
+}
+
+impl Checker {
+    /// After every change of the store.
+    pub fn committed(&mut self, before: &State, state: &State) {
+        let mut published = BTreeSet::new();
+        for service in state.services() {
+            if [service.spec.update, service.spec.rollback]
+                .iter()
+                .flatten()
+                .any(|it| it.order == UpdateOrder::StartFirst)
+            {
+                self.may_overlap.insert(service.id);
+            }
+            for port in
+                service.endpoint.iter().flat_map(|it| &it.ports).filter(|it| it.publish_mode == PublishMode::Ingress)
+            {
+                assert!(
+                    published.insert(port.published_port),
+                    "promise 3: port {} is published twice",
+                    port.published_port
+                );
+            }
+        }
+        let mut wanted = BTreeMap::new();
+        for task in state.all_tasks() {
+            if let Some(old) = before.task(task.id) {
+                assert!(
+                    old.status.state <= task.status.state && old.desired_state <= task.desired_state,
+                    "{old:?} to {task:?}"
+                );
+                assert!(old.node_id.is_none() || old.node_id == task.node_id, "{} has changed its node", task.id);
+            }
+            let count = wanted.entry(slot(task)).or_insert(0);
+            *count += usize::from(task.is_wanted());
+            let allowed = 1 + usize::from(task.service_id.is_some_and(|id| self.may_overlap.contains(&id)));
+            assert!(*count <= allowed, "promise 2: slot {} has {count} wanted tasks", task.full_name());
+            self.completed.extend(
+                task.job_iteration.filter(|_| task.status.state == TaskState::Complete).map(|it| (slot(task), it)),
+            );
+            let secrets = task.spec.container().into_iter().flat_map(|container| &container.secrets);
+            self.entitled.extend(secrets.filter_map(|secret| Some((task.node_id?, secret.secret_id))));
+        }
+        for node in state.nodes().filter(|node| !self.shrunk.contains(&node.id)) {
+            let on_node = state.tasks(Selector::Node(node.id.into()));
+            holds_no_more_than_it_has(
+                node,
+                on_node.filter(|it| (TaskState::Assigned..=TaskState::Running).contains(&it.status.state)),
+            );
+        }
+    }
+
+    /// An executor was told to start a task.
+    pub fn started(&mut self, task: &Task, state: &State, nodes: &[SimNode]) {
+        assert!(self.started.insert(task.id), "promise 1: task {} is started a second time", task.full_name());
+        let is_done = task.job_iteration.is_some_and(|iteration| self.completed.contains(&(slot(task), iteration)));
+        assert!(!is_done, "promise 7: {} runs after its slot has completed", task.full_name());
+        let others =
+            nodes.iter().flat_map(SimNode::live).filter(|other| other.task.id != task.id && !other.was_given_up);
+        let others = others.filter(|other| {
+            other.task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.status.state != NodeState::Down)
+        });
+        let overlaps = others.filter(|other| slot(&other.task) == slot(task)).count();
+        let allowed = usize::from(task.service_id.is_some_and(|id| self.may_overlap.contains(&id)));
+        assert!(
+            overlaps <= allowed,
+            "promise 2: {} starts while {overlaps} other tasks of its slot run",
+            task.full_name()
+        );
+    }
+
+    pub fn routed(&mut self, node: &SimNode) {
+        self.were_healthy.extend(node.live().filter(|it| it.status.state == TaskState::Running).map(|it| it.task.id));
+        for backend in node.routes.iter().flat_map(|route| &route.backends) {
+            assert!(
+                self.were_healthy.contains(&backend.task),
+                "promise 8: traffic goes to {}, which was never healthy",
+                backend.task
+            );
+        }
+    }
+
+    pub fn sent(&self, node: NodeId, record: &Assignment) {
+        if let Assignment::File(file) = record {
+            assert!(
+                self.entitled.contains(&(node, file.id)),
+                "promise 9: node {node} gets a secret that is not for its tasks"
+            );
+        }
+    }
+
+    /// Nothing has been written for a while.
+    pub fn settled(&self, now_ms: u64, state: &State, nodes: &[SimNode]) {
+        let connected: Vec<&SimNode> = nodes.iter().filter(|node| node.cut_since_ms.is_none()).collect();
+        for node in &connected {
+            let running = state
+                .tasks(Selector::Node(node.id.into()))
+                .filter(|it| it.status.state == TaskState::Running && it.is_wanted());
+            let really = node.live().filter(|it| it.status.state == TaskState::Running).map(|it| it.task.id);
+            assert!(
+                running.map(|task| task.id).eq(really),
+                "promise 2: node {} runs other tasks than it should",
+                node.id
+            );
+            assert!(
+                node.processes.keys().all(|id| state.task(*id).is_some()),
+                "promise 9: node {} keeps a reaped task",
+                node.id
+            );
+            holds_no_more_than_it_has(state.node(node.id).unwrap(), node.live().map(|process| &process.task));
+            for backend in node.routes.iter().flat_map(|route| &route.backends) {
+                let task =
+                    state.task(backend.task).filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
+                assert!(task.is_some(), "promise 8: node {} still sends traffic to {}", node.id, backend.task);
+            }
+        }
+        let limit = state.cluster().unwrap().spec.task_history_retention_limit.max(1);
+        let mut ended = BTreeMap::new();
+        for task in state.all_tasks() {
+            let count = ended.entry(slot(task)).or_insert(0);
+            *count += i64::from(task.status.state.is_terminal());
+            assert!(*count <= limit, "promise 9: slot {} keeps {count} ended tasks", task.full_name());
+            assert!(
+                task.desired_state < TaskState::Remove || !task.status.state.is_terminal(),
+                "promise 9: {} is kept",
+                task.id
+            );
+            if task.status.state == TaskState::Pending && task.desired_state > TaskState::Ready {
+                let why = workload::read(state, now_ms, &WorkloadRead::ExplainTask(task.id.to_string()));
+                let is_explained = matches!(&why, Ok(WorkloadAnswer::Explanation(why)) if why.reasons.iter().any(|it| it.text != "is being scheduled"));
+                assert!(
+                    is_explained && !task.status.error.is_empty(),
+                    "promise 4: {} waits without a reason: {why:?}",
+                    task.full_name()
+                );
+            }
+        }
+    }
+}
+
+fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Task>) {
+    let (mut reserved, mut ports) = (0, BTreeSet::new());
+    for task in tasks {
+        reserved += memory(task);
+        for port in task.endpoint.iter().flat_map(|it| &it.spec.ports).filter(|it| it.publish_mode == PublishMode::Host)
+        {
+            assert!(
+                ports.insert(port.published_port),
+                "promise 3: host port {} is used twice on {}",
+                port.published_port,
+                node.id
+            );
+        }
+    }
+    assert!(reserved <= node.description.memory_bytes, "promise 3: {reserved} bytes are reserved on {}", node.id);
+}
+
+/// Promises 1 and 5: `trouble` stops and starts no process.
+pub fn replaces_nothing(world: &mut World, promise: u8, trouble: impl FnOnce(&mut World)) {
+    let live = |world: &World| world.nodes.iter().flat_map(SimNode::live).map(|it| it.task.id).collect::<BTreeSet<_>>();
+    let before = live(world);
+    trouble(world);
+    world.settle();
+    assert!(before == live(world), "promise {promise}: a task was stopped or started");
+}
+
+/// Promise 6, once the deadlines of all updates have passed.
+pub fn updates_have_ended(state: &State) {
+    for (service, status) in state.services().filter_map(|service| Some((service, service.update_status.as_ref()?))) {
+        let has_ended = !matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted);
+        assert!(
+            has_ended && !status.message.is_empty(),
+            "promise 6: the update of {} is {status:?}",
+            service.spec.annotations.name
+        );
+    }
+}
+
+/// Each checker, with a world in which its rule is broken from outside.
+mod broken {
+    use super::super::spec::{GIB, Program, Spec};
+    use super::*;
+    use crate::types::Operation;
+    use crate::types::workload::wire::AssignedFile;
+
+    fn running(spec: &Spec) -> (World, Task) {
+        let mut world = World::new(1, 1);
+        world.create(spec);
+        world.settle();
+        let task = world.tasks("a").remove(0);
+        (world, task)
+    }
+
+    fn forge(world: &mut World, task: Task) {
+        world.commit(vec![Operation::Create(Object::from(Task { id: ObjectId(world.now_ms.into()), ..task }))]);
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 1: a task was stopped")]
+    fn a_restart_of_the_daemon_that_loses_its_tasks() {
+        replaces_nothing(&mut running(&Spec::replicated("a", 1)).0, 1, |world| world.reboot(1));
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 2: slot")]
+    fn a_second_wanted_task_in_a_slot() {
+        let (mut world, task) = running(&Spec::replicated("a", 1));
+        forge(&mut world, task);
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 2: a.1")]
+    fn a_successor_that_starts_while_the_old_task_runs() {
+        let (mut world, task) = running(&Spec::replicated("a", 1));
+        world.checker.started(&Task { id: ObjectId(1), ..task }, &world.state(), &world.nodes);
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 3: 6442450944 bytes")]
+    fn an_assignment_beyond_the_memory_of_a_node() {
+        let (mut world, task) = running(&Spec::replicated("a", 1).memory(3 * GIB));
+        forge(&mut world, Task { slot: 2, ..task });
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 4")]
+    fn a_task_that_the_scheduler_has_overlooked() {
+        let (mut world, task) = running(&Spec::replicated("a", 1));
+        let status =
+            TaskStatus { state: TaskState::Pending, error: "no suitable node".to_owned(), ..TaskStatus::default() };
+        forge(&mut world, Task { slot: 2, node_id: None, status, ..task });
+        world.checker.settled(world.now_ms, &world.state(), &world.nodes);
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 5")]
+    fn an_update_that_replaces_a_task() {
+        let spec = Spec::replicated("a", 1);
+        replaces_nothing(&mut running(&spec).0, 5, |world| world.update(&spec.clone().env("A=1")));
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 6")]
+    fn an_update_without_a_deadline_whose_task_hangs() {
+        let spec = Spec::replicated("a", 1).label("skep.update.deadline", "never");
+        let (mut world, _) = running(&spec);
+        world.update(&spec.runs(Program::Hang));
+        world.run(700_000);
+        updates_have_ended(&world.state());
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 7")]
+    fn a_completed_slot_whose_task_is_deleted() {
+        let (mut world, task) = running(&Spec::job("a", 1, 1));
+        world.commit(vec![Operation::Remove { kind: crate::types::Kind::Task, id: task.id, version: None }]);
+        world.settle();
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 8")]
+    fn a_route_to_a_task_that_was_never_healthy() {
+        let (mut world, _) = running(&Spec::replicated("a", 1).publish(PublishMode::Ingress, 80));
+        world.node(1).routes[0].backends[0].task = ObjectId(1);
+        world.run(1);
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 9: the swarm does not settle")]
+    fn a_swarm_that_keeps_writing() {
+        running(&Spec::replicated("a", 1).runs(Program::Missing));
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 9: node")]
+    fn a_secret_for_another_node() {
+        let file = AssignedFile { id: ObjectId(1), data: Sensitive::default(), is_template: false };
+        Checker::default().sent(NodeId(1), &Assignment::File(file));
+    }
+}

@@ -1,0 +1,191 @@
+//! Random runs: people write while everything fails, and then the swarm must settle where its specs say.
+
+use std::collections::BTreeMap;
+
+use super::check::{replaces_nothing, updates_have_ended};
+use super::spec::{GIB, Program, SERVE, Spec};
+use super::world::{DOWN_AFTER_MS, World};
+use crate::types::object::*;
+use crate::types::workload::Convergence;
+use crate::types::workload::wire::WorkloadWrite;
+
+const NODES: u64 = 4;
+
+fn pick<T: Copy>(world: &mut World, choices: &[T]) -> T {
+    choices[world.random.below(choices.len() as u64) as usize]
+}
+
+/// The name decides the mode, which cannot change.
+fn random_spec(world: &mut World, name: &str) -> Spec {
+    let count = world.random.below(6);
+    let order = if name == "strict" {
+        UpdateOrder::StopFirst
+    } else {
+        pick(world, &[UpdateOrder::StopFirst, UpdateOrder::StartFirst])
+    };
+    let action = pick(world, &[FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback]);
+    let (parallelism, crash) = (world.random.below(3), Program::Exit { after_ms: 500, code: 1 });
+    let good = [SERVE, Program::Serve { stop_ms: 3000 }, Program::Healthy { after_ms: 700 }];
+    let bad = [crash, Program::Missing, Program::Unhealthy { after_ms: 700 }, Program::Hang];
+    let program = if world.random.below(4) == 0 { pick(world, &bad) } else { pick(world, &good) };
+    let of_job =
+        pick(world, &[Program::Exit { after_ms: 2000, code: 0 }, Program::Exit { after_ms: 10, code: 0 }, crash]);
+    let mut spec = match name {
+        "global" => Spec::new(name, ServiceMode::Global).runs(program).updates(order, parallelism, action),
+        "job" => Spec::job(name, count, parallelism).runs(of_job),
+        "global-job" => Spec::new(name, ServiceMode::GlobalJob).runs(of_job),
+        _ => Spec::replicated(name, count).runs(program).updates(order, parallelism, action),
+    };
+    let condition = pick(
+        world,
+        &[RestartCondition::Any, RestartCondition::Any, RestartCondition::OnFailure, RestartCondition::None],
+    );
+    spec = spec.restart(condition, pick(world, &[0, 1000]), 3).label("skep.update.deadline", "10s");
+    for _ in 0..2 {
+        spec = match world.random.below(10) {
+            0 => spec.memory(pick(world, &[GIB, 3 * GIB])),
+            1 => spec.constraint("node.labels.disk==ssd"),
+            2 => spec.placement(|placement| placement.max_replicas = 1),
+            3 if spec.0.endpoint.is_none() => spec.publish(PublishMode::Host, 80),
+            4 => spec.publish(PublishMode::Ingress, 0),
+            5 => spec.secret("key"),
+            6 => spec.label("skep.disconnect.wait", "10s"),
+            _ => spec,
+        };
+    }
+    spec
+}
+
+/// A refusal, such as of a service that is not there, changes nothing.
+fn random_write(world: &mut World, specs: &mut BTreeMap<&'static str, Spec>) {
+    let name = pick(world, &["web", "web", "strict", "strict", "global", "job", "global-job"]);
+    let (service, spec) = (name.to_owned(), random_spec(world, name));
+    let write = match world.random.below(10) {
+        _ if !specs.contains_key(name) => WorkloadWrite::CreateService(spec.0.clone().into()),
+        0 => WorkloadWrite::RemoveService { service, if_version: None },
+        1 => WorkloadWrite::RollbackService { service },
+        2 | 3 => WorkloadWrite::ScaleService { service, replicas: world.random.below(8) },
+        4 => return drop(world.rebalance(name)),
+        _ => WorkloadWrite::UpdateService { service, spec: spec.0.clone().into(), if_version: None },
+    };
+    let removes = matches!(write, WorkloadWrite::RemoveService { .. });
+    if world.try_write(write).is_ok() {
+        if removes {
+            specs.remove(name)
+        } else {
+            specs.insert(name, spec)
+        };
+    }
+}
+
+fn random_fault(world: &mut World) {
+    let number = 1 + world.random.below(NODES) as usize;
+    let availability =
+        pick(world, &[Availability::Active, Availability::Active, Availability::Pause, Availability::Drain]);
+    let (outage_ms, disk) = (pick(world, &[0, 50, 5000]), pick(world, &["ssd", "hdd"]));
+    match world.random.below(12) {
+        0 | 1 => world.change_leader(outage_ms),
+        2 => world.cut(number),
+        3 | 4 => world.reconnect(number),
+        5 => world.restart_daemon(number),
+        // A task that never reported its start cannot be told from one that never started.
+        6 if world.nodes[number - 1].processes.keys().all(|id| has_reported(world, *id)) => world.reboot(number),
+        7 => world.change_node(number, |node| node.spec.availability = availability),
+        8 => world.change_node(number, |node| drop(node.spec.annotations.labels.insert("disk".into(), disk.into()))),
+        9 => {
+            let victim = world.node(number).live().next().map(|process| process.task.id);
+            victim.into_iter().for_each(|task| world.node(number).kill(task));
+        }
+        10 => world.run(DOWN_AFTER_MS + 1000),
+        _ => {}
+    }
+}
+
+fn has_reported(world: &World, task: crate::types::ObjectId) -> bool {
+    world.state().task(task).is_none_or(|task| task.status.state >= TaskState::Starting)
+}
+
+/// Troubles that are over before a node is declared down.
+fn passing_troubles(world: &mut World) {
+    for _ in 0..5 {
+        let number = 1 + world.random.below(NODES) as usize;
+        world.cut(number);
+        world.run(DOWN_AFTER_MS / 2);
+        world.change_leader(2 * DOWN_AFTER_MS);
+        world.restart_daemon(1 + number % NODES as usize);
+        world.run(2 * DOWN_AFTER_MS + 5000);
+        world.reconnect(number);
+        world.run(100);
+    }
+}
+
+fn explore(seed: u64) {
+    let mut world = World::new(seed, NODES.into());
+    let history = WorkloadWrite::UpdateCluster {
+        heartbeat_period_ms: None,
+        task_history_limit: Some(pick(&mut world, &[0, 2, 5])),
+        if_version: None,
+    };
+    world.try_write(history).unwrap();
+    world.create_secret("key");
+    world.trouble = pick(&mut world, &[0, 5, 20]);
+    let mut specs = BTreeMap::new();
+    for _ in 0..60 {
+        if world.random.below(2) == 0 {
+            random_write(&mut world, &mut specs)
+        } else {
+            random_fault(&mut world)
+        }
+        let pause_ms = pick(&mut world, &[0, 3, 10, 30, 300, 3000]);
+        world.run(pause_ms);
+    }
+    if seed % 4 == 0 {
+        world.remove_node(NODES as usize);
+    }
+    (1..=NODES as usize).for_each(|number| world.reconnect(number));
+    world.trouble = 0;
+    world.settle();
+    updates_have_ended(&world.state());
+    replaces_nothing(&mut world, 1, passing_troubles);
+
+    // Whatever has happened, a good spec on good nodes converges.
+    (1..=NODES as usize)
+        .for_each(|number| world.change_node(number, |node| node.spec.availability = Availability::Active));
+    let good = |(name, spec): (&&str, &Spec)| {
+        Spec::new(name, spec.0.mode).runs(if spec.0.mode.is_job() {
+            Program::Exit { after_ms: 1, code: 0 }
+        } else {
+            SERVE
+        })
+    };
+    let state = world.state();
+    let current = specs
+        .keys()
+        .map(|name| (name, Spec(state.services().find(|it| it.spec.annotations.name == *name).unwrap().spec.clone())));
+    let healed: Vec<Spec> = current.map(|(name, spec)| good((name, &spec)).env("A=1").env("B=2")).collect();
+    healed.iter().for_each(|spec| world.update(spec));
+    world.settle();
+    for spec in &healed {
+        let summary = world.summary(&spec.0.annotations.name);
+        assert_eq!(
+            (&summary.tasks, &summary.update),
+            (&Convergence::Converged, &Convergence::Converged),
+            "{summary:?}"
+        );
+        assert_eq!(
+            if spec.0.mode.is_job() { summary.completed } else { summary.up_to_date },
+            summary.desired,
+            "{summary:?}"
+        );
+    }
+    let reordered = |spec: &Spec| spec.clone().container(|container| container.env.reverse()).label("team", "a");
+    replaces_nothing(&mut world, 5, |world| healed.iter().for_each(|spec| world.update(&reordered(spec))));
+}
+
+#[test]
+fn random_runs_keep_every_promise() {
+    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
+    let seeds = number("SKEP_SIM_SEED").map_or(0..number("SKEP_SIM_SEEDS").unwrap_or(100), |seed| seed..seed + 1);
+    let failed: Vec<u64> = seeds.filter(|seed| std::panic::catch_unwind(|| explore(*seed)).is_err()).take(5).collect();
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}; run one with SKEP_SIM_SEED");
+}

@@ -1,0 +1,154 @@
+//! A simulated node: the real task manager over an executor that pretends.
+
+use std::collections::BTreeMap;
+
+use super::spec::Program;
+use crate::codec::envelope;
+use crate::executor::Reports;
+use crate::tasks::{Effect, Machine};
+use crate::template::NodeFields;
+use crate::types::object::{PortConfig, Task, TaskState, TaskStatus};
+use crate::types::workload::wire::Assignment;
+use crate::types::workload::{PROCESS_EXECUTOR, Route};
+use crate::types::{NodeId, ObjectId, Timestamp};
+
+pub struct SimNode {
+    pub id: NodeId,
+    pub machine: Machine,
+    /// They outlive the daemon, as under a shim.
+    pub processes: BTreeMap<ObjectId, Process>,
+    pub routes: Vec<Route>,
+    /// Its stream of assignments, and the beginning of a record.
+    pub stream: Option<(u64, Vec<u8>)>,
+    /// Its stream has something to send.
+    pub is_woken: bool,
+    /// It cannot reach a manager, since this time.
+    pub cut_since_ms: Option<u64>,
+}
+
+pub struct Process {
+    pub task: Task,
+    pub status: TaskStatus,
+    /// Its next state, and when.
+    next: Option<(u64, TaskState)>,
+    is_removed: bool,
+    /// The swarm gave its node up while it ran.
+    pub was_given_up: bool,
+}
+
+impl SimNode {
+    pub fn new(id: NodeId) -> Self {
+        let mut node = Self {
+            id,
+            machine: machine(id),
+            processes: BTreeMap::new(),
+            routes: Vec::new(),
+            stream: None,
+            is_woken: false,
+            cut_since_ms: None,
+        };
+        node.restart_daemon();
+        node
+    }
+
+    pub fn restart_daemon(&mut self) {
+        self.machine = machine(self.id);
+        let statuses = self.processes.iter().map(|(id, process)| (*id, process.status.clone())).collect();
+        self.machine.reports(0, Reports { readiness: Some(Ok(())), statuses, port_errors: None });
+    }
+
+    pub fn live(&self) -> impl Iterator<Item = &Process> {
+        self.processes.values().filter(|process| !process.status.state.is_terminal())
+    }
+
+    /// Ends a process from outside.
+    pub fn kill(&mut self, task: ObjectId) {
+        self.processes.get_mut(&task).unwrap().next = Some((0, TaskState::Failed));
+    }
+
+    /// Takes bytes of its stream. Returns the whole records.
+    pub fn receive(&mut self, bytes: &[u8]) -> Vec<Assignment> {
+        let (_, buffer) = self.stream.as_mut().unwrap();
+        buffer.extend_from_slice(bytes);
+        let mut records = Vec::new();
+        while let Some(end) = buffer
+            .first_chunk()
+            .map(|length| 4 + u32::from_le_bytes(*length) as usize)
+            .filter(|end| *end <= buffer.len())
+        {
+            records.push(envelope::decode_v2(&buffer[4..end]).unwrap());
+            buffer.drain(..end);
+        }
+        records
+    }
+
+    /// Lets time pass, and carries out what the task manager asks. Returns the tasks that it started.
+    pub fn run(&mut self, now_ms: u64) -> Vec<Task> {
+        let mut statuses = BTreeMap::new();
+        for (id, process) in &mut self.processes {
+            if let Some((_, state)) = process.next.take_if(|(at_ms, _)| *at_ms <= now_ms) {
+                process.enter(now_ms, state);
+                statuses.insert(*id, process.status.clone());
+            }
+        }
+        self.processes.retain(|_, process| !(process.is_removed && process.status.state.is_terminal()));
+        self.machine.reports(0, Reports { statuses, ..Reports::default() });
+        let mut started = Vec::new();
+        for effect in self.machine.decide(now_ms) {
+            match effect {
+                Effect::Start(_, launch) => {
+                    started.push(launch.task.clone());
+                    self.processes.insert(launch.task.id, Process::start(now_ms, launch.task));
+                }
+                Effect::Stop(_, id) => self.processes.get_mut(&id).unwrap().stop(now_ms),
+                Effect::Remove(_, id) => self.processes.get_mut(&id).into_iter().for_each(|process| {
+                    process.is_removed = true;
+                    process.stop(now_ms);
+                }),
+                Effect::Publish(routes) => self.routes = routes,
+            }
+        }
+        started
+    }
+
+    pub fn next_deadline(&self) -> Option<u64> {
+        self.processes.values().filter_map(|process| process.next).map(|(at_ms, _)| at_ms).min()
+    }
+}
+
+impl Process {
+    fn start(now_ms: u64, task: Task) -> Self {
+        let first = match Program::of(&task) {
+            Program::Serve { .. } | Program::Exit { .. } => TaskState::Running,
+            Program::Missing => TaskState::Rejected,
+            Program::Healthy { .. } | Program::Unhealthy { .. } | Program::Hang => TaskState::Starting,
+        };
+        let status = TaskStatus { state: TaskState::Accepted, ..TaskStatus::default() };
+        Self { task, status, next: Some((now_ms, first)), is_removed: false, was_given_up: false }
+    }
+
+    fn enter(&mut self, now_ms: u64, state: TaskState) {
+        let ports = self.task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
+        let ports = ports.map(|port| PortConfig { published_port: 20_000, ..port.clone() }).collect();
+        let error = if state >= TaskState::Failed { "it is broken" } else { "" }.to_owned();
+        self.status = TaskStatus { timestamp: Timestamp(now_ms), state, error, ports, ..TaskStatus::default() };
+        self.next = match (state, Program::of(&self.task)) {
+            (TaskState::Running, Program::Exit { after_ms, code: 0 }) => Some((now_ms + after_ms, TaskState::Complete)),
+            (TaskState::Running, Program::Exit { after_ms, .. }) => Some((now_ms + after_ms, TaskState::Failed)),
+            (TaskState::Starting, Program::Healthy { after_ms }) => Some((now_ms + after_ms, TaskState::Running)),
+            (TaskState::Starting, Program::Unhealthy { after_ms }) => Some((now_ms + after_ms, TaskState::Failed)),
+            _ => None,
+        };
+    }
+
+    fn stop(&mut self, now_ms: u64) {
+        let stop_ms = if let Program::Serve { stop_ms } = Program::of(&self.task) { stop_ms } else { 0 };
+        if !self.status.state.is_terminal() && !matches!(self.next, Some((_, TaskState::Shutdown))) {
+            self.next = Some((now_ms + stop_ms, TaskState::Shutdown));
+        }
+    }
+}
+
+fn machine(id: NodeId) -> Machine {
+    Machine::new(NodeFields { id, ..NodeFields::default() }, vec![PROCESS_EXECUTOR.to_owned()])
+}

@@ -1,0 +1,86 @@
+use super::*;
+
+#[test]
+fn each_slot_runs_once_within_the_concurrency_whatever_happens_to_leaders() {
+    let mut world = World::new(1, 3);
+    world.trouble = 10;
+    world.create(&Spec::job("a", 20, 4));
+    let mut most = 0;
+    world.settle_watching(|world| {
+        most = world.serving("a").len().max(most);
+        if world.summary("a").completed < 20 && world.random.below(60) == 0 {
+            world.change_leader(50);
+        }
+    });
+    let summary = world.summary("a");
+    assert_eq!((summary.tasks, summary.completed, world.tasks("a").len(), most), (Convergence::Converged, 20, 20, 4));
+}
+
+#[test]
+fn finished_tasks_hold_no_reservation() {
+    let mut world = settled(1, &Spec::job("j", 8, 1).memory(GIB));
+    world.create(&Spec::replicated("a", 1).memory(4 * GIB));
+    world.settle();
+    replaces_nothing(&mut world, 3, |world| label(world, 1, "touch", "1"));
+    assert_eq!((world.summary("j").completed, world.serving("a").len()), (8, 1));
+}
+
+#[test]
+fn a_job_that_cannot_finish_ends_as_failed() {
+    for (mode, condition, tasks) in [
+        (ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 2 }, RestartCondition::None, 2),
+        (ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 2 }, RestartCondition::Any, 6),
+        (ServiceMode::GlobalJob, RestartCondition::OnFailure, 6),
+    ] {
+        let world = settled(2, &Spec::new("a", mode).runs(CRASH).restart(condition, 100, 2));
+        assert!(failure(world.summary("a").tasks).contains("failed: it is broken"));
+        assert_eq!(world.tasks("a").len(), tasks, "{mode:?} {condition:?}");
+    }
+}
+
+#[test]
+fn a_task_that_is_stopped_from_outside_has_not_finished() {
+    let mut world = World::new(1, 2);
+    world.create(&Spec::job("a", 2, 2).runs(Program::Exit { after_ms: 10_000, code: 0 }));
+    world.run(1000);
+    set_availability(&mut world, 1, Availability::Drain);
+    world.run(9500);
+    assert_eq!(world.summary("a").completed, 1);
+    world.settle();
+    assert_eq!((world.summary("a").completed, world.tasks("a").len()), (2, 3));
+}
+
+#[test]
+fn a_job_runs_again_only_when_its_tasks_change_and_a_global_job_on_each_new_node() {
+    let spec = Spec::new("a", ServiceMode::GlobalJob).runs(Program::Exit { after_ms: 100, code: 0 });
+    let mut world = settled(2, &spec);
+    world.update(&spec.clone().label("team", "a"));
+    world.add_node();
+    world.settle();
+    assert_eq!((world.summary("a").completed, world.tasks("a").len()), (3, 3));
+    world.update(&spec.with(|it| it.task.force_update += 1));
+    assert_eq!(world.summary("a").completed, 0);
+    world.settle();
+    assert_eq!((world.summary("a").completed, world.tasks("a").len()), (3, 6));
+}
+
+#[test]
+fn a_schedule_runs_a_job_once_for_each_time_and_once_for_all_that_it_missed() {
+    let runs = |world: &World| world.summary("a").service.job_status.unwrap().iteration + 1;
+    let spec = Spec::job("a", 1, 1).label("skep.schedule", "* * * * *");
+    // The clock of a world begins at a full minute.
+    let mut world = World::new(1, 2);
+    world.create(&spec);
+    world.run_watching(330_000, |world| {
+        if world.random.below(30) == 0 {
+            world.change_leader(100);
+        }
+    });
+    assert_eq!(runs(&world), 6);
+    world.change_leader(600_000);
+    world.run(610_000);
+    assert_eq!(runs(&world), 7);
+    world.update(&spec.runs(Program::Exit { after_ms: 200_000, code: 0 }));
+    world.run_watching(390_000, |world| assert!(world.serving("a").len() <= 1));
+    assert_eq!(runs(&world), 9);
+}

@@ -1,0 +1,39 @@
+//! What users rely on, one story a test. The checkers run throughout each of them.
+
+use super::check::{replaces_nothing, updates_have_ended};
+use super::spec::{GIB, Program, SERVE, Spec};
+use super::world::{DOWN_AFTER_MS, World};
+use crate::types::object::*;
+use crate::types::workload::Convergence;
+use crate::types::workload::wire::WorkloadWrite;
+
+mod control;
+mod jobs;
+mod nodes;
+mod placement;
+mod restarts;
+mod updates;
+
+const CRASH: Program = Program::Exit { after_ms: 100, code: 1 };
+
+/// A swarm in which the service has settled.
+fn settled(nodes: u128, spec: &Spec) -> World {
+    let mut world = World::new(1, nodes);
+    world.create(spec);
+    world.settle();
+    world
+}
+
+fn label(world: &mut World, node: usize, key: &str, value: &str) {
+    world.change_node(node, |node| drop(node.spec.annotations.labels.insert(key.to_owned(), value.to_owned())));
+}
+
+fn set_availability(world: &mut World, node: usize, availability: Availability) {
+    world.change_node(node, |node| node.spec.availability = availability);
+}
+
+#[track_caller]
+fn failure(convergence: Convergence) -> String {
+    let Convergence::Failed { reason, task: Some(_) } = convergence else { panic!("{convergence:?}") };
+    reason
+}

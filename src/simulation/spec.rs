@@ -1,0 +1,125 @@
+//! Specs for tests.
+
+use crate::types::object::*;
+
+/// What a pretended process does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Program {
+    /// Runs until it is stopped, and then takes `stop_ms`.
+    Serve {
+        stop_ms: u64,
+    },
+    Exit {
+        after_ms: u64,
+        code: i32,
+    },
+    /// Cannot be started.
+    Missing,
+    /// Passes its health check after this time.
+    Healthy {
+        after_ms: u64,
+    },
+    /// Fails its health check after this time.
+    Unhealthy {
+        after_ms: u64,
+    },
+    /// Never ends its start period.
+    Hang,
+}
+
+pub const SERVE: Program = Program::Serve { stop_ms: 20 };
+pub const GIB: i64 = 1 << 30;
+
+impl Program {
+    pub fn of(task: &Task) -> Self {
+        serde_json::from_str(&task.spec.container().unwrap().args[0]).unwrap()
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Spec(pub ServiceSpec);
+
+impl Spec {
+    pub fn new(name: &str, mode: ServiceMode) -> Self {
+        let annotations = Annotations { name: name.to_owned(), ..Annotations::default() };
+        Self(ServiceSpec { annotations, mode, ..ServiceSpec::default() }).runs(SERVE)
+    }
+
+    pub fn replicated(name: &str, replicas: u64) -> Self {
+        Self::new(name, ServiceMode::Replicated { replicas })
+    }
+
+    pub fn job(name: &str, total_completions: u64, max_concurrent: u64) -> Self {
+        Self::new(name, ServiceMode::ReplicatedJob { max_concurrent, total_completions })
+            .runs(Program::Exit { after_ms: 300, code: 0 })
+    }
+
+    pub fn with(mut self, change: impl FnOnce(&mut ServiceSpec)) -> Self {
+        change(&mut self.0);
+        self
+    }
+
+    pub fn container(self, change: impl FnOnce(&mut ContainerSpec)) -> Self {
+        self.with(|spec| match &mut spec.task.runtime {
+            Runtime::Container(container) => change(container),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    pub fn runs(self, program: Program) -> Self {
+        let has_check = matches!(program, Program::Healthy { .. } | Program::Unhealthy { .. } | Program::Hang);
+        self.container(|container| {
+            container.image = "host".to_owned();
+            container.args = vec![serde_json::to_string(&program).unwrap()];
+            container.healthcheck =
+                has_check.then(|| HealthConfig { test: vec!["CMD".into(), "x".into()], ..Default::default() });
+        })
+    }
+
+    pub fn env(self, entry: &str) -> Self {
+        self.container(|container| container.env.push(entry.to_owned()))
+    }
+
+    pub fn secret(self, name: &str) -> Self {
+        let target = Some(FileTarget { name: "key".to_owned(), mode: 0o444, ..FileTarget::default() });
+        let secret = SecretReference { secret_name: name.to_owned(), target, ..SecretReference::default() };
+        self.container(|container| container.secrets = vec![secret])
+    }
+
+    pub fn label(self, key: &str, value: &str) -> Self {
+        self.with(|spec| drop(spec.annotations.labels.insert(key.to_owned(), value.to_owned())))
+    }
+
+    pub fn placement(self, change: impl FnOnce(&mut Placement)) -> Self {
+        self.with(|spec| change(spec.task.placement.get_or_insert_default()))
+    }
+
+    pub fn constraint(self, text: &str) -> Self {
+        self.placement(|placement| placement.constraints.push(text.to_owned()))
+    }
+
+    pub fn reserve(self, change: impl FnOnce(&mut ResourceReservations)) -> Self {
+        self.with(|spec| change(spec.task.resources.get_or_insert_default().reservations.get_or_insert_default()))
+    }
+
+    pub fn memory(self, bytes: i64) -> Self {
+        self.reserve(|reserved| reserved.memory_bytes = bytes)
+    }
+
+    pub fn restart(self, condition: RestartCondition, delay_ms: u64, max_attempts: u64) -> Self {
+        self.with(|spec| spec.task.restart = Some(RestartPolicy { condition, delay_ms, max_attempts, window_ms: 0 }))
+    }
+
+    /// Rollbacks take the same order and parallelism.
+    pub fn updates(self, order: UpdateOrder, parallelism: u64, failure_action: FailureAction) -> Self {
+        let config =
+            UpdateConfig { order, parallelism, failure_action, monitor_ms: Some(2000), ..UpdateConfig::default() };
+        let rollback = UpdateConfig { failure_action: FailureAction::Pause, ..config };
+        self.with(|spec| (spec.update, spec.rollback) = (Some(config), Some(rollback)))
+    }
+
+    pub fn publish(self, publish_mode: PublishMode, published_port: u32) -> Self {
+        let port = PortConfig { target_port: 80, published_port, publish_mode, ..PortConfig::default() };
+        self.with(|spec| spec.endpoint.get_or_insert_default().ports.push(port))
+    }
+}
