@@ -1,19 +1,20 @@
-//! skep: a swarm manager in one small binary.
+//! skep: Docker Swarm mode in one binary.
 //!
-//! skep is Docker Swarm mode's manager plane rebuilt without Go, gRPC or an async runtime: a Raft node, a replicated
-//! object store with tables, transactions and watch, membership over a length-prefixed mutual-TLS protocol, and a
-//! certificate authority with join tokens. It runs as a daemon (`skep run`), and embeds as a library.
+//! skep runs services as processes across a group of machines, with rolling updates, health checks, published ports and
+//! jobs. Beneath them are a Raft group, a replicated object store with transactions and watch, a length-prefixed
+//! protocol over mutual TLS, and a certificate authority with join tokens. There is no gRPC and no async runtime. skep
+//! runs as a daemon (`skep run`) or as a library.
 //!
 //! # Map
 //!
-//! Dedicated OS threads, which speak through bounded queues and read the store from snapshots. They share little else, such as
-//! the node's certificate, who keeps a session, and what raft last said of itself:
+//! Dedicated OS threads communicate through bounded queues, and read the store from snapshots. They share only a few
+//! other values, such as the node's certificate, the list of sessions, and Raft's latest status.
 //!
 //! ```text
 //!  CLI, peers, agents
 //!      | TLS 1.3 frames (peers, agents) / plain frames on a unix socket (local CLI)
 //!  +---v---+  requests   +--------------------------------------+
-//!  |  net  |------------>| services: control, ca, dispatcher    |
+//!  |  net  |------------>| handlers: control, ca, dispatcher    |
 //!  | (mio) |<-- replies -+--------+-----------------^-----------+
 //!  +-^---+-+                      | Change          | snapshot + events
 //!    |   | peer messages          v                 |
@@ -28,17 +29,23 @@
 //!    +--- outgoing peer messages ---
 //! ```
 //!
-//! A write goes one way round: `net` decodes a frame, `control` turns the request and the store's state into a change or
-//! a refusal, `raft` proposes, `wal` makes it durable here while peers make it durable there, `apply` checks and applies
-//! it, the outcome goes back to `net`, events go to watchers.
+//! `net` decodes a write request. `control` turns it, with the state of the store, into a change or a refusal. `raft`
+//! proposes the change, and `wal` makes it durable here while the peers do the same. `apply` checks and applies it. The
+//! outcome returns to `net`, and the events go to watchers.
 //!
-//! A stage is not tied to its thread: whoever has a little work for `raft` or `apply` does it at once, if nobody else is at
-//! it, because for a lone write the hops between threads took longer than everything else (`sys::stage`).
+//! A service is such a write. On the leader, `orchestrator` creates its tasks and `scheduler` assigns them to nodes.
+//! `dispatcher` streams the assignments to each node's task manager (`tasks`), which runs them with an `executor` and
+//! reports their status. The `shim` is the parent of the task processes, and outlives the daemon.
 //!
-//! Actors are two files: `machine.rs` decides (no clock, no I/O, no threads, no randomness), `run.rs` does (thread,
-//! queues, clock). A whole cluster of machines runs in one thread under one seed in `tests/sim`.
+//! A stage is not tied to its thread. A thread with a little work for `raft` or `apply` does that work itself if the
+//! stage is idle, because the hops between threads would dominate the latency of a lone write (`sys::stage`).
+//!
+//! An actor has two files. `machine.rs` decides, without a clock, I/O, threads or randomness. `run.rs` acts, and owns
+//! the thread, the queues and the clock. `tests/sim` runs a whole cluster of machines in one thread under one seed.
 //!
 //! # Embedding
+//!
+//! [`Node::start`] starts a node that runs no tasks. [`Node::start_with`] also takes the executors in [`Options`].
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -58,9 +65,9 @@
 //!
 //! # Layers
 //!
-//! The folders stand in seven groups. A folder may name only folders above it in this table; `tests/layers.rs` reads the
-//! table and fails on an upward import. A group is a directory and not a module: `src/consensus/raft` is `skep::raft`, so
-//! that paths and log targets do not depend on the grouping.
+//! The folders form seven groups. A folder may import only from folders above it in this table; `tests/layers.rs` reads
+//! the table and enforces that. A group is a directory and not a module: `src/consensus/raft` is `skep::raft`, so paths
+//! and log targets do not depend on the grouping.
 //!
 //! | folder | charter |
 //! |---|---|
