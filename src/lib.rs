@@ -150,6 +150,11 @@ mod settings;
 pub mod shim;
 #[cfg(test)]
 mod simulation;
+
+/// Compiles the examples of the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/embedding.md")]
+struct EmbeddingPage;
 #[path = "consensus/store/mod.rs"]
 pub mod store;
 #[path = "base/sys/mod.rs"]
