@@ -7,7 +7,7 @@ use rcgen::{CertificateParams, Issuer, KeyIdMethod, PublicKeyData, SignatureAlgo
 
 use super::{RootCa, signing};
 use crate::pki::keys::{PublicKey, Signer};
-use crate::pki::{PkiError, der, pem};
+use crate::pki::{PkiError, der, identity, pem};
 
 impl RootCa {
     /// Signs a certificate for `key` and returns it as PEM. `subject` (DER) replaces the name in `params`.
@@ -31,7 +31,14 @@ impl RootCa {
         fields[SUBJECT] = subject.unwrap_or(fields[SUBJECT]);
         let body = der::element(der::SEQUENCE, &fields);
         let signature = der::bit_string(&self.signer.sign(&body).map_err(signing)?);
-        Ok(pem::encode("CERTIFICATE", &der::element(der::SEQUENCE, &[&body, algorithm, &signature])).to_string())
+        let signed = der::element(der::SEQUENCE, &[&body, algorithm, &signature]);
+        // The parser reads only the well-formed beginning of a damaged name, and a copy of that is no name.
+        let has_names = identity::parse(&signed)
+            .is_ok_and(|made| made.issuer().as_raw() == fields[ISSUER] && made.subject().as_raw() == fields[SUBJECT]);
+        if !has_names {
+            return Err(PkiError::UnfitRoot("its subject is malformed".to_owned()));
+        }
+        Ok(pem::encode("CERTIFICATE", &signed).to_string())
     }
 }
 
