@@ -216,7 +216,7 @@ tests! {
 /// Nothing here builds the program for cargo-fuzz, which needs another compiler.
 #[test]
 fn every_crate_that_a_target_uses_is_one_that_the_program_for_cargo_fuzz_has() {
-    let manifest = include_str!("cargo-fuzz/Cargo.toml");
+    let manifest = include_str!("cargo-fuzz/manifest.toml");
     let sources = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz/targets")).unwrap();
     let mut seen = 0;
     for path in sources.map(|entry| entry.unwrap().path()) {
