@@ -1,24 +1,18 @@
 //! Base64 with padding (RFC 4648 section 4).
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use ::base64::Engine as _;
+use ::base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use zeroize::Zeroizing;
 
 /// The text of `bytes`.
 pub fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    encode_into(bytes, &mut text);
-    text
+    STANDARD.encode(bytes)
 }
 
 /// Appends the text of `bytes`. Where these are secret, `text` has room for it: a string that grows leaves copies behind.
 pub fn encode_into(bytes: &[u8], text: &mut String) {
-    for group in bytes.chunks(3) {
-        let bytes = [group[0], group.get(1).copied().unwrap_or(0), group.get(2).copied().unwrap_or(0)];
-        let bits = u32::from_be_bytes([0, bytes[0], bytes[1], bytes[2]]);
-        for position in 0..4_usize {
-            let digit = ALPHABET[(bits >> (18 - 6 * position)) as usize & 63];
-            text.push(if position > group.len() { '=' } else { char::from(digit) });
-        }
-    }
+    // `encode_string` would leave a copy in a buffer that nobody wipes.
+    text.push_str(&Zeroizing::new(encode(bytes)));
 }
 
 /// The bytes of a text, padded or not; `None` for anything that no encoder writes, stray bits at its end included.
@@ -35,25 +29,9 @@ pub const fn capacity(text: &str) -> usize {
 
 /// Appends the bytes of a text, as [`decode`] gives them.
 pub fn decode_into(text: &str, bytes: &mut Vec<u8>) -> Option<()> {
-    let digits = match text.strip_suffix('=') {
-        Some(rest) if text.len().is_multiple_of(4) => rest.strip_suffix('=').unwrap_or(rest),
-        Some(_) => return None,
-        None => text,
-    };
-    for group in digits.as_bytes().chunks(4) {
-        let mut bits = 0_u32;
-        for position in 0..4 {
-            let digit = group.get(position).map_or(Some(0), |byte| ALPHABET.iter().position(|known| known == byte))?;
-            bits |= (digit as u32) << (18 - 6 * position);
-        }
-        let [_, triple @ ..] = bits.to_be_bytes();
-        let whole = group.len().checked_sub(1).filter(|whole| *whole > 0)?;
-        if triple[whole..].iter().any(|byte| *byte != 0) {
-            return None;
-        }
-        bytes.extend_from_slice(&triple[..whole]);
-    }
-    Some(())
+    // Padding is optional, but it must be complete if it is there.
+    let engine = if text.ends_with('=') { &STANDARD } else { &STANDARD_NO_PAD };
+    engine.decode_vec(text, bytes).ok()
 }
 
 #[cfg(test)]
