@@ -114,7 +114,7 @@ fn addresses_where_no_swarm_is() {
     let code = ended.code.unwrap();
     ended.refused_with_hint(code, &[&format!("cannot join {addr}")]);
 
-    run(&root.join("b"), &["--join", "no-port", "--token-file", &file]).refused(2, &["no-port"]);
+    run(&root.join("b"), &["--join", "host:port", "--token-file", &file]).refused(2, &["host:port"]);
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod doctor;
 mod flood;
 mod frozen;
 mod full;
+mod habits;
 mod health;
 mod input;
 mod joining;

@@ -46,12 +46,30 @@ fn the_service_manager_is_told_ready_without_a_majority_and_all_is_well_while_it
     assert_eq!(swarm.managers[0].ended(), Some(0));
 }
 
+/// A manager whose standard input is `device`, after a SIGHUP.
+fn after_hangup(device: &str) -> Swarm {
+    let mut swarm = Swarm::empty();
+    let script = format!("exec \"$@\" <>{device}");
+    swarm.join(|manager| manager.wrapper = ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec());
+    swarm.managers[0].signal(Signal::HUP);
+    swarm
+}
+
+#[test]
+fn a_hangup_does_not_end_a_manager_without_a_terminal() {
+    let mut swarm = after_hangup("/dev/null");
+    swarm.managers[0].create_config("still-here", b"x");
+    assert!(!swarm.managers[0].log_since(0).contains("asked to stop"));
+    // After a first order to stop, this would be the second one, which exits 1.
+    swarm.managers[0].signal(Signal::TERM);
+    assert_eq!(swarm.managers[0].ended(), Some(0));
+}
+
 #[test]
 fn a_closed_terminal_ends_a_manager_as_any_order_to_stop() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
-    let mut swarm = Swarm::of(1);
-    swarm.managers[0].signal(Signal::HUP);
+    let mut swarm = after_hangup("/dev/ptmx");
     if u64::from_str_radix(ignored.trim(), 16).unwrap() & 1 == 1 {
         // These tests run under `nohup`, and so does the manager.
         swarm.managers[0].create_config("still-here", b"x");

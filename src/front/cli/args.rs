@@ -4,21 +4,21 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::Resettable;
+use clap::builder::{PossibleValuesParser, Resettable, TypedValueParser};
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-use super::parse;
 use super::service::spec::values;
 use super::service::{ServiceCommand, TaskCommand, TaskListArgs};
+use super::{nodes, parse};
 use crate::client::WriteId;
 use crate::types::object::{Availability, Kind, Profile, Sensitive};
 use crate::types::{Revision, Role};
 
 /// A swarm manager in one small binary: Raft, a replicated object store, mutual TLS and join tokens.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "skep", version, propagate_version = false, disable_help_subcommand = true, max_term_width = 100)]
+#[command(name = "skep", version, propagate_version = false, max_term_width = 100)]
 pub struct Cli {
     #[command(flatten)]
     pub common: Common,
@@ -89,6 +89,15 @@ impl Cli {
         }
         Ok(cli)
     }
+}
+
+/// One of `words`, in lower case however it was typed.
+fn keyword<const N: usize>(words: [&'static str; N]) -> impl TypedValueParser<Value = String> {
+    PossibleValuesParser::new(words).map(|word| word.to_ascii_lowercase())
+}
+
+fn boolean() -> impl TypedValueParser<Value = bool> {
+    keyword(["true", "false"]).map(|word| word == "true")
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -166,8 +175,11 @@ pub enum Command {
     /// Print a completion script for a shell
     Completions {
         /// The shell
+        #[arg(ignore_case = true)]
         shell: Shell,
     },
+    /// Print the version
+    Version,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -200,7 +212,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
     /// Timing for the network and disk; the first manager's counts
-    #[arg(long, value_name = "PROFILE", default_value = "lan")]
+    #[arg(long, value_name = "PROFILE", ignore_case = true, default_value = "lan")]
     pub profile: ProfileArg,
     /// The node's name [default: the host name]
     #[arg(long, value_name = "NODE")]
@@ -210,7 +222,14 @@ pub struct RunArgs {
     #[command(flatten)]
     pub unlock: UnlockArgs,
     /// How much to log
-    #[arg(long, value_name = "LEVEL", env = "SKEP_LOG", hide_env_values = true, default_value = "info")]
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        ignore_case = true,
+        env = "SKEP_LOG",
+        hide_env_values = true,
+        default_value = "info"
+    )]
     pub log: LevelArg,
 }
 
@@ -285,15 +304,15 @@ pub struct WatchArgs {
 #[derive(Clone, Debug, Args)]
 pub struct LeaveArgs {
     /// Even if the others lose their majority, or no leader answers
-    #[arg(long)]
+    #[arg(short, long)]
     pub force: bool,
 }
 
 /// A passphrase is never an argument: those show in `ps`.
 #[derive(Clone, Debug, Args)]
 pub struct PassphraseArgs {
-    /// The file that holds the passphrase
-    #[arg(long, value_name = "FILE", conflicts_with = "passphrase_fd")]
+    /// The file that holds the passphrase, or `-` for standard input
+    #[arg(long, value_name = "FILE|-", conflicts_with = "passphrase_fd")]
     pub passphrase_file: Option<PathBuf>,
     /// The open file descriptor to read the passphrase from
     #[arg(long, value_name = "N")]
@@ -346,7 +365,7 @@ pub struct SaveArgs {
     #[command(flatten)]
     pub passphrase: PassphraseArgs,
     /// Replace the file if it is there
-    #[arg(long)]
+    #[arg(short, long)]
     pub force: bool,
 }
 
@@ -401,7 +420,7 @@ pub struct BundleArgs {
     #[arg(value_name = "FILE|-")]
     pub file: PathBuf,
     /// Replace the file if it is there
-    #[arg(long)]
+    #[arg(short, long)]
     pub force: bool,
 }
 
@@ -423,6 +442,13 @@ pub struct ObjectArg {
 }
 
 #[derive(Clone, Debug, Args)]
+pub struct ObjectsArg {
+    /// Names, ids, or unambiguous prefixes of ids; to change something, a prefix has six characters at least
+    #[arg(value_name = "NAME", required = true)]
+    pub objects: Vec<String>,
+}
+
+#[derive(Clone, Debug, Args)]
 pub struct WriteArgs {
     /// Send an earlier attempt of the same command again, as its error printed it; it is carried out once at most
     #[arg(long, value_name = "ID@REV", value_parser = parse::write_id)]
@@ -439,7 +465,7 @@ pub struct VersionArg {
 #[derive(Clone, Debug, Args)]
 pub struct RmArgs {
     #[command(flatten)]
-    pub object: ObjectArg,
+    pub objects: ObjectsArg,
     #[command(flatten)]
     pub version: VersionArg,
     #[command(flatten)]
@@ -449,9 +475,17 @@ pub struct RmArgs {
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeCommand {
     /// List nodes
-    Ls(LsArgs),
-    /// Show one node
-    Inspect(ObjectArg),
+    #[command(alias = "list")]
+    Ls {
+        /// Print ids only
+        #[arg(short, long)]
+        quiet: bool,
+        /// name=PREFIX, id=PREFIX, label=K[=V], role=manager|worker or membership=accepted|pending; may be repeated
+        #[arg(short, long, value_name = "FILTER", value_parser = nodes::filter)]
+        filter: Vec<nodes::NodeFilterTerm>,
+    },
+    /// Show nodes; `self` is this one
+    Inspect(ObjectsArg),
     /// List the tasks of nodes
     Ps {
         /// Names, ids, or unambiguous prefixes of ids [default: this node]
@@ -463,7 +497,7 @@ pub enum NodeCommand {
     /// Let a node in that waits for it, or back in, once and within 24 hours, when its certificate expired long ago
     Approve {
         #[command(flatten)]
-        object: ObjectArg,
+        objects: ObjectsArg,
         #[command(flatten)]
         write: WriteArgs,
     },
@@ -477,13 +511,13 @@ pub enum NodeCommand {
         #[command(flatten)]
         object: ObjectArg,
         /// Whether it takes tasks
-        #[arg(long, value_name = "AVAILABILITY", group = "changes")]
+        #[arg(long, value_name = "AVAILABILITY", ignore_case = true, group = "changes")]
         availability: Option<AvailabilityArg>,
         /// With `--availability drain`: return when its tasks have ended, or after --timeout (here 15m by default)
         #[arg(long, requires = "availability")]
         wait: bool,
         /// Set a label; may be repeated
-        #[arg(long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "changes")]
+        #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "changes")]
         label: Vec<(String, String)>,
         /// Remove a label; may be repeated
         #[arg(long, value_name = "K", group = "changes")]
@@ -494,9 +528,10 @@ pub enum NodeCommand {
         write: WriteArgs,
     },
     /// Remove a node that is down
+    #[command(alias = "remove")]
     Rm {
         /// Also one that is up, or a manager, which is demoted first
-        #[arg(long)]
+        #[arg(short, long)]
         force: bool,
         #[command(flatten)]
         nodes: NodesArgs,
@@ -545,10 +580,10 @@ pub enum DataCommand {
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
         /// A label; may be repeated
-        #[arg(long, value_name = "K=V", value_parser = parse::pair)]
+        #[arg(short, long, value_name = "K[=V]", value_parser = values::label)]
         label: Vec<(String, String)>,
         /// Expand the data as a Go template for each task
-        #[arg(long, value_name = "DRIVER", value_parser = ["golang"])]
+        #[arg(long, value_name = "DRIVER", value_parser = keyword(["golang"]), ignore_case = true)]
         template_driver: Option<String>,
         #[command(flatten)]
         write: WriteArgs,
@@ -559,7 +594,7 @@ pub enum DataCommand {
         #[command(flatten)]
         object: ObjectArg,
         /// Set a label; may be repeated
-        #[arg(long, value_name = "K=V", value_parser = parse::pair, group = "labels")]
+        #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "labels")]
         label: Vec<(String, String)>,
         /// Remove a label; may be repeated
         #[arg(long, value_name = "K", group = "labels")]
@@ -570,10 +605,12 @@ pub enum DataCommand {
         write: WriteArgs,
     },
     /// List them
+    #[command(alias = "list")]
     Ls(LsArgs),
-    /// Show one
-    Inspect(ObjectArg),
-    /// Remove one
+    /// Show one or more
+    Inspect(ObjectsArg),
+    /// Remove one or more
+    #[command(alias = "remove")]
     Rm(RmArgs),
 }
 
@@ -590,10 +627,12 @@ pub enum ExtensionCommand {
         write: WriteArgs,
     },
     /// List them
+    #[command(alias = "list")]
     Ls(LsArgs),
-    /// Show one
-    Inspect(ObjectArg),
+    /// Show one or more
+    Inspect(ObjectsArg),
     /// Remove one that no resource uses
+    #[command(alias = "remove")]
     Rm(RmArgs),
 }
 
@@ -610,7 +649,7 @@ pub enum ResourceCommand {
         #[arg(long, value_name = "EXTENSION")]
         kind: String,
         /// A label; may be repeated
-        #[arg(long, value_name = "K=V", value_parser = parse::pair)]
+        #[arg(short, long, value_name = "K[=V]", value_parser = values::label)]
         label: Vec<(String, String)>,
         /// A custom index; may be repeated
         #[arg(long, value_name = "K=V", value_parser = parse::pair)]
@@ -631,10 +670,12 @@ pub enum ResourceCommand {
         write: WriteArgs,
     },
     /// List them
+    #[command(alias = "list")]
     Ls(LsArgs),
-    /// Show one
-    Inspect(ObjectArg),
-    /// Remove one
+    /// Show one or more
+    Inspect(ObjectsArg),
+    /// Remove one or more
+    #[command(alias = "remove")]
     Rm(RmArgs),
 }
 
@@ -661,6 +702,8 @@ pub enum ClusterCommand {
         #[arg(
             long,
             value_name = "BOOL",
+            value_parser = boolean(),
+            ignore_case = true,
             num_args = 0..=1,
             require_equals = true,
             default_missing_value = "true",
@@ -668,7 +711,7 @@ pub enum ClusterCommand {
         )]
         approve_joins: Option<bool>,
         /// Whether managers seal their keys on disk, and need the unlock key after a start
-        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
+        #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
         autolock: Option<bool>,
         /// Time between a node's heartbeats, such as 5s; a node that misses six is down
         #[arg(long, alias = "dispatcher-heartbeat", value_name = "DURATION", value_parser = values::duration_ms, group = "settings")]
@@ -688,13 +731,13 @@ pub enum TokenCommand {
     /// Print the join tokens, or one of them
     Show {
         /// Only the token for this role
-        #[arg(long, value_name = "ROLE")]
+        #[arg(long, value_name = "ROLE", ignore_case = true)]
         role: Option<RoleArg>,
     },
     /// Replace the join tokens, or one of them, and print what is new; nodes that have joined stay
     Rotate {
         /// Only the token for this role
-        #[arg(long, value_name = "ROLE")]
+        #[arg(long, value_name = "ROLE", ignore_case = true)]
         role: Option<RoleArg>,
         #[command(flatten)]
         write: WriteArgs,
@@ -702,10 +745,10 @@ pub enum TokenCommand {
     /// Make a join token with conditions and print it; it is shown only now
     Create {
         /// The role that it admits to
-        #[arg(long, value_name = "ROLE")]
+        #[arg(long, value_name = "ROLE", ignore_case = true)]
         role: RoleArg,
         /// A label for the nodes that it admits; may be repeated
-        #[arg(long, value_name = "K=V", value_parser = parse::pair)]
+        #[arg(short, long, value_name = "K[=V]", value_parser = values::label)]
         label: Vec<(String, String)>,
         /// It ends after this time, such as 1h
         #[arg(long, value_name = "D", value_parser = parse::duration)]
@@ -717,13 +760,15 @@ pub enum TokenCommand {
         write: WriteArgs,
     },
     /// List the join tokens with conditions
+    #[command(alias = "list")]
     Ls(LsArgs),
-    /// Show one
-    Inspect(ObjectArg),
+    /// Show one or more
+    Inspect(ObjectsArg),
     /// Remove one: it admits nobody from then on
+    #[command(alias = "remove")]
     Rm {
         #[command(flatten)]
-        object: ObjectArg,
+        objects: ObjectsArg,
         #[command(flatten)]
         write: WriteArgs,
     },

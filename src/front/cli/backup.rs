@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, linkat, openat, renameat_with};
 use serde_json::{Value, json};
-use zeroize::Zeroizing;
 
 use super::args::{BackupCommand, Common, PassphraseArgs, RestoreArgs, SaveArgs};
 use super::exit::{Ended, Exit, Failure};
-use super::output::{Output, clean, tell};
+use super::output::{Output, clean, tell, warn};
+use super::passphrase::Passphrase;
 use super::session::{Session, data_dir};
-use super::{advertise, question};
+use super::{address, advertise, question};
 use crate::backup::{self, BackupError, Reader, Summary, Writer};
 use crate::client;
 use crate::node::restore;
@@ -54,7 +54,10 @@ fn is_stream(file: &Path) -> bool {
 // ---- save ----
 
 fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
-    let passphrase = passphrase(&args.passphrase)?;
+    let passphrase = Passphrase::read(&args.passphrase)?;
+    if passphrase.as_ref().is_some_and(Passphrase::is_blank) {
+        warn(out.json, "the passphrase is only white space");
+    }
     if is_stream(&args.file) && io::stdout().is_terminal() {
         return Err(Failure::refused(Code::InvalidArgument, "standard output is a terminal")
             .with_hint("name a file, or send it on to another command"));
@@ -75,7 +78,7 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
     let session = Session::open(common, Output::new(Box::new(io::sink()), out.json))?;
     let stream = session.client.backup(common.stale, common.timeout)?;
     let info = stream.info().clone();
-    let secret = passphrase.as_ref().map(|text| text.as_slice());
+    let secret = passphrase.as_ref().map(|it| it.text.as_slice());
     let summary = if is_stream(&args.file) {
         let (mut stdout, summary) = copy(stream, io::stdout().lock(), secret)?;
         stdout.flush().map_err(|error| Failure::internal(error.to_string()))?;
@@ -268,8 +271,10 @@ fn inspect(file: &Path, passphrase: &PassphraseArgs, mut out: Output) -> Ended {
 }
 
 fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
-    if let Some(address) = &args.advertise {
-        advertise::check("--advertise", address)?;
+    let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
+    if args.passphrase.is_stdin() && !args.yes && !args.dry_run {
+        return Err(Failure::usage("the passphrase comes from standard input, so the question cannot be answered")
+            .with_hint("add --yes"));
     }
     if is_stream(&args.file) && !args.yes && !args.dry_run {
         return Err(Failure::usage("the backup comes from standard input, so that nobody can answer there")
@@ -297,7 +302,7 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
         dir.display()
     );
     question::ask(&question, args.yes, out.json, io::stdin().lock())?;
-    let addr = match &args.advertise {
+    let addr = match &advertised {
         Some(addr) => addr.clone(),
         // The manager says where it listens when it starts; until then nobody asks.
         None => advertise::choose(DEFAULT_LISTEN, None, None, advertise::interfaces)
@@ -341,7 +346,7 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
             restored.lineage,
             restored.revision,
             dir = dir.display(),
-            with = args.advertise.as_ref().map(|addr| format!(" --advertise {addr}")).unwrap_or_default(),
+            with = advertised.as_ref().map(|addr| format!(" --advertise {addr}")).unwrap_or_default(),
         ))?;
     }
     out.flush()?;
@@ -359,22 +364,36 @@ struct Opened {
 }
 
 fn open(file: &Path, args: &PassphraseArgs) -> Result<Opened, Failure> {
-    let passphrase = passphrase(args)?;
-    let input: Box<dyn Read> = match is_stream(file) {
+    if is_stream(file) && args.is_stdin() {
+        return Err(Failure::usage("the backup and its passphrase cannot both come from standard input")
+            .with_hint("name a file for one of them"));
+    }
+    let passphrase = Passphrase::read(args)?;
+    let mut input: Box<dyn Read> = match is_stream(file) {
         true => Box::new(io::stdin().lock()),
         false => Box::new(File::open(file).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Failure::refused(Code::NotFound, "there is no such file"),
             _ => Failure::internal(error.to_string()),
         })?),
     };
-    let read = || -> Result<Opened, BackupError> {
-        let mut reader =
-            Reader::open(BufReader::with_capacity(1 << 20, input), passphrase.as_ref().map(|text| text.as_slice()))?;
+    // A wrong passphrase shows in the first bytes. They are kept, because a pipe cannot be read twice.
+    let mut head = Vec::new();
+    input.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| Failure::internal(error.to_string()))?;
+    let mut input = BufReader::with_capacity(1 << 20, input);
+    let mut read = |passphrase: Option<&[u8]>| -> Result<Opened, BackupError> {
+        let mut reader = Reader::open(head.as_slice().chain(&mut input), passphrase)?;
         let state = backup::load(&mut reader)?;
         Ok(Opened { info: reader.info().clone(), state, sealed: reader.is_sealed(), bytes: reader.bytes_read() })
     };
-    read().map_err(failed)
+    let opened = match (read(passphrase.as_ref().map(|it| it.text.as_slice())), &passphrase) {
+        (Err(BackupError::WrongPassphrase), Some(it)) if it.raw != it.text => read(Some(&it.raw)),
+        (opened, _) => opened,
+    };
+    opened.map_err(failed)
 }
+
+/// More than the preamble of a backup, which identifies its key.
+const HEAD_BYTES: u64 = 4096;
 
 fn failed(error: BackupError) -> Failure {
     let failure = if error.is_damage() {
@@ -451,29 +470,6 @@ fn describe_info(info: &BackupInfo) -> Value {
         "members": members,
     })
 }
-
-/// The passphrase that the flags name, without the line break at its end.
-fn passphrase(args: &PassphraseArgs) -> Result<Option<Zeroizing<Vec<u8>>>, Failure> {
-    let path = match (&args.passphrase_file, args.passphrase_fd) {
-        (Some(path), _) => path.clone(),
-        (None, Some(descriptor)) => PathBuf::from(format!("/proc/self/fd/{descriptor}")),
-        (None, None) => return Ok(None),
-    };
-    let mut text = Zeroizing::new(Vec::with_capacity(MAX_PASSPHRASE + 1));
-    File::open(&path)
-        .and_then(|file| file.take(MAX_PASSPHRASE as u64 + 1).read_to_end(&mut text))
-        .map_err(|error| Failure::internal(format!("cannot read the passphrase from {}: {error}", path.display())))?;
-    while matches!(text.last(), Some(b'\n' | b'\r')) {
-        text.pop();
-    }
-    if text.is_empty() || text.len() > MAX_PASSPHRASE {
-        let message = format!("{} holds no passphrase: one has 1 to {MAX_PASSPHRASE} bytes", path.display());
-        return Err(Failure::refused(Code::InvalidArgument, message).with_hint("put it into the file, on one line"));
-    }
-    Ok(Some(text))
-}
-
-const MAX_PASSPHRASE: usize = 1024;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::args::{CaCommand, Common, RotateArgs};
 use super::exit::{Ended, Exit, Failure};
 use super::output::{Output, Written, clean, table, tell};
-use super::session::{Session, read_data, unexpected};
+use super::session::{Session, unexpected};
+use super::text::TextFile;
 use crate::client::{given_root, own_root};
 use crate::pki::root_digest;
 use crate::sys::entropy::OsEntropy;
@@ -50,11 +51,10 @@ fn root(args: &RotateArgs) -> Result<NewRoot, Failure> {
     if args.cert.is_none() && args.key.is_none() {
         return own_root(wall_ms(), &mut OsEntropy).map_err(|error| Failure::internal(error.to_string()));
     }
-    let read = |path: Option<&Path>| path.map_or_else(|| Ok(Vec::new()), |path| read_data(path, MAX_PEM_BYTES));
-    let certificate = read(args.cert.as_deref())?;
-    let certificate = String::from_utf8(certificate)
-        .map_err(|_| Failure::refused(Code::InvalidArgument, "the certificate is not PEM text"))?;
-    Ok(given_root(&certificate, read(args.key.as_deref())?, &mut OsEntropy))
+    let read = |path: Option<&Path>| {
+        path.map_or_else(|| Ok(String::new()), |path| TextFile::read(path, MAX_PEM_BYTES).map(|file| file.pem()))
+    };
+    Ok(given_root(&read(args.cert.as_deref())?, read(args.key.as_deref())?.into_bytes(), &mut OsEntropy))
 }
 
 fn rotate(session: &mut Session, args: &RotateArgs, root: NewRoot) -> Ended {

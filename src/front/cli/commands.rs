@@ -10,10 +10,10 @@ use super::args::*;
 use super::exit::{DONE, Ended, Failure};
 use super::nodes::member_reports;
 use super::objects;
-use super::output::{Written, clean, tell, tell_first, tree};
+use super::output::{Written, clean, tell, tell_first, warn};
 use super::parse;
 use super::session::{Session, read_data, unexpected};
-use super::unlock;
+use super::{labels, several, unlock};
 use crate::client;
 use crate::types::api::{Answer, Autolock, QueryKind, Write};
 use crate::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
@@ -52,6 +52,9 @@ fn cannot_update_resource(object: &str) -> String {
 
 /// `skep config` and `skep secret`. `data` is what a new one holds.
 pub fn data(session: &mut Session, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
+    if kind == Kind::Secret && !data.is_empty() && data.trim_ascii().is_empty() {
+        warn(session.out.json, "the secret's data is only white space; was a variable not set?");
+    }
     match command {
         DataCommand::Create { name, label, template_driver: Some(driver), write, .. } => {
             let annotations = Annotations { name: name.clone(), labels: pairs(label), ..Annotations::default() };
@@ -74,13 +77,13 @@ pub fn data(session: &mut Session, kind: Kind, command: &DataCommand, data: Vec<
                 kind,
                 object: object.object.clone(),
                 set: pairs(label),
-                remove: label_rm.clone(),
+                remove: labels::keys_to_remove(session, kind, &object.object, label_rm, write),
                 if_version: version.if_version,
             };
             write_and_show(session, write, request, || format!("cannot update {kind} {}", clean(&object.object)))
         }
         DataCommand::Ls(args) => ls(session, kind, args),
-        DataCommand::Inspect(object) => inspect(session, kind, &object.object),
+        DataCommand::Inspect(names) => inspect(session, kind, &names.objects),
         DataCommand::Rm(args) => rm(session, kind, args),
     }
 }
@@ -114,7 +117,7 @@ pub fn extension(session: &mut Session, command: &ExtensionCommand) -> Ended {
             write_and_show(session, write, request, || format!("cannot create extension {}", clean(name)))
         }
         ExtensionCommand::Ls(args) => ls(session, Kind::Extension, args),
-        ExtensionCommand::Inspect(object) => inspect(session, Kind::Extension, &object.object),
+        ExtensionCommand::Inspect(names) => inspect(session, Kind::Extension, &names.objects),
         ExtensionCommand::Rm(args) => rm(session, Kind::Extension, args),
     }
 }
@@ -145,7 +148,7 @@ pub fn resource(session: &mut Session, command: &ResourceCommand, payload: Vec<u
             write_and_show(session, write, request, attempted)
         }
         ResourceCommand::Ls(args) => ls(session, Kind::Resource, args),
-        ResourceCommand::Inspect(object) => inspect(session, Kind::Resource, &object.object),
+        ResourceCommand::Inspect(names) => inspect(session, Kind::Resource, &names.objects),
         ResourceCommand::Rm(args) => rm(session, Kind::Resource, args),
     }
 }
@@ -158,7 +161,7 @@ pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
     match command {
         ClusterCommand::Inspect => {
             let id = session.client.hello().cluster_id.to_string();
-            inspect(session, Kind::Cluster, &id)
+            inspect(session, Kind::Cluster, &[id])
         }
         ClusterCommand::Update {
             snapshot_bytes,
@@ -239,6 +242,9 @@ pub(super) fn list(session: &mut Session, kind: Kind, args: &LsArgs) -> Result<V
 /// Of each object what `take` leaves, oldest first.
 fn list_as<T>(session: &mut Session, kind: Kind, args: &LsArgs, take: impl Fn(Object) -> T) -> Result<Vec<T>, Failure> {
     let filter = parse::filters(&args.filter)?;
+    if kind != Kind::Resource && !filter.kinds.is_empty() {
+        warn(session.out.json, "--filter kind= is only for resources");
+    }
     let mut listed = session
         .client
         .list_as(kind, &filter, session.stale, session.timeout, |object| (object.meta().created_at, take(object)))
@@ -267,7 +273,11 @@ pub(super) fn ids(session: &mut Session, ids: impl IntoIterator<Item = ObjectId>
     DONE
 }
 
-pub(super) fn inspect(session: &mut Session, kind: Kind, object: &str) -> Ended {
+pub(super) fn inspect(session: &mut Session, kind: Kind, names: &[String]) -> Ended {
+    several::show(session, names, |session, name| document(session, kind, name))
+}
+
+fn document(session: &mut Session, kind: Kind, object: &str) -> Result<Value, Failure> {
     let answer = session
         .query(QueryKind::Inspect(kind, object.to_owned()))
         .map_err(|failure| failure.while_attempting(|| format!("cannot show {kind} {}", clean(object))))?;
@@ -285,17 +295,19 @@ pub(super) fn inspect(session: &mut Session, kind: Kind, object: &str) -> Ended 
     if let Some(phase) = phase {
         document["phase"] = phase.into();
     }
-    match session.out.json {
-        true => session.out.document(&document)?,
-        false => session.out.text(&tree(&document))?,
-    };
-    DONE
+    Ok(document)
 }
 
 fn rm(session: &mut Session, kind: Kind, args: &RmArgs) -> Ended {
-    let object = args.object.object.clone();
-    let request = Write::Remove { kind, object, if_version: args.version.if_version };
-    write_and_show(session, &args.write, request, || format!("cannot remove {kind} {}", clean(&args.object.object)))
+    let (names, if_version) = (&args.objects.objects, args.version.if_version);
+    if if_version.is_some() && names.len() > 1 {
+        return Err(Failure::usage("--if-version is about one object; give one name"));
+    }
+    several::write(session, names, &args.write, &format!("remove {kind}"), |object| Write::Remove {
+        kind,
+        object,
+        if_version,
+    })
 }
 
 pub(super) fn write_and_show(

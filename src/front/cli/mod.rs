@@ -31,6 +31,7 @@ use std::process::ExitCode;
 
 use clap::CommandFactory as _;
 
+mod address;
 mod advertise;
 mod args;
 mod backup;
@@ -43,18 +44,21 @@ mod doctor;
 mod exit;
 #[doc(hidden)]
 pub mod fuzz;
+mod labels;
 mod logger;
 mod nodes;
 mod notify;
 mod objects;
 mod output;
 mod parse;
+mod passphrase;
 mod question;
 mod raft;
 mod recover;
 mod run;
 mod service;
 mod session;
+mod several;
 mod shim;
 mod snapshot;
 mod status;
@@ -109,6 +113,14 @@ fn dispatch(cli: Cli) -> Ended {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "skep", &mut script);
             out.text(&String::from_utf8_lossy(&script))?;
+            out.flush()?;
+            return Ok(Exit::Done);
+        }
+        Command::Version => {
+            match out.json {
+                true => out.document(&serde_json::json!({ "version": env!("CARGO_PKG_VERSION") }))?,
+                false => out.text(&Cli::command().render_version())?,
+            };
             out.flush()?;
             return Ok(Exit::Done);
         }
@@ -184,6 +196,7 @@ fn ask(session: &mut Session, command: &Command, input: Vec<u8>) -> Ended {
         | Command::Service(_)
         | Command::Unlock(_)
         | Command::Completions { .. }
+        | Command::Version
         | Command::Doctor
         | Command::Debug(_)
         | Command::Wal(_)

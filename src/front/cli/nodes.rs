@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::args::{AvailabilityArg, NodeCommand, NodesArgs};
+use super::args::{AvailabilityArg, LsArgs, NodeCommand, NodesArgs};
 use super::commands::{ids, inspect, list, pairs, write_and_show};
 use super::exit::{DONE, Ended, Failure};
-use super::objects;
 use super::output::{clean, tell};
+use super::parse::{self, FilterTerm};
+use super::service::spec::values::choice;
 use super::service::{drain, node_ps};
 use super::session::{Session, unexpected};
+use super::{labels, objects, several};
 use crate::client::ClientError;
 use crate::control::even_managers;
 use crate::sys::time::monotonic;
@@ -57,9 +59,9 @@ fn member_row(member: &MemberReport) -> Value {
 /// `skep node`.
 pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
     match command {
-        NodeCommand::Ls(args) => {
-            let objects = list(session, Kind::Node, args)?;
-            if args.quiet && !session.out.json {
+        NodeCommand::Ls { quiet, filter } => {
+            let objects = list_nodes(session, filter)?;
+            if *quiet && !session.out.json {
                 return ids(session, objects.iter().map(Object::id));
             }
             let members = member_reports(session)?;
@@ -75,11 +77,13 @@ pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
             show_tolerance(session, &members)?;
             DONE
         }
-        NodeCommand::Inspect(object) => inspect(session, Kind::Node, &object.object),
+        NodeCommand::Inspect(names) => {
+            let names = names.objects.iter().map(|name| resolve_self(session, name)).collect::<Result<Vec<_>, _>>()?;
+            inspect(session, Kind::Node, &names)
+        }
         NodeCommand::Ps { nodes, list } => node_ps(session, nodes, list).and(DONE),
-        NodeCommand::Approve { object, write } => {
-            let request = Write::ApproveNode { node: object.object.clone() };
-            write_and_show(session, write, request, || format!("cannot approve node {}", clean(&object.object)))
+        NodeCommand::Approve { objects, write } => {
+            several::write(session, &objects.objects, write, "approve node", |node| Write::ApproveNode { node })
         }
         NodeCommand::Promote(args) => each_node(session, args, "promote", |node| role_of(node, Role::Manager)),
         NodeCommand::Demote(args) => each_node(session, args, "demote", |node| role_of(node, Role::Worker)),
@@ -90,22 +94,77 @@ pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
             if *wait && *availability != Some(AvailabilityArg::Drain) {
                 return Err(Failure::usage("--wait needs --availability drain"));
             }
+            let node = resolve_self(session, &object.object)?;
             let request = Write::UpdateNode {
-                node: object.object.clone(),
+                node: node.clone(),
                 role: None,
                 availability: availability.map(Into::into),
                 set: pairs(label),
-                remove: label_rm.clone(),
+                remove: labels::keys_to_remove(session, Kind::Node, &node, label_rm, write),
                 if_version: version.if_version,
             };
             write_and_show(session, write, request, || format!("cannot update node {}", clean(&object.object)))?;
             if *wait {
                 session.out.flush()?;
-                drain::wait(session, &object.object)?;
+                drain::wait(session, &node)?;
             }
             DONE
         }
     }
+}
+
+/// One `--filter` of `skep node ls`.
+#[derive(Clone, Debug)]
+pub enum NodeFilterTerm {
+    /// A field of the node's row, and its value.
+    Field(&'static str, &'static str),
+    /// By name, id or label, as for every object.
+    Common(FilterTerm),
+}
+
+/// Parses a [`NodeFilterTerm`].
+pub fn filter(text: &str) -> Result<NodeFilterTerm, String> {
+    let (name, value) = text.split_once('=').unwrap_or((text, ""));
+    let field = |name, words: [&'static str; 2]| {
+        choice(value, &words.map(|word| (word, word))).map(|word| NodeFilterTerm::Field(name, word))
+    };
+    match name.to_ascii_lowercase().as_str() {
+        "role" => field("role", ["manager", "worker"]),
+        "membership" => field("membership", ["accepted", "pending"]),
+        "node.label" => parse::filter(&format!("label={value}")).map(NodeFilterTerm::Common),
+        _ => parse::filter(text)
+            .map(NodeFilterTerm::Common)
+            .map_err(|_| "expected name=, id=, label=, role= or membership=, and a value".to_owned()),
+    }
+}
+
+/// Several values of one field mean any of them.
+fn list_nodes(session: &mut Session, terms: &[NodeFilterTerm]) -> Result<Vec<Object>, Failure> {
+    let (mut filter, mut fields) = (Vec::new(), BTreeMap::<&str, Vec<&str>>::new());
+    for term in terms {
+        match term {
+            NodeFilterTerm::Field(name, value) => fields.entry(*name).or_default().push(*value),
+            NodeFilterTerm::Common(term) => filter.push(term.clone()),
+        }
+    }
+    let mut nodes = list(session, Kind::Node, &LsArgs { quiet: false, filter })?;
+    for (name, values) in fields {
+        nodes.retain(|node| objects::row(node)[name].as_str().is_some_and(|found| values.contains(&found)));
+    }
+    Ok(nodes)
+}
+
+/// Replaces `self` by the id of the node that answers, unless a node has that name.
+pub fn resolve_self(session: &mut Session, node: &str) -> Result<String, Failure> {
+    if node == "self"
+        && let Err(ClientError::Refused(status)) =
+            session.client.query(QueryKind::Inspect(Kind::Node, node.to_owned()), true, session.timeout)
+        && status.code == Code::NotFound
+    {
+        let Answer::Status(status) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
+        return Ok(status.node_id.to_string());
+    }
+    Ok(node.to_owned())
 }
 
 fn role_of(node: String, role: Role) -> Write {
@@ -127,7 +186,8 @@ fn each_node(session: &mut Session, args: &NodesArgs, verb: &str, request: impl 
     let mut rows = Vec::new();
     let before = managers(session, args);
     let mut each = |node: &String| {
-        let written = session.write(&args.write, request(node.clone()))?;
+        let target = resolve_self(session, node)?;
+        let written = session.write(&args.write, request(target))?;
         // By id from here on: the name may go with the node, or be another's. Of a change that was made long ago, and is asked
         // about again, nobody knows it.
         let id = if written.id == ObjectId(0) { node.clone() } else { written.id.to_string() };
@@ -138,15 +198,9 @@ fn each_node(session: &mut Session, args: &NodesArgs, verb: &str, request: impl 
         if args.wait { wait_for_role(session, &id) } else { Ok(()) }
     };
     let done = args.nodes.iter().enumerate().try_for_each(|(place, node)| {
-        each(node).map_err(|mut failure| {
-            if args.nodes.len() > 1 {
-                failure = failure.of_part(&format!("the same command for {} alone", clean(node)));
-            }
-            let left: Vec<_> = args.nodes[place + 1..].iter().map(|node| clean(node)).collect();
-            if !left.is_empty() {
-                failure.message += &format!("; not asked yet: {}", left.join(" "));
-            }
-            failure.while_attempting(|| format!("cannot {verb} node {}", clean(node)))
+        each(node).map_err(|failure| {
+            several::at_name(failure, &args.nodes, place)
+                .while_attempting(|| format!("cannot {verb} node {}", clean(node)))
         })
     });
     if session.out.json && !rows.is_empty() {

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use super::exit::Failure;
+use super::service::spec::values::scaled;
 use crate::client::WriteId;
 use crate::types::api::Filter;
 use crate::types::limits::MAX_CONFIG_BYTES;
 use crate::types::object::{Kind, Sensitive};
 use crate::types::{ChangeId, Revision};
 
-/// `64MiB`, `1GiB`, `100000`: bytes. Powers of 1024 for KiB and its like, of 1000 for kB.
+/// `64MiB`, `1.5GiB`, `100000`: bytes. Powers of 1024 for KiB and its like, of 1000 for kB.
 pub fn size(text: &str) -> Result<u64, String> {
     let bad = || "a size is a number of bytes or a number with KiB, MiB, GiB, such as 64MiB".to_owned();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| bad())?;
-    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let unit = unit.strip_prefix(' ').unwrap_or(unit);
+    let factor: u128 = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "kib" | "k" => 1 << 10,
         "mib" | "m" => 1 << 20,
@@ -26,7 +26,7 @@ pub fn size(text: &str) -> Result<u64, String> {
         "gb" => 1_000_000_000,
         _ => return Err(bad()),
     };
-    number.checked_mul(factor).ok_or_else(|| "the size does not fit into 64 bits".to_owned())
+    scaled(number, factor).ok_or_else(bad)?.try_into().map_err(|_| "the size does not fit into 64 bits".to_owned())
 }
 
 /// The size of a resource's payload.
@@ -37,34 +37,29 @@ pub fn payload_size(text: &str) -> Result<u64, String> {
     }
 }
 
-/// `90d`, `12h`, `1h30m`, `500ms`.
+/// `90d`, `1.5h`, `1h30m`, `500ms`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let bad = || "a duration is numbers with units d, h, m, s or ms, such as 90d, 1h30m or 500ms".to_owned();
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    if text.is_empty() {
+    // humantime would read `1 5s` as 15 seconds, and `5M` as months.
+    if text.is_empty() || text.contains(|c: char| c.is_whitespace() || c == 'M') {
         return Err(bad());
     }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(bad)?;
-        let (number, after) = rest.split_at(digits);
-        let number: u64 = number.parse().map_err(|_| bad())?;
-        let letters = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(letters);
-        let unit_ms: u64 = match unit {
-            "d" => 86_400_000,
-            "h" => 3_600_000,
-            "m" => 60_000,
-            "s" => 1000,
-            "ms" => 1,
-            _ => return Err(bad()),
-        };
-        let part = number.checked_mul(unit_ms).map(Duration::from_millis);
-        total = part
-            .and_then(|part| total.checked_add(part))
-            .filter(|total| u64::try_from(total.as_millis()).is_ok())
-            .ok_or_else(|| "the duration is too long".to_owned())?;
-        rest = after;
+    let too_long = || "the duration is too long".to_owned();
+    let mut total = Duration::ZERO;
+    // One unit at a time: humantime's own sum can panic near the limit.
+    for part in text.as_bytes().chunk_by(|left, right| !(left.is_ascii_alphabetic() && right.is_ascii_digit())) {
+        let part = String::from_utf8_lossy(part);
+        // humantime counts milliseconds in 64 bits of nanoseconds, which is less than these flags take.
+        let whole_ms = part.strip_suffix("ms").filter(|_| !part.starts_with('+')).and_then(|ms| ms.parse().ok());
+        let parsed = whole_ms.map_or_else(|| humantime::parse_duration(&part), |ms| Ok(Duration::from_millis(ms)));
+        let parsed = parsed.map_err(|error| match error {
+            humantime::DurationError::NumberOverflow if !part.contains('.') => too_long(),
+            _ => bad(),
+        })?;
+        if parsed.subsec_nanos() % 1_000_000 != 0 {
+            return Err("a duration is a whole number of milliseconds".to_owned());
+        }
+        total = total.checked_add(parsed).filter(|it| u64::try_from(it.as_millis()).is_ok()).ok_or_else(too_long)?;
     }
     Ok(total)
 }
@@ -84,7 +79,8 @@ pub fn revision(text: &str) -> Result<Revision, String> {
 
 /// A kind of object.
 pub fn kind(text: &str) -> Result<Kind, String> {
-    Kind::parse(text).ok_or_else(|| format!("not a kind of object; kinds are {}", Kind::ALL.map(Kind::name).join(", ")))
+    Kind::parse(&text.to_ascii_lowercase())
+        .ok_or_else(|| format!("not a kind of object; kinds are {}", Kind::ALL.map(Kind::name).join(", ")))
 }
 
 /// A join token. What it says is for the manager to check; here it only must not be printed.
@@ -125,7 +121,7 @@ pub fn filter(text: &str) -> Result<FilterTerm, String> {
     if value.is_empty() {
         return Err(bad());
     }
-    match field {
+    match field.to_ascii_lowercase().as_str() {
         "name" => Ok(FilterTerm::Name(value.to_owned())),
         "id" => Ok(FilterTerm::Id(value.to_owned())),
         "kind" => Ok(FilterTerm::Kind(value.to_owned())),
@@ -175,10 +171,14 @@ mod tests {
             ("3kB", 3000),
             ("7B", 7),
             ("2k", 2048),
+            ("1.5GiB", 3 << 29),
+            ("1.5kB", 1500),
+            ("64 MiB", 64 << 20),
+            ("18446744073709551615", u64::MAX),
         ] {
             assert_eq!(size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "MiB", "-1", "1.5MiB", "64 MiB", "1PB", "99999999999999999999", "18446744073709551615KiB"] {
+        for text in ["", "MiB", "-1", "1.5.1MiB", "1,5MiB", "1PB", "99999999999999999999", "18446744073709551615KiB"] {
             assert!(size(text).is_err(), "{text}");
         }
     }
@@ -192,11 +192,26 @@ mod tests {
             ("500ms", 500),
             ("1m1s1ms", 61_001),
             ("0s", 0),
+            ("1.5h", 5_400_000),
+            ("1m0.5s", 60_500),
+            ("18446744073709551615ms", u64::MAX),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in ["", "5", "d", "1y", "1h30", "-1s", "1.5s", "1 s", "99999999999999999999d", "18446744073709551615d"]
-        {
+        for text in [
+            "",
+            "5",
+            "d",
+            "5M",
+            "1us",
+            "1h30",
+            "-1s",
+            "1,5s",
+            "1 5s",
+            "18446744073709551615s1000ms",
+            "99999999999999999999d",
+            "18446744073709551615d",
+        ] {
             assert!(duration(text).is_err(), "{text}");
         }
     }

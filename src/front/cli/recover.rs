@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::advertise;
+use super::address;
 use super::args::{Common, RecoverArgs};
 use super::exit::{Ended, Exit};
 use super::output::{Output, clean};
@@ -15,9 +15,7 @@ use crate::types::MemberRole;
 
 /// `skep recover`.
 pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {
-    if let Some(address) = &args.advertise {
-        advertise::check("--advertise", address)?;
-    }
+    let advertised = address::advertised(args.advertise.as_deref(), out.json)?;
     let dir = data_dir(common)?;
     let shown = dir.display().to_string();
     let unlock = unlock::given_or_asked(&args.unlock, &dir)?;
@@ -40,14 +38,14 @@ pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {
         return Ok(Exit::Done);
     }
     question::ask(&warning(&found, &shown), args.yes, out.json, std::io::stdin().lock())?;
-    let recovered = recovery.carry_out(args.advertise.clone())?;
+    let recovered = recovery.carry_out(advertised.clone())?;
     // Why the former manager stopped by itself is no advice for the new one.
     let _ = std::fs::remove_file(dir.join(STOPPED_FILE));
     if out.json {
         out.document(&report(&found, Some(&recovered)))?;
     } else {
         let is_older = found.from_snapshot || found.left_out.is_some();
-        out.text(&next(&recovered, is_older, &shown, args.advertise.as_deref()))?;
+        out.text(&next(&recovered, is_older, &shown, advertised.as_deref()))?;
     }
     Ok(Exit::Done)
 }

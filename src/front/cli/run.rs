@@ -1,6 +1,6 @@
 //! `skep run`: everything around the node. Flags, logger, signals, and the service manager.
 
-use std::io::Read as _;
+use std::io::{self, IsTerminal as _, Read as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,13 +10,15 @@ use std::time::Duration;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
-use super::advertise;
 use super::args::{Common, RunArgs};
 use super::daemon::{Daemon, Options, Stopped};
 use super::exit::{Ended, Exit, Failure};
 use super::notify::Notify;
+use super::output::{clean, warn};
 use super::session::data_dir;
-use super::{logger, output::clean, unlock};
+use super::text::TextFile;
+use super::{address, advertise, logger, unlock};
+use crate::pki::JoinToken;
 use crate::sys::files::{self, RealDisk};
 use crate::sys::limits::{allow_open_files, forbid_core_dumps};
 use crate::sys::metrics::Gauge;
@@ -200,8 +202,8 @@ fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<thread::Thr
     thread::spawn(name, body).map_err(|error| Failure::internal(format!("cannot start a thread: {error}")))
 }
 
-/// SIGTERM, SIGINT, and SIGHUP unless `nohup` or a shell has it ignored: the first one asks, the second one ends the
-/// process. Before the node runs there is nobody to ask, and the first one ends it.
+/// SIGTERM, SIGINT, and on a terminal SIGHUP unless `nohup` or a shell has it ignored: the first one asks, the second one
+/// ends the process. Before the node runs there is nobody to ask, and the first one ends it.
 struct Signals {
     starting: Arc<AtomicBool>,
 }
@@ -210,9 +212,13 @@ impl Signals {
     fn install(events: &Sender<Event>) -> Result<Self, Failure> {
         let starting = Arc::new(AtomicBool::new(true));
         let asked = Arc::new(AtomicBool::new(false));
-        let register = || -> std::io::Result<UnixStream> {
+        let register = || -> io::Result<UnixStream> {
             let (reader, writer) = UnixStream::pair()?;
-            let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+            let mut hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+            if let Some(signal) = hangup.take_if(|_| !has_terminal()) {
+                // It comes from log rotation or a reload. Child processes would inherit SIG_IGN, but not a handler.
+                flag::register(signal, Arc::default())?;
+            }
             for signal in [SIGTERM, SIGINT].into_iter().chain(hangup) {
                 // Handlers run in this order.
                 flag::register_conditional_shutdown(signal, i32::from(Exit::Done as u8), starting.clone())?;
@@ -240,6 +246,10 @@ impl Signals {
     }
 }
 
+fn has_terminal() -> bool {
+    io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal()
+}
+
 /// Whether whoever started the process wants a signal to do nothing.
 fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -254,25 +264,37 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
         [socket] => Some(socket.clone()),
         _ => return Err(Failure::usage("--socket is given several times")),
     };
-    advertise::check("--listen", &args.listen)?;
-    for (flag, address) in [("--advertise", &args.advertise), ("--join", &args.join), ("--http", &args.http)] {
-        if let Some(address) = address {
-            advertise::check(flag, address)?;
-        }
-    }
-    for address in &args.peer {
-        advertise::check("--peer", address)?;
-    }
+    let complete = |flag, text: &String, port| address::complete(flag, text, port, common.json);
+    let optional = |flag, text: &Option<String>, port| text.as_ref().map(|text| complete(flag, text, port)).transpose();
+    let default_port = Some(address::DEFAULT_PORT);
+    let listen = complete("--listen", &args.listen, default_port)?;
+    let advertised = optional("--advertise", &args.advertise, address::port(&listen))?;
+    let join = optional("--join", &args.join, default_port)?;
+    let http = optional("--http", &args.http, None)?;
+    let peers = args.peer.iter().map(|peer| complete("--peer", peer, default_port)).collect::<Result<_, _>>()?;
     let data_dir = data_dir(common)?;
     // The same command line starts and restarts a node: one that is part of a swarm needs no token, so that a token file
     // that was removed after the first start, or standard input, must not be read again.
     let unlock_key = if crate::node::is_locked(&data_dir) { unlock::given(&args.unlock)? } else { None };
-    let token = match crate::node::is_member(&data_dir) {
-        true => None,
-        false => token(args, std::env::var("SKEP_TOKEN").ok())?,
+    let environment = std::env::var("SKEP_TOKEN").ok();
+    let token = if crate::node::is_member(&data_dir) {
+        if let Some(warning) = foreign_token(args, environment, &data_dir) {
+            warn(common.json, &warning);
+        }
+        None
+    } else {
+        token(args, environment)?
     };
+    if token.is_some() && join.is_none() && !args.existing && !data_dir.join("node.json").exists() {
+        let warning = format!(
+            "the join token is ignored without --join, and this node creates a new swarm; to join one instead, stop it, \
+             move {} away and add --join HOST:PORT",
+            data_dir.display()
+        );
+        warn(common.json, &warning);
+    }
     let first = crate::node::first_advertised(&data_dir);
-    let chosen = advertise::choose(&args.listen, args.advertise.as_deref(), first.as_deref(), || match &first {
+    let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
         Some(first) => advertise::interfaces_by(monotonic() + NETWORK_PATIENCE, first),
         None => advertise::interfaces(),
     });
@@ -283,15 +305,15 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     };
     Ok(Options {
         data_dir,
-        listen: args.listen.clone(),
+        listen,
         advertise,
-        join: args.join.clone(),
+        join,
         token,
-        peers: args.peer.clone(),
+        peers,
         existing: args.existing,
         socket,
         socket_group: args.socket_group.clone(),
-        http: args.http.clone(),
+        http,
         profile: args.profile.into(),
         name: args.name.as_deref().map(clean),
         unlock_key,
@@ -313,10 +335,29 @@ fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensitive
 
 fn read_token(path: &Path) -> Result<String, Failure> {
     // A token has 85 characters; a file that is much longer is another file.
-    let data = super::session::read_data(path, 4096)?;
-    String::from_utf8(data).map_err(|_| {
+    let data = Sensitive(super::session::read_data(path, 4096)?);
+    TextFile::decode(String::new(), &data.0).map(|file| file.value().as_str().to_owned()).map_err(|_| {
         Failure::usage(format!("{} holds no join token", path.display()))
             .with_hint("print one with `skep token show` on a manager")
+    })
+}
+
+/// The warning for a member that is given a token of another swarm. It is no error: a root rotation outdates the token in
+/// a command line that has to go on working.
+fn foreign_token(args: &RunArgs, environment: Option<String>, dir: &Path) -> Option<String> {
+    // Standard input or a pipe could block.
+    if args.token_file.as_ref().is_some_and(|path| path == Path::new("-") || !path.is_file()) {
+        return None;
+    }
+    let token = token(args, environment).ok()??;
+    let root = std::fs::read_to_string(dir.join("pki/root.crt")).ok()?;
+    let token = std::str::from_utf8(&token.0).ok().and_then(|text| text.parse::<JoinToken>().ok());
+    token.is_none_or(|token| token.verify_root(&root).is_err()).then(|| {
+        format!(
+            "the join token is not for this node's swarm, or is older than its root certificate; the node stays in its \
+             swarm; to join another, move {} away first",
+            dir.display()
+        )
     })
 }
 

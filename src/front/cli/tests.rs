@@ -11,7 +11,7 @@ fn help(command: &mut clap::Command, path: &str, text: &mut String) {
     let path = if path.is_empty() { command.get_name().to_owned() } else { format!("{path} {}", command.get_name()) };
     let mut shown = command.clone().bin_name(&path).term_width(100);
     text.push_str(&format!("==== {path}\n{}\n", shown.render_help()));
-    for below in command.get_subcommands_mut() {
+    for below in command.get_subcommands_mut().filter(|below| below.get_name() != "help") {
         help(below, &path, text);
     }
 }
@@ -93,6 +93,21 @@ fn common_flags_stand_after_any_command() {
         "node update a --availability drain --wait --label-add ssd",
         "cluster update --heartbeat 0.5s --task-history-limit -1",
         "secret create a - --template-driver golang",
+        "version",
+        "node list -f Role=Manager -f membership=pending -f node.label=a=b",
+        "node remove -f a b",
+        "node update --availability Drain -l ssd a",
+        "config create -l a -l b=c web -",
+        "secret update --label-add a web",
+        "resource remove a b",
+        "extension inspect a b",
+        "service inspect a b",
+        "token list",
+        "token show --role WORKER",
+        "cluster update --autolock=False --cert-expiry 1.5h --keep-bytes 1.5GiB",
+        "watch --kind Config",
+        "task ls -f State=Running",
+        "run --log DEBUG --profile WAN",
     ] {
         let parsed = Cli::try_parse_from(["skep"].into_iter().chain(line.split(' ')));
         assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
@@ -120,6 +135,8 @@ fn wrong_command_lines_are_refused() {
         "service create host true",
         "service create --name web",
         "service scale web",
+        "node ls -f role=leader",
+        "secret ls -f role=manager",
         "service logs --tail many web",
         "task ls --filter state=asleep",
         "node update a --label x=y --wait",

@@ -4,24 +4,25 @@
 
 use std::path::Path;
 
+use zeroize::Zeroizing;
+
 use super::exit::Failure;
 use super::session::read_data;
 use crate::types::Code;
 
 /// The contents of a text file.
-#[derive(Debug)]
 pub struct TextFile {
     /// How messages name the file.
     name: String,
     /// Lines end in `\n` only.
-    text: String,
+    text: Zeroizing<String>,
 }
 
 impl TextFile {
     /// Reads a file of fewer than `limit` bytes, or standard input for `-`.
     pub fn read(path: &Path, limit: usize) -> Result<Self, Failure> {
         let name = if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() };
-        Self::decode(name, &read_data(path, limit)?)
+        Self::decode(name, &Zeroizing::new(read_data(path, limit)?))
     }
 
     /// Decodes the bytes of the file called `name`.
@@ -35,8 +36,11 @@ impl TextFile {
                 (valid.to_owned(), valid.len() == bytes.len())
             }
         };
-        let text = text.trim_end_matches(DOS_END_OF_FILE).replace("\r\r\n", "\n").replace("\r\n", "\n");
-        let file = Self { name, text: text.replace('\r', "\n") };
+        let mut text = Zeroizing::new(text);
+        for line_break in ["\r\r\n", "\r\n", "\r"] {
+            text = Zeroizing::new(text.trim_end_matches(DOS_END_OF_FILE).replace(line_break, "\n"));
+        }
+        let file = Self { name, text };
         match file.text.find('\0').or((!is_complete).then_some(file.text.len())) {
             None => Ok(file),
             Some(offset) => {
@@ -50,6 +54,20 @@ impl TextFile {
     pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         // Files that were joined with `cat` have byte order marks on later lines too.
         (1..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}')))
+    }
+
+    /// The lines that are not blank, as they are, with `\n` between them: a token, a key or a passphrase.
+    pub fn value(&self) -> Zeroizing<String> {
+        Zeroizing::new(self.filled_lines().collect::<Vec<_>>().join("\n"))
+    }
+
+    /// The text as strict PEM parsers take it: no blank line, no indentation, and `\n` after each line.
+    pub fn pem(&self) -> String {
+        self.filled_lines().flat_map(|line| [line.trim(), "\n"]).collect()
+    }
+
+    fn filled_lines(&self) -> impl Iterator<Item = &str> {
+        self.lines().map(|(_, line)| line).filter(|line| !line.trim().is_empty())
     }
 
     /// The refusal of a line.
@@ -92,6 +110,13 @@ mod tests {
             }
         }
         assert_eq!(check(b""), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_value_keeps_its_spaces_and_pem_loses_them() -> Result<(), Failure> {
+        let file = TextFile::decode("f".to_owned(), "\u{feff}\r\n a b \r\n \r\nc\r\n\r\n".as_bytes())?;
+        assert_eq!((file.value().as_str(), file.pem().as_str()), (" a b \nc", "a b\nc\n"));
+        Ok(())
     }
 
     #[test]

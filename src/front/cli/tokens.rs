@@ -6,11 +6,10 @@
 use serde_json::{Value, json};
 
 use super::args::TokenCommand;
-use super::commands::{ids, inspect, list, milliseconds, pairs, write_and_show};
+use super::commands::{ids, inspect, list, milliseconds, pairs};
 use super::exit::{Ended, Exit, Failure};
-use super::objects;
-use super::output::clean;
 use super::session::{Session, unexpected};
+use super::{objects, several};
 use crate::pki::JoinToken;
 use crate::sys::entropy::OsEntropy;
 use crate::sys::time::wall_ms;
@@ -105,11 +104,11 @@ pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
                 .collect();
             session.out.rows(objects::columns(Kind::Token), &rows)?;
         }
-        TokenCommand::Inspect(object) => return inspect(session, Kind::Token, &object.object),
-        TokenCommand::Rm { object, write } => {
-            let request = Write::RemoveToken { token: object.object.clone() };
-            let attempted = || format!("cannot remove token {}", clean(&object.object));
-            return write_and_show(session, write, request, attempted);
+        TokenCommand::Inspect(names) => return inspect(session, Kind::Token, &names.objects),
+        TokenCommand::Rm { objects, write } => {
+            return several::write(session, &objects.objects, write, "remove token", |token| Write::RemoveToken {
+                token,
+            });
         }
     }
     Ok(Exit::Done)

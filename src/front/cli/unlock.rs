@@ -13,6 +13,7 @@ use super::args::{UnlockArgs, UnlockKeyCommand, WriteArgs};
 use super::exit::{Ended, Exit, Failure};
 use super::output::tell_first;
 use super::session::{Session, unexpected};
+use super::text::TextFile;
 use crate::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
 use crate::sys::entropy::OsEntropy;
 use crate::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
@@ -134,7 +135,7 @@ fn read(input: &mut impl Read, shown: &str) -> Result<UnlockKey, Failure> {
 
 /// Nothing of the text is in the failure: it may be a key with a typing error.
 fn parse(text: &[u8], shown: &str) -> Result<UnlockKey, Failure> {
-    let parsed = std::str::from_utf8(text).ok().map(str::parse::<UnlockKey>);
+    let parsed = TextFile::decode(shown.to_owned(), text).ok().map(|file| file.value().trim().parse::<UnlockKey>());
     let why = match parsed {
         Some(Ok(key)) => return Ok(key),
         Some(Err(error)) => error.to_string(),
@@ -275,6 +276,7 @@ mod tests {
             given(&UnlockArgs { unlock_key_file: Some(path.clone()), unlock_key_fd: None })
         };
         assert_eq!(attempt(&format!("{TEXT}\n")).unwrap().unwrap().to_text().as_str(), TEXT);
+        assert_eq!(attempt(&format!("\u{feff}\r\n{TEXT} \r\n\r\n")).unwrap().unwrap().to_text().as_str(), TEXT);
         let failure = attempt(&TEXT[..50]).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
         assert!(!failure.text().contains("AAECAw") && failure.hint.contains("unlock-key show"), "{failure:?}");

@@ -313,7 +313,7 @@ fn words(input: &[u8]) {
     if let Ok(revision) = cli::revision(word) {
         assert_eq!(cli::revision(&revision.to_string()), Ok(revision));
     }
-    assert_eq!(cli::kind(word).ok(), Kind::ALL.into_iter().find(|kind| kind.name() == word));
+    assert_eq!(cli::kind(word).ok(), Kind::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(word)));
     let Ok(token) = cli::token(word);
     assert_eq!(token.0, word.as_bytes());
     if let Ok(id) = cli::write_id(word) {

@@ -180,15 +180,16 @@ fn flags_become_options() {
         unlock_key: None,
     };
     assert_eq!(options, Ok(expected));
-    assert_eq!(parsed(&["--data-dir", "/d", "--listen", "nonsense"]).unwrap_err().exit, Exit::Usage);
-    assert_eq!(parsed(&["--data-dir", "/d", "--listen", "127.0.0.1:1", "--join", "h"]).unwrap_err().exit, Exit::Usage);
+    assert_eq!(parsed(&["--data-dir", "/d", "--listen", "non sense"]).unwrap_err().exit, Exit::Usage);
+    let short = parsed(&["--data-dir", "/d", "--listen", "127.0.0.1:1", "--advertise", "a", "--join", "h"]).unwrap();
+    assert_eq!((short.advertise.as_deref(), short.join.as_deref()), (Some("a:1"), Some("h:4242")));
 }
 
 #[test]
 fn a_token_comes_from_a_flag_a_file_or_the_environment_in_this_order() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
-    std::fs::write(&file, "from-file\n").unwrap();
+    std::fs::write(&file, "\u{feff}\r\nfrom-file\r\n").unwrap();
     let args = |flags: &[&str]| {
         let cli = Cli::try_parse_from(["skep", "run"].iter().chain(flags)).unwrap();
         let Command::Run(args) = cli.command else { panic!() };
@@ -205,6 +206,18 @@ fn a_token_comes_from_a_flag_a_file_or_the_environment_in_this_order() {
     check(&[], Some(""), None);
     check(&[], None, None);
     assert!(token(&args(&["--token-file", "/nonexistent"]), None).is_err());
+}
+
+#[test]
+fn a_member_is_warned_of_a_token_for_another_root() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("pki")).unwrap();
+    std::fs::write(dir.path().join("pki/root.crt"), "ours").unwrap();
+    let Command::Run(args) = Cli::try_parse_from(["skep", "run"]).unwrap().command else { panic!() };
+    let warns = |token: Option<String>| foreign_token(&args, token, dir.path()).is_some();
+    let token = |root| Some(JoinToken::generate(root, &mut crate::sys::entropy::OsEntropy).to_string());
+    assert!(warns(token("theirs")) && warns(Some("no token".to_owned())));
+    assert!(!warns(token("ours")) && !warns(None));
 }
 
 #[test]

@@ -23,8 +23,12 @@ pub enum ServiceCommand {
         #[command(flatten)]
         list: TaskListArgs,
     },
-    /// Show one service
-    Inspect(ServiceArg),
+    /// Show services
+    Inspect {
+        /// Names, ids, or unambiguous prefixes of ids
+        #[arg(value_name = "SERVICE", required = true)]
+        services: Vec<String>,
+    },
     /// Change a service, and wait until its tasks are replaced
     Update(Box<UpdateArgs>),
     /// Set the number of replicas, and wait until they run
@@ -88,8 +92,12 @@ pub enum TaskCommand {
     /// List tasks
     #[command(alias = "list")]
     Ls(TaskListArgs),
-    /// Show one task
-    Inspect(TaskArg),
+    /// Show tasks
+    Inspect {
+        /// Ids, unambiguous prefixes of ids, or SERVICE.SLOT for the newest task of a slot
+        #[arg(value_name = "TASK", required = true)]
+        tasks: Vec<String>,
+    },
     /// Print the output of a task
     Logs {
         #[command(flatten)]
@@ -216,7 +224,9 @@ pub enum TaskFilterTerm {
 
 fn task_filter(text: &str) -> Result<TaskFilterTerm, String> {
     let state = |name| values::choice(name, &TaskState::ALL.map(|state| (state.name(), state)));
-    match text.split_once('=').filter(|(_, value)| !value.is_empty()) {
+    let term = text.split_once('=').filter(|(_, value)| !value.is_empty());
+    let field = term.map(|(field, _)| field.to_ascii_lowercase());
+    match field.as_deref().zip(term.map(|(_, value)| value)) {
         Some(("service", name)) => Ok(TaskFilterTerm::Service(name.to_owned())),
         Some(("node", name)) => Ok(TaskFilterTerm::Node(name.to_owned())),
         Some(("state", name)) => state(name).map(TaskFilterTerm::State),

@@ -53,7 +53,9 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         ServiceCommand::Ps { services, list } => {
             read::tasks(&mut open()?, TaskFilter { services: services.clone(), ..TaskFilter::default() }, list)?;
         }
-        ServiceCommand::Inspect(arg) => read::inspect_service(&mut open()?, &arg.service)?,
+        ServiceCommand::Inspect { services } => {
+            return Ok(super::several::show(&mut open()?, services, read::service_document)?);
+        }
         ServiceCommand::Why(arg) => read::explain_service(&mut open()?, &arg.service)?,
         ServiceCommand::Logs { service, options } => {
             logs::print(&mut open()?, TaskFilter::of_service(&service.service), options)
@@ -67,7 +69,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
 pub fn task(session: &mut Session, command: &TaskCommand) -> Result<Exit, Failure> {
     match command {
         TaskCommand::Ls(args) => read::tasks(session, TaskFilter::default(), args)?,
-        TaskCommand::Inspect(arg) => read::inspect_task(session, &arg.task)?,
+        TaskCommand::Inspect { tasks } => return super::several::show(session, tasks, read::task_document),
         TaskCommand::Why(arg) => read::explain_task(session, &arg.task)?,
         TaskCommand::Logs { task, options } => {
             let found = session.client.task(&task.task, session.stale, session.timeout).map_err(Failure::from);

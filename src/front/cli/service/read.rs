@@ -7,11 +7,11 @@ use super::{cannot, rows};
 use crate::cli::args::LsArgs;
 use crate::cli::commands::ids;
 use crate::cli::exit::Failure;
+use crate::cli::nodes::resolve_self;
 use crate::cli::output::{clean, tree, word};
 use crate::cli::parse;
-use crate::cli::session::{Session, unexpected};
+use crate::cli::session::Session;
 use crate::sys::time::wall_ms;
-use crate::types::api::{Answer, QueryKind};
 use crate::types::workload::{Explanation, ServiceSummary, TaskFilter, TaskSummary};
 
 pub fn services(session: &mut Session, args: &LsArgs) -> Result<(), Failure> {
@@ -40,17 +40,16 @@ fn service_for_people(summary: &ServiceSummary) -> Value {
 
 /// `skep node ps`: the tasks of some nodes, by default of the one that answers.
 pub fn node_ps(session: &mut Session, nodes: &[String], args: &TaskListArgs) -> Result<(), Failure> {
-    let mut nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes.to_vec() };
-    for node in nodes.iter_mut().filter(|node| *node == "self") {
-        let Answer::Status(status) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
-        *node = status.node_id.to_string();
-    }
+    let nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes.to_vec() };
     tasks(session, TaskFilter { nodes, ..TaskFilter::default() }, args)
 }
 
 /// Lists the tasks in `scope` that match the user's filters.
 pub fn tasks(session: &mut Session, scope: TaskFilter, args: &TaskListArgs) -> Result<(), Failure> {
-    let filter = narrow(scope, &args.filter)?;
+    let mut filter = narrow(scope, &args.filter)?;
+    for node in &mut filter.nodes {
+        *node = resolve_self(session, node)?;
+    }
     let (json, now_ms) = (session.out.json, wall_ms());
     let take = |summary: TaskSummary| {
         let row = if json { rows::task(&summary) } else { task_for_people(&summary, args.no_trunc, now_ms) };
@@ -117,7 +116,7 @@ fn age(ms: u64) -> String {
     }
 }
 
-pub fn inspect_service(session: &mut Session, service: &str) -> Result<(), Failure> {
+pub fn service_document(session: &mut Session, service: &str) -> Result<Value, Failure> {
     let read = session.client.service(service, session.stale, session.timeout);
     let summary = read.map_err(cannot("show service", service))?;
     let mut document = json!(summary.service);
@@ -131,15 +130,15 @@ pub fn inspect_service(session: &mut Session, service: &str) -> Result<(), Failu
         // It would double the length of the page.
         fields.remove("previous_spec");
     }
-    show_document(session, &document)
+    Ok(document)
 }
 
-pub fn inspect_task(session: &mut Session, task: &str) -> Result<(), Failure> {
+pub fn task_document(session: &mut Session, task: &str) -> Result<Value, Failure> {
     let summary = session.client.task(task, session.stale, session.timeout).map_err(cannot("show task", task))?;
     let mut document = json!(summary.task);
     document["name"] = summary.name.into();
     document["node_name"] = summary.node_name.into();
-    show_document(session, &document)
+    Ok(document)
 }
 
 fn show_document(session: &mut Session, document: &Value) -> Result<(), Failure> {

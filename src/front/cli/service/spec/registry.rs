@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::invalid;
 use crate::cli::exit::Failure;
-use crate::cli::session::read_data;
+use crate::cli::text::TextFile;
 use crate::types::base64;
 use crate::types::object::Sensitive;
 
@@ -17,8 +17,8 @@ pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
     let path = directory.unwrap_or_default().join("config.json");
     let registry = registry_of(image);
     let hint = format!("run `docker login {registry}` with a DOCKER_CONFIG that names no credential helper");
-    let bytes = Sensitive(read_data(&path, MAX_FILE_BYTES).map_err(|failure| failure.with_hint(&hint))?);
-    serde_json::from_slice(&bytes.0).ok().and_then(|config| find(&config, registry)).ok_or_else(|| {
+    let file = TextFile::read(&path, MAX_FILE_BYTES).map_err(|failure| failure.with_hint(&hint))?;
+    serde_json::from_str(&file.value()).ok().and_then(|config| find(&config, registry)).ok_or_else(|| {
         invalid(format!("--with-registry-auth: {} holds no credentials for {registry}", path.display())).with_hint(hint)
     })
 }

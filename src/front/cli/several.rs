@@ -1,0 +1,66 @@
+//! Commands that take several names. With `--json`, one name gives an object and several give an array.
+
+use serde_json::{Value, json};
+
+use super::args::WriteArgs;
+use super::exit::{DONE, Ended, Failure};
+use super::output::{clean, tree};
+use super::session::Session;
+use crate::types::api::Write;
+
+/// Prints the document that `read` returns for each name. Prints nothing if one of them fails.
+pub fn show(
+    session: &mut Session,
+    names: &[String],
+    read: impl Fn(&mut Session, &str) -> Result<Value, Failure>,
+) -> Ended {
+    let documents = names.iter().map(|name| read(session, name)).collect::<Result<Vec<_>, _>>()?;
+    match session.out.json {
+        true => session.out.document(&one_or_array(documents, names))?,
+        false => session.out.text(&documents.iter().map(tree).collect::<Vec<_>>().join("\n"))?,
+    };
+    session.out.flush()?;
+    DONE
+}
+
+/// Sends `request` for each name in turn and prints the ids. Stops at the first failure. `action` is like `remove secret`.
+pub fn write(
+    session: &mut Session,
+    names: &[String],
+    args: &WriteArgs,
+    action: &str,
+    request: impl Fn(String) -> Write,
+) -> Ended {
+    if args.change_id.is_some() && names.len() > 1 {
+        return Err(Failure::usage("--change-id repeats one change; give the one name that it is about"));
+    }
+    let mut rows = Vec::new();
+    let done = names.iter().enumerate().try_for_each(|(place, name)| {
+        let written = session.write(args, request(name.clone())).map_err(|failure| {
+            at_name(failure, names, place).while_attempting(|| format!("cannot {action} {}", clean(name)))
+        })?;
+        rows.push(json!({ "id": written.id, "version": written.revision }));
+        if session.out.json { Ok(()) } else { session.out.line(&written.id.to_string()).map(drop) }
+    });
+    if session.out.json && !rows.is_empty() {
+        session.out.document(&one_or_array(rows, names))?;
+    }
+    session.out.flush()?;
+    done.and(DONE)
+}
+
+/// Adds to the failure of `names[place]` which names were not tried.
+pub fn at_name(mut failure: Failure, names: &[String], place: usize) -> Failure {
+    if names.len() > 1 {
+        failure = failure.of_part(&format!("the same command for {} alone", clean(&names[place])));
+    }
+    let left: Vec<_> = names[place + 1..].iter().map(|name| clean(name)).collect();
+    if !left.is_empty() {
+        failure.message += &format!("; not asked yet: {}", left.join(" "));
+    }
+    failure
+}
+
+fn one_or_array(mut values: Vec<Value>, names: &[String]) -> Value {
+    if names.len() == 1 { values.remove(0) } else { Value::Array(values) }
+}
