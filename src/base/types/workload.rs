@@ -123,6 +123,11 @@ impl Task {
     pub fn is_wanted(&self) -> bool {
         self.desired_state < TaskState::Shutdown
     }
+
+    /// Whether it runs and is healthy. A task that is being stopped as unhealthy still runs, and has an error.
+    pub fn is_serving(&self) -> bool {
+        self.status.state == TaskState::Running && self.status.error.is_empty()
+    }
 }
 
 /// The task label that marks a task of a global job.
@@ -301,12 +306,14 @@ pub struct LogPage {
     pub next: u64,
     /// Whether more lines can be read at once.
     pub more: bool,
+    /// The node's clock, which the agent sets.
+    pub(crate) read_at_ns: u64,
 }
 
 impl LogPage {
     /// A page that the next read continues at `next`.
     pub const fn new(lines: Vec<LogLine>, next: u64, more: bool) -> Self {
-        Self { lines, next, more }
+        Self { lines, next, more, read_at_ns: 0 }
     }
 }
 

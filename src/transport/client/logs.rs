@@ -84,6 +84,8 @@ struct Source {
     position: LogPosition,
     lines: VecDeque<LogLine>,
     more: bool,
+    /// When the round's first page was read, by the node's clock. The round ends there, however fast the task writes.
+    until_ns: Option<u64>,
     has_ended: bool,
     /// The task had ended before its last page was read.
     is_exhausted: bool,
@@ -171,10 +173,11 @@ impl Logs {
                 position: LogPosition::Start { tail, since_ns: self.options.since_ns },
                 lines: VecDeque::new(),
                 more: false,
+                until_ns: None,
                 has_ended,
                 is_exhausted: false,
             });
-            source.has_ended = has_ended;
+            (source.has_ended, source.until_ns) = (has_ended, None);
             if !source.is_exhausted && self.unavailable.get(&node).is_none_or(|retry_at| *retry_at <= now) {
                 self.unread.insert(id);
             }
@@ -257,7 +260,9 @@ impl Logs {
                 continue;
             }
             self.heads.extend(page.lines.first().map(|line| Reverse((line.time_ns, id))));
-            source.more = page.more && !page.lines.is_empty();
+            let until_ns = *source.until_ns.get_or_insert(page.read_at_ns);
+            source.more =
+                page.more && page.lines.last().is_some_and(|line| source.has_ended || line.time_ns <= until_ns);
             source.is_exhausted = source.has_ended && !page.more;
             (source.lines, source.position) = (page.lines.into(), LogPosition::Resume(page.next));
         }

@@ -206,6 +206,11 @@ impl Runner {
                 state.port_errors = errors;
             }
             drop(state);
+            // After a restart the period is unknown. Long pauses could outlast a short one, and cost the node its tasks.
+            if self.links == 0 && !reports.statuses.is_empty() {
+                self.period = ASSUMED_PERIOD;
+                self.connector.set_heartbeat(ASSUMED_PERIOD);
+            }
             self.machine.reports(index, reports);
         }
     }
@@ -329,7 +334,7 @@ fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
         let page =
             page.map_err(|error| Status::new(Code::Internal, format!("the log of task {id} cannot be read: {error}")))?;
         bytes += crate::codec::envelope::encoded_len(&page);
-        pages.push((*id, page));
+        pages.push((*id, LogPage { read_at_ns: (wall_ms() + 1).saturating_mul(1_000_000), ..page }));
         if bytes >= LOG_ANSWER_BYTES {
             break;
         }
@@ -341,6 +346,8 @@ fn unavailable(why: &str) -> Status {
     Status::new(Code::Unavailable, why)
 }
 
+/// What a node with tasks assumes until a manager has told it the period.
+const ASSUMED_PERIOD: Duration = Duration::from_millis(500);
 /// Also the longest: a manager closes a connection that is silent for a minute.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
 const SHORTEST_SILENCE: Duration = Duration::from_secs(1);

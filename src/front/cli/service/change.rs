@@ -33,7 +33,8 @@ pub fn update(session: &mut Session, args: &UpdateArgs, edit: &Edit) -> Result<(
     let waiter = Waiter::new(session, args.change.quiet);
     let written = write_edit(session, args, edit).map_err(cannot("update service", name))?;
     show(session, &[written], false)?;
-    if args.change.waits() { waiter.wait(session, &reference(name, written), &Goal::Update).map(drop) } else { Ok(()) }
+    let goal = Goal::OwnUpdate(written.revision);
+    if args.change.waits() { waiter.wait(session, &reference(name, written), &goal).map(drop) } else { Ok(()) }
 }
 
 /// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.

@@ -12,9 +12,9 @@ use crate::cli::exit::{Exit, Failure};
 use crate::cli::session::Session;
 use crate::client::{Client, ClientError};
 use crate::sys::time::{Instant, monotonic};
-use crate::types::object::TaskState;
+use crate::types::object::{Service, TaskState, UpdateState};
 use crate::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
-use crate::types::{Code, ObjectId};
+use crate::types::{Code, ObjectId, Revision};
 
 /// What a command waits for.
 pub enum Goal {
@@ -22,6 +22,8 @@ pub enum Goal {
     Tasks,
     /// The update has ended, and then the tasks run.
     Update,
+    /// The same for the update that wrote this version. It has failed if anyone rolls it back.
+    OwnUpdate(Revision),
     /// These tasks have ended, and their replacements run.
     Replaced(BTreeSet<ObjectId>),
 }
@@ -161,7 +163,12 @@ fn observe(
     };
     let summary = client.service(service, false, timeout)?;
     let convergence = match (goal, &summary.update, &summary.tasks) {
-        (Goal::Update, Convergence::Converging { .. } | Convergence::Failed { .. }, _) => summary.update.clone(),
+        (Goal::Update | Goal::OwnUpdate(_), Convergence::Converging { .. } | Convergence::Failed { .. }, _) => {
+            summary.update.clone()
+        }
+        (Goal::OwnUpdate(version), ..) if was_rolled_back(&summary.service, *version) => {
+            Convergence::Failed { reason: "the update was rolled back by another command".to_owned(), task: None }
+        }
         (_, _, Convergence::Converged) if unmoved > 0 => {
             Convergence::Converging { obstacle: format!("{unmoved} still to move") }
         }
@@ -170,13 +177,19 @@ fn observe(
     Ok((summary, convergence))
 }
 
+/// Whether a rollback has replaced `version` or a later one. A spec's version is that of the service that it replaced.
+fn was_rolled_back(service: &Service, version: Revision) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    state == Some(UpdateState::RollbackCompleted) && service.spec_version >= Some(version)
+}
+
 fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
     let ServiceSummary { running, desired, completed, up_to_date, .. } = summary;
     match goal {
         _ if summary.service.spec.mode.is_job() => {
             format!("{completed} of {desired} tasks completed, {running} running")
         }
-        Goal::Update => format!("{up_to_date} of {desired} tasks up to date, {running} running"),
+        Goal::Update | Goal::OwnUpdate(_) => format!("{up_to_date} of {desired} tasks up to date, {running} running"),
         Goal::Tasks | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
     }
 }

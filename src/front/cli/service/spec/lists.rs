@@ -193,8 +193,13 @@ fn merge<T: Clone>(list: &mut Vec<T>, entries: &[T], key: impl Fn(&T) -> String)
 
 /// Adds entries in place of the stored ones that they clash with. Clashes among the new ones stay, for the leader to refuse.
 fn replace<T>(list: &mut Vec<T>, entries: Vec<T>, clash: impl Fn(&T, &T) -> bool) {
-    list.retain(|old| !entries.iter().any(|new| clash(old, new)));
-    list.extend(entries);
+    let mut entries: Vec<Option<T>> = entries.into_iter().map(Some).collect();
+    let clashes = |old: &T| entries.iter().position(|new| new.as_ref().is_some_and(|new| clash(old, new)));
+    let successors: Vec<Option<usize>> = list.iter().map(clashes).collect();
+    // The order matters: `$PORT` is the first port.
+    let kept = list.drain(..).zip(successors).filter_map(|(old, new)| new.map_or(Some(old), |at| entries[at].take()));
+    *list = kept.collect();
+    list.extend(entries.into_iter().flatten());
 }
 
 fn names_port(flag: &PortConfig, port: &PortConfig) -> bool {

@@ -159,6 +159,12 @@ fn an_update_gives_the_spec_that_a_create_with_the_result_would() {
 }
 
 #[test]
+fn an_entry_that_is_added_again_keeps_its_place() {
+    let (spec, _) = updated("-p 8080:80 -p 9090:90", "--publish-add 8080:81");
+    assert_eq!(spec, created("-p 8080:81 -p 9090:90 host true").unwrap());
+}
+
+#[test]
 fn a_removal_that_matches_nothing_is_reported() {
     let flags = "env label secret config constraint generic-resource ulimit group mount container-label host dns dns-option dns-search sysctl";
     for flag in flags.split(' ') {
