@@ -119,7 +119,7 @@ impl SimNode {
 impl Process {
     fn start(now_ms: u64, task: Task) -> Self {
         let first = match Program::of(&task) {
-            Program::Serve { .. } | Program::Exit { .. } => TaskState::Running,
+            Program::Serve { .. } | Program::Exit { .. } | Program::Degrades { .. } => TaskState::Running,
             Program::Missing => TaskState::Rejected,
             Program::Healthy { .. } | Program::Unhealthy { .. } | Program::Hang => TaskState::Starting,
         };
@@ -130,11 +130,14 @@ impl Process {
     fn enter(&mut self, now_ms: u64, state: TaskState) {
         let ports = self.task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
         let ports = ports.map(|port| PortConfig { published_port: 20_000, ..port.clone() }).collect();
-        let error = if state >= TaskState::Failed { "it is broken" } else { "" }.to_owned();
+        let has_degraded = state == TaskState::Running && self.status.state == state;
+        let error = if state >= TaskState::Failed || has_degraded { "it is broken" } else { "" }.to_owned();
         self.status = TaskStatus { timestamp: Timestamp(now_ms), state, error, ports, ..TaskStatus::default() };
         self.next = match (state, Program::of(&self.task)) {
             (TaskState::Running, Program::Exit { after_ms, code: 0 }) => Some((now_ms + after_ms, TaskState::Complete)),
             (TaskState::Running, Program::Exit { after_ms, .. }) => Some((now_ms + after_ms, TaskState::Failed)),
+            (TaskState::Running, _) if has_degraded => Some((now_ms + 60_000, TaskState::Failed)),
+            (TaskState::Running, Program::Degrades { after_ms }) => Some((now_ms + after_ms, TaskState::Running)),
             (TaskState::Starting, Program::Healthy { after_ms }) => Some((now_ms + after_ms, TaskState::Running)),
             (TaskState::Starting, Program::Unhealthy { after_ms }) => Some((now_ms + after_ms, TaskState::Failed)),
             _ => None,

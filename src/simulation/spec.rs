@@ -23,6 +23,10 @@ pub enum Program {
     Unhealthy {
         after_ms: u64,
     },
+    /// Runs, fails its health check after this time, and takes a minute to stop.
+    Degrades {
+        after_ms: u64,
+    },
     /// Never ends its start period.
     Hang,
 }
@@ -67,7 +71,7 @@ impl Spec {
     }
 
     pub fn runs(self, program: Program) -> Self {
-        let has_check = matches!(program, Program::Healthy { .. } | Program::Unhealthy { .. } | Program::Hang);
+        let has_check = !matches!(program, Program::Serve { .. } | Program::Exit { .. } | Program::Missing);
         self.container(|container| {
             container.image = "host".to_owned();
             container.args = vec![serde_json::to_string(&program).unwrap()];

@@ -109,7 +109,7 @@ impl Batch {
         self.tasks.push(TaskOperation { task: task.id, edit });
     }
 
-    const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.objects.is_empty() && self.tasks.is_empty()
     }
 }

@@ -4,7 +4,7 @@ use crate::constraint::host;
 use crate::settings::Settings;
 use crate::store::State;
 use crate::types::Selector;
-use crate::types::object::{Node, NodeState, PortConfig, PublishMode, Service, Task, TaskState};
+use crate::types::object::{Node, NodeState, PortConfig, PublishMode, Service, Task};
 use crate::types::workload::{Backend, Route};
 
 /// A route for each ingress port. Its backends are the tasks that run, are healthy, and are meant to go on.
@@ -14,8 +14,7 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
     if ports.is_empty() {
         return Vec::new();
     }
-    let serving =
-        state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.status.state == TaskState::Running);
+    let serving = state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.is_serving());
     let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
     let reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.status.state != NodeState::Down).collect();
     let proxy_protocol = Settings::of(&service.spec).proxy_protocol;
@@ -29,12 +28,16 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
     ports.into_iter().map(route).collect()
 }
 
-/// A task's status lists the port of its node that each target port was mapped to.
+/// A task's status lists the port of its node that each target port was mapped to. While an update changes the target of a
+/// published port, the old tasks go on serving it with their own target.
 fn backend(port: &PortConfig, task: &Task, node: &Node) -> Option<Backend> {
-    let is_mapping = |it: &&PortConfig| {
-        (it.protocol, it.target_port, it.publish_mode) == (port.protocol, port.target_port, port.publish_mode)
+    let mapping = |wanted: &PortConfig| {
+        let target = |it: &PortConfig| (it.protocol, it.target_port, it.publish_mode);
+        task.status.ports.iter().find(|it| target(it) == target(wanted))
     };
-    let mapped = u16::try_from(task.status.ports.iter().find(is_mapping)?.published_port).ok()?;
+    let published = |it: &PortConfig| (it.protocol, it.published_port, it.publish_mode);
+    let own = || task.endpoint.as_ref()?.spec.ports.iter().find(|it| published(it) == published(port));
+    let mapped = u16::try_from(mapping(port).or_else(|| mapping(own()?))?.published_port).ok()?;
     Some(Backend { task: task.id, node: node.id, host: host(node).to_owned(), port: mapped })
 }
 

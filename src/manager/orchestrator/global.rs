@@ -3,10 +3,13 @@
 use super::plan::Plan;
 use super::update;
 use super::view::{Slot, SlotKey, View};
-use crate::types::object::{Task, TaskState};
+use crate::types::object::{FailureAction, Task, TaskState};
 
 pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
     let slots = plan.view.slots();
+    if would_stop_everywhere(plan.view) && slots.values().any(|slot| slot.wanted().next().is_some()) {
+        return update::stop(plan, "no node suits the new spec (failure action `continue` stops the tasks anyway)");
+    }
     let mut kept = Vec::new();
     for slot in slots.values() {
         if !has_lost_its_node(plan.view, slot) {
@@ -15,7 +18,14 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
             plan.remove_slot(slot);
         }
     }
-    update::reconcile(plan, &kept);
+    update::reconcile(plan, &kept, false);
+}
+
+/// Whether an update leaves the service no node, as a mistyped constraint does.
+fn would_stop_everywhere(view: &View<'_>) -> bool {
+    view.is_updating()
+        && view.update_config().failure_action != FailureAction::Continue
+        && !view.state.nodes().any(|node| view.belongs_on(node))
 }
 
 pub(super) fn has_lost_its_node(view: &View<'_>, slot: &Slot<'_>) -> bool {
@@ -24,7 +34,7 @@ pub(super) fn has_lost_its_node(view: &View<'_>, slot: &Slot<'_>) -> bool {
 
 /// Whether a task of a global mode must leave its node. A paused node keeps a task that it has been given.
 pub(super) fn is_evicted(view: &View<'_>, slot: &Slot<'_>, task: &Task) -> bool {
-    let is_unsuited = view.node_of(task).is_some_and(|node| !view.suits(node));
+    let is_unsuited = !view.is_paused() && view.node_of(task).is_some_and(|node| !view.belongs_on(node));
     let is_stranded = task.status.state < TaskState::Assigned && !view.is_open(slot);
     view.service.spec.mode.is_global() && (view.is_drained(task) || is_unsuited || is_stranded)
 }

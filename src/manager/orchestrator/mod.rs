@@ -57,6 +57,8 @@ pub fn controllers() -> Vec<Box<dyn Controller>> {
 #[derive(Debug, Default)]
 struct Orchestrator {
     dirty: Dirty<ObjectId>,
+    /// Services that are gone. Their tasks are stopped in batches of their own, which a leader with a low disk still takes.
+    removed: Dirty<ObjectId>,
     /// The services that any change of a node concerns.
     global: BTreeSet<ObjectId>,
 }
@@ -65,14 +67,15 @@ impl Controller for Orchestrator {
     fn rebuild(&mut self, state: &State) {
         *self = Self::default();
         state.services().for_each(|service| self.changed(state, Changed::Service { old: None, new: Some(service) }));
-        self.dirty.extend(state.all_tasks().filter_map(|task| task.service_id));
+        self.removed
+            .extend(state.all_tasks().filter_map(|task| task.service_id).filter(|id| state.service(*id).is_none()));
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
         match change {
             Changed::Service { old, new } => {
                 let Some(service) = new.or(old) else { return };
-                self.dirty.mark(service.id);
+                if new.is_some() { &mut self.dirty } else { &mut self.removed }.mark(service.id);
                 match new {
                     Some(_) if service.spec.mode.is_global() => self.global.insert(service.id),
                     _ => self.global.remove(&service.id),
@@ -90,15 +93,19 @@ impl Controller for Orchestrator {
     }
 
     fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
-        self.dirty.drain(now_ms, batch, |service, batch| reconcile(now_ms, state, service, batch));
+        self.removed.drain(now_ms, batch, |service, batch| reconcile(now_ms, state, service, batch));
+        if batch.is_empty() {
+            self.dirty.drain(now_ms, batch, |service, batch| reconcile(now_ms, state, service, batch));
+        }
     }
 
     fn retry(&mut self) {
+        self.removed.retry();
         self.dirty.retry();
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.dirty.next_deadline()
+        self.removed.next_deadline().or(self.dirty.next_deadline())
     }
 }
 
@@ -125,7 +132,8 @@ fn reconcile(now_ms: u64, state: &State, id: ObjectId, batch: &mut Batch) -> Opt
 
 /// Whether the first task of a slot has only come closer to running, which no step waits for.
 fn is_plain_progress(old: &Task, new: &Task) -> bool {
-    let is_plain = new.annotations.labels.is_empty() && old.desired_state == new.desired_state;
+    let has_records = !old.annotations.labels.is_empty() || !new.annotations.labels.is_empty();
+    let is_plain = !has_records && old.desired_state == new.desired_state;
     is_plain && old.status.state >= TaskState::Assigned && !new.status.state.is_terminal()
 }
 

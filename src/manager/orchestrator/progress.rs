@@ -29,7 +29,7 @@ pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary 
     let (mut running, mut completed, mut up_to_date, mut occupied, mut is_settled) = (0, 0, 0, 0, true);
     let (mut failed, mut obstacle) = (None, String::new());
     for slot in slots.values() {
-        let serves = |task: &Task| task.status.state == TaskState::Running && !view.is_unreachable(task);
+        let serves = |task: &Task| task.is_serving() && !view.is_unreachable(task);
         running += slot.wanted().filter(|entry| serves(entry.task)).count() as u64;
         up_to_date += u64::from(slot.running().is_some_and(|task| serves(task) && view.is_current(task)));
         is_settled &= !slot.entries.iter().any(|entry| view.is_stopping(entry.task));
@@ -117,7 +117,7 @@ fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, Holdup)> {
             Err(why) => Some((last.task, exhausted(view, last.task, why))),
         };
     };
-    if entry.task.status.state != TaskState::Running || view.is_unreachable(entry.task) {
+    if !entry.task.is_serving() || view.is_unreachable(entry.task) {
         // After a failed start-first update the old task serves, and that is no reason to wait.
         let is_served = view.has_failed_update(entry) && slot.running().is_some() && !view.is_updating();
         return (!is_served).then(|| (entry.task, waiting(view, slot, entry)));
@@ -143,6 +143,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             Some(last) => format!("waits for its restart delay; the task before it {}", ending(view, last.task)),
             None => "waits for its restart delay".to_owned(),
         },
+        _ if status.state == TaskState::Running => format!("is stopping: {}", status.error),
         _ if status.state == TaskState::Pending => return Holdup::Unplaced,
         node => {
             let node = node.map_or("its node", |node| &node.description.hostname);

@@ -25,8 +25,8 @@ impl Controller for Reaper {
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
         match change {
-            // A successor turns the task before it into history.
-            Changed::Task { old, new: Some(new) } if is_over(new) || old.is_none() && Record::of(new).sequence > 0 => {
+            // A task that becomes its slot's newest turns the one before it into history.
+            Changed::Task { old, new: Some(new) } if is_over(new) || sequence(new) > old.map_or(0, sequence) => {
                 self.dirty.mark(new.id);
             }
             Changed::Cluster if history_limit(state) != self.limit => self.rebuild(state),
@@ -62,10 +62,14 @@ fn surplus<'a>(state: &'a State, task: &'a Task, limit: Option<usize>) -> Vec<&'
     }
     let Some(limit) = limit else { return Vec::new() };
     let mut history: Vec<&Task> = slot_tasks(state, task).filter(|it| it.desired_state != TaskState::Remove).collect();
-    history.sort_by_cached_key(|it| std::cmp::Reverse(Record::of(it).sequence));
+    history.sort_by_cached_key(|it| std::cmp::Reverse(sequence(it)));
     let mut surplus: Vec<&Task> = history.into_iter().skip(limit.max(1)).filter(|it| is_over(it)).collect();
     surplus.sort_by_key(|it| it.id == task.id);
     surplus
+}
+
+fn sequence(task: &Task) -> u64 {
+    Record::of(task).sequence
 }
 
 fn is_over(task: &Task) -> bool {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::plan::Plan;
-use super::record::Record;
 use super::update;
 use super::view::{Slot, SlotKey};
 
@@ -14,14 +13,14 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) {
     if occupied.len() > replicas {
         return scale_down(plan, &occupied, occupied.len() - replicas);
     }
-    update::reconcile(plan, &occupied);
+    update::reconcile(plan, &occupied, occupied.len() < replicas);
     let free = (1..).map(SlotKey::Number).filter(|key| slots.get(key).is_none_or(|slot| slot.newest().is_none()));
     for key in free.take(replicas - occupied.len()) {
         if plan.is_full() {
             break;
         }
         // The slot may still have a task that a scale-down is stopping.
-        plan.create(slots.get(&key).unwrap_or(&Slot::empty(key)), None, Record::default(), false);
+        plan.create(slots.get(&key).unwrap_or(&Slot::empty(key)), None, plan.view.first_record(), false);
     }
 }
 

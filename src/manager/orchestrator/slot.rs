@@ -25,6 +25,10 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
     let mut wanted = slot.wanted().rev();
     let (newer, older) = (wanted.next(), wanted.next());
     let is_taken = match (newer, older) {
+        (Some(newer), _) if plan.view.is_left_from_earlier_update(newer) && plan.view.is_current(newer.task) => {
+            monitor_again(plan, newer);
+            true
+        }
         (None, _) => refill(plan, slot),
         (Some(newer), Some(older)) => hand_over(plan, older, newer) || plan.start_if_due(slot, newer),
         (Some(only), None) => plan.start_if_due(slot, only) || after_failed_attempt(plan, slot, only),
@@ -54,7 +58,7 @@ fn refill(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
         return false;
     }
     let Some(last) = slot.newest() else {
-        plan.create(slot, None, Record::default(), false);
+        plan.create(slot, None, view.first_record(), false);
         return true;
     };
     let Ok(mut record) = restart::successor(view, last) else { return false };
@@ -82,10 +86,17 @@ pub(super) fn model<'t>(view: &View<'_>, task: &'t Task) -> Option<&'t Task> {
 fn hand_over(plan: &mut Plan<'_, '_>, older: &Entry<'_>, newer: &Entry<'_>) -> bool {
     let view = plan.view;
     let is_superseded = newer.task.spec_version != older.task.spec_version && !view.is_current(newer.task);
-    let loser = if is_superseded {
+    let is_move = matches!(newer.record.replacement, Some((Cause::Move, _)));
+    let is_hung = newer.task.status.state < TaskState::Running
+        && if is_move { is_overdue_move(view, newer) } else { view.has_failed_update(newer) };
+    let loser = if is_superseded || is_hung && view.is_paused() && !is_move {
         newer
-    } else if view.has_settled(newer.task) || is_overdue_move(view, newer) {
+    } else if view.has_settled(newer.task) || is_hung && view.is_drained(older.task) {
         older
+    } else if is_hung && is_move {
+        // A rebalance is not worth a task that serves.
+        plan.set_record(older.task, &Record { must_move: false, ..older.record.clone() });
+        newer
     } else if newer.task.status.message == NEEDS_STOP_FIRST && !view.is_paused() {
         if view.is_updating() {
             plan.set_update_state(view.update_state(), FELL_BACK);
@@ -126,6 +137,12 @@ fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> Step {
         return fail(plan, entry);
     }
     Step::Nothing
+}
+
+/// Makes a task that an earlier update started, with the same template, part of the present one.
+fn monitor_again(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) {
+    let (monitored, replacement) = (plan.view.service.spec_version, Some((Cause::Update, plan.view.now_ms)));
+    plan.set_record(entry.task, &Record { monitored, replacement, failed_update: None, ..entry.record.clone() });
 }
 
 fn fail(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> Step {

@@ -16,13 +16,14 @@ use crate::types::object::{
 };
 use crate::types::{Code, Expect, Kind, Object, Operation, Status, Timestamp};
 
-/// Takes the next step in each slot, and begins as many replacements as the service allows.
-pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) {
+/// Takes the next step in each slot, and begins as many replacements as the service allows. `lacks_slots`: the caller has
+/// more to fill, so an update cannot complete yet.
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], lacks_slots: bool) {
     let view = plan.view;
     if view.is_updating() && stop_after_failures(plan, slots) {
         return;
     }
-    let (mut in_flight, mut is_unfinished, mut due) = (0, false, Vec::new());
+    let (mut in_flight, mut is_unfinished, mut due) = (0, lacks_slots, Vec::new());
     let mut worst = Step::Nothing;
     for slot in slots {
         if plan.is_full() {
@@ -59,7 +60,10 @@ pub(super) fn replacement_due(view: &View<'_>, slot: &Slot<'_>) -> Option<Cause>
     let (newest, mut wanted) = (slot.newest().filter(|_| view.is_open(slot))?, slot.wanted());
     let may_update = !view.is_paused() && !view.has_failed_update(newest);
     match (wanted.next(), wanted.next()) {
-        (None, _) => (may_update && !view.has_template(newest.task)).then_some(Cause::Update),
+        (None, _) => {
+            let is_due = !view.has_template(newest.task) || view.is_left_from_earlier_update(newest);
+            (may_update && is_due).then_some(Cause::Update)
+        }
         // A task on a node that is waited for cannot be stopped.
         (Some(only), None) if !view.is_unreachable(only.task) => {
             let must_move = only.record.must_move || view.is_drained(only.task);
@@ -78,7 +82,9 @@ fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
     let Some(entry) = slot.wanted().next_back() else { return false };
     let (task, is_overlap) = (entry.task, slot.wanted().count() > 1);
     let is_paced = match entry.record.replacement {
-        Some((Cause::Update, _)) => task.spec_version == view.service.spec_version && !view.has_failed_update(entry),
+        Some((Cause::Update, _)) => {
+            view.is_monitored(entry) || task.spec_version == view.service.spec_version && !view.has_failed_update(entry)
+        }
         // If no node takes the task, waiting helps nobody: a drain must still empty its node.
         Some((Cause::Move, _)) if task.status.state < TaskState::Running => {
             let fits_nowhere = task.status.state == TaskState::Pending && !task.status.error.is_empty();
@@ -130,7 +136,13 @@ fn stop_after_failures(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) -> bool {
     }
     // The others have been restarted, and their successors have no error to show.
     let Some(culprit) = failed.iter().max_by_key(|entry| entry.task.status.state) else { return false };
-    let why = failure(view, culprit);
+    stop(plan, &failure(view, culprit));
+    true
+}
+
+/// Takes the failure action, which is not `continue`.
+pub(super) fn stop(plan: &mut Plan<'_, '_>, why: &str) {
+    let (view, config) = (plan.view, plan.view.update_config());
     if view.update_state() == UpdateState::RollbackStarted {
         plan.set_update_state(UpdateState::RollbackPaused, &format!("rollback paused: {why}"));
     } else if config.failure_action == FailureAction::Pause {
@@ -149,7 +161,6 @@ fn stop_after_failures(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) -> bool {
             }
         }
     }
-    true
 }
 
 fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
@@ -196,7 +207,8 @@ pub fn begin(
     let has_new_tasks =
         service.spec.task != old.spec.task || settings::ports(&service.spec) != settings::ports(&old.spec);
     // A rollback must find the spec from before an unfinished update, and not one that is known to be broken.
-    if service.spec != old.spec && !is_paused && (has_new_tasks || !is_unfinished) {
+    let is_unproven = matches!(was, UpdateState::Updating | UpdateState::Paused) && old.previous_spec.is_some();
+    if service.spec != old.spec && !is_unproven && (has_new_tasks || !is_unfinished) {
         (service.previous_spec, service.previous_spec_version) = (Some(old.spec.clone().into()), old.spec_version);
     } else if let Some(previous) = service.previous_spec.as_mut().filter(|_| service.spec.mode != old.spec.mode) {
         previous.mode = service.spec.mode;

@@ -157,13 +157,17 @@ impl<'a> View<'a> {
         self.node_of(task).is_some_and(|node| !self.suits(node) && !suits_own(node))
     }
 
+    /// Whether a global service or job belongs on this node, whatever the node's state is.
+    pub fn belongs_on(&self, node: &Node) -> bool {
+        node.description.executor(self.service.spec.task.executor()) != ExecutorState::Missing && self.suits(node)
+    }
+
     /// Whether a global service or job should get a task on this node now.
     pub fn is_eligible(&self, node: &Node) -> bool {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active
             && node.spec.membership == MembershipState::Accepted
-            && node.description.executor(self.service.spec.task.executor()) != ExecutorState::Missing
-            && self.suits(node)
+            && self.belongs_on(node)
     }
 
     /// Whether a new task could be made in this slot.
@@ -215,10 +219,20 @@ impl<'a> View<'a> {
         entry.record.failed_update.is_some() && entry.record.failed_update == self.service.spec_version
     }
 
-    /// Whether the task has been running for `span_ms`.
+    /// Whether an earlier update failed in the slot or was still watching it, and the present one has yet to judge it.
+    pub fn is_left_from_earlier_update(&self, entry: &Entry<'_>) -> bool {
+        let version = entry.record.monitored.or(entry.record.failed_update);
+        self.is_updating() && version.is_some() && version != self.service.spec_version
+    }
+
+    /// The record of a slot's first task. An update is judged by the slots that it adds, too.
+    pub fn first_record(&self) -> Record {
+        Record { monitored: self.service.spec_version.filter(|_| self.is_updating()), ..Record::default() }
+    }
+
+    /// Whether the task has been running for `span_ms`, and is still healthy.
     pub fn has_run_for(&self, task: &Task, span_ms: u64) -> bool {
-        task.status.state == TaskState::Running
-            && self.has_passed(task.status.applied_at.unwrap_or_default().0, span_ms)
+        task.is_serving() && self.has_passed(task.status.applied_at.unwrap_or_default().0, span_ms)
     }
 
     /// Whether a new task can take over. Without a health check, a process that fails at once must get the time to do so.

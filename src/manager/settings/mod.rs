@@ -8,7 +8,8 @@ use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 
 use crate::types::object::{
-    PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, TaskSpec, UpdateConfig,
+    ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, TaskSpec,
+    UpdateConfig,
 };
 
 /// The settings that the stored spec has no field for.
@@ -145,6 +146,9 @@ impl TaskTemplate {
             container.init.take_if(|init| !*init);
             drop_default(&mut container.privileges);
             drop_default(&mut container.dns);
+            if container.image == "host" {
+                drop_process_defaults(container);
+            }
             drop_default(&mut container.healthcheck);
             for list in [&mut container.groups, &mut container.capability_add, &mut container.capability_drop] {
                 list.sort();
@@ -170,6 +174,19 @@ impl TaskTemplate {
     }
 }
 
+/// A process has no image that could set these otherwise.
+fn drop_process_defaults(container: &mut ContainerSpec) {
+    if ["SIGTERM", "TERM", "15"].iter().any(|name| container.stop_signal.eq_ignore_ascii_case(name)) {
+        container.stop_signal.clear();
+    }
+    if let Some(check) = &mut container.healthcheck {
+        let times =
+            [(&mut check.interval_ms, 30_000), (&mut check.timeout_ms, 30_000), (&mut check.start_interval_ms, 5000)];
+        times.into_iter().filter(|(ms, default)| **ms == *default).for_each(|(ms, _)| *ms = 0);
+        check.retries = if check.retries == 3 { 0 } else { check.retries };
+    }
+}
+
 fn env_name(entry: &str) -> &str {
     entry.split('=').next().unwrap_or(entry)
 }
@@ -184,7 +201,7 @@ const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::{ContainerSpec, ResourceRequirements};
+    use crate::types::object::ResourceRequirements;
 
     fn parse(key: &str, value: &str) -> Result<Settings, String> {
         Settings::parse(&[(key.to_owned(), value.to_owned())].into())

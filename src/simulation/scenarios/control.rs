@@ -15,6 +15,7 @@ fn a_bad_spec_is_refused_with_its_field_and_a_hint_and_changes_nothing() {
         (Spec::replicated("TAKEN", 1), "already exists"),
         (Spec::replicated("a", 200_001), "limit of 200000"),
         (Spec::replicated("a", u64::MAX), "limit of 200000"),
+        (Spec::replicated("a", 100_000).env(&format!("A={}", "x".repeat(50_000))), "limit of 256 MiB"),
         (good().constraint("node.label.disk==ssd"), "the key node.label.disk is unknown"),
         (good().placement(|it| it.preferences = vec!["node.id".to_owned()]), "placement-pref"),
         (good().secret("none"), "secret not found: none"),

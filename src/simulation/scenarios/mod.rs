@@ -8,6 +8,7 @@ use crate::types::workload::Convergence;
 use crate::types::workload::wire::WorkloadWrite;
 
 mod control;
+mod failed_updates;
 mod jobs;
 mod nodes;
 mod placement;

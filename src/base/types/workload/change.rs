@@ -43,10 +43,14 @@ pub(crate) enum TaskEdit {
 }
 
 impl TaskChange {
-    /// Whether it frees space and does nothing else.
-    pub fn only_removes(&self) -> bool {
+    /// Whether it only removes tasks or says how they are, so that a leader with a low disk takes it. Without new tasks such
+    /// changes come to an end, and the task that fills the disk can be stopped.
+    pub fn only_winds_down(&self) -> bool {
         let requires = |operation: &Operation| matches!(operation, Operation::Require { .. });
-        self.change.operations.iter().all(requires) && self.tasks.iter().all(|it| it.edit == TaskEdit::Remove)
+        let winds_down = |it: &TaskOperation| {
+            matches!(it.edit, TaskEdit::Remove | TaskEdit::SetDesiredState(TaskState::Remove) | TaskEdit::SetStatus(_))
+        };
+        self.change.operations.iter().all(requires) && self.tasks.iter().all(winds_down)
     }
 }
 
@@ -134,6 +138,18 @@ mod tests {
         assert_eq!(check(&Task { node_id: Some(NodeId(2)), ..task(Pending, Running) }, assign(1)), None);
         assert_eq!(check(&task(Pending, Running), TaskEdit::SetDesiredState(Shutdown)), Some((Shutdown, Shutdown)));
         assert_eq!(check(&task(Shutdown, Shutdown), assign(1)), None);
+    }
+
+    #[test]
+    fn a_low_disk_takes_what_removing_a_service_needs_and_starts_nothing() {
+        let is_taken = |edit| {
+            let tasks = vec![TaskOperation { task: ObjectId(1), edit }];
+            let (id, after, time) = (crate::types::ChangeId(1), crate::types::Revision(0), Timestamp(0));
+            TaskChange { change: Change { id, after, time, term: None, operations: Vec::new() }, tasks }
+                .only_winds_down()
+        };
+        assert!([TaskEdit::SetDesiredState(Remove), status(Shutdown), TaskEdit::Remove].into_iter().all(is_taken));
+        assert!(!is_taken(TaskEdit::SetDesiredState(Running)));
     }
 
     #[test]

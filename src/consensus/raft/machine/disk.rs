@@ -116,7 +116,7 @@ pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
 /// Whether a command is a change that removes objects and does nothing else.
 fn only_removes(command: &[u8]) -> bool {
     if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
-        return change.only_removes();
+        return change.only_winds_down();
     }
     let Ok(Command::Change(change)) = crate::apply::decode(command) else { return false };
     let removes = |operation: &Operation| matches!(operation, Operation::Remove { .. });

@@ -4,6 +4,7 @@ use super::super::write::{No, attempt_id, cluster_id, expect_version, object_id,
 use super::super::{encode, refusal, validate as validate_data};
 use super::validate;
 use crate::allocator::allocate_ports;
+use crate::codec::envelope;
 use crate::net::requests::Step;
 use crate::orchestrator::record::Record;
 use crate::orchestrator::update;
@@ -243,19 +244,41 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
         }
         ServiceMode::Global | ServiceMode::GlobalJob => state.count(Kind::Node) as u64,
     };
-    if desired(new) <= old.map_or(0, desired) {
+    // Every task holds a copy of its spec and of the service's labels.
+    let bytes = |service: &Service| {
+        let each = envelope::encoded_len(&(&service.spec.task, &service.spec.annotations));
+        desired(service).saturating_mul(each as u64)
+    };
+    // What the other services take, if the new one grows and the sum is too large.
+    let excess = |measure: &dyn Fn(&Service) -> u64, limit: u64| {
+        let others = || state.services().filter(|it| it.id != new.id).map(measure).fold(0, u64::saturating_add);
+        (measure(new) > old.map_or(0, measure))
+            .then(others)
+            .filter(|others| others.saturating_add(measure(new)) > limit)
+    };
+    let (message, hint) = if let Some(others) = excess(&desired, MAX_DESIRED_TASKS) {
+        let message = format!(
+            "replicas: {} tasks beside the {others} of other services exceed the swarm's limit of {MAX_DESIRED_TASKS}",
+            desired(new)
+        );
+        (message, "ask for fewer, or scale other services down")
+    } else if let Some(others) = excess(&bytes, MAX_TASK_SPEC_MIB << 20) {
+        let message = format!(
+            "replicas: the specs of {} tasks take {} MiB, and with the {} MiB of other services exceed the swarm's limit of \
+             {MAX_TASK_SPEC_MIB} MiB",
+            desired(new),
+            bytes(new) >> 20,
+            others >> 20
+        );
+        (message, "ask for fewer, or move large values from the environment and the labels into a config")
+    } else {
         return Ok(());
-    }
-    let others = state.services().filter(|service| service.id != new.id).map(desired).fold(0, u64::saturating_add);
-    if others.saturating_add(desired(new)) <= MAX_DESIRED_TASKS {
-        return Ok(());
-    }
-    let message = format!(
-        "replicas: {} tasks beside the {others} of other services exceed the swarm's limit of {MAX_DESIRED_TASKS}",
-        desired(new)
-    );
-    Err(No::Now(Status::new(Code::InvalidArgument, message).with_hint("ask for fewer, or scale other services down")))
+    };
+    Err(No::Now(Status::new(Code::InvalidArgument, message).with_hint(hint)))
 }
+
+/// Of all desired tasks together. Each manager holds them in memory, and their history too.
+const MAX_TASK_SPEC_MIB: u64 = 256;
 
 fn check_file(kind: Kind, annotations: &Annotations, templating: Option<&Driver>, data: &[u8]) -> Result<(), Status> {
     validate_data::data_name(kind, &annotations.name)?;
