@@ -54,7 +54,7 @@ impl SimNode {
     pub fn restart_daemon(&mut self) {
         self.machine = machine(self.id);
         let statuses = self.processes.iter().map(|(id, process)| (*id, process.status.clone())).collect();
-        self.machine.reports(0, Reports { readiness: Some(Ok(())), statuses, port_errors: None });
+        self.machine.reports(0, Reports { readiness: Some(Ok(())), statuses, ..Reports::default() });
     }
 
     pub fn live(&self) -> impl Iterator<Item = &Process> {

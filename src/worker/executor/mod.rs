@@ -9,7 +9,7 @@
 //! Invariants: no method but [`Executor::logs`] and [`Executor::detach`] blocks; an executor starts a task at most once,
 //! however often it is asked; it keeps the status and the log of a task that ended until it is told to remove the task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -30,6 +30,10 @@ pub trait Executor: Send + Sync {
 
     /// Starts a task. Reports `Running` when it runs and is healthy, `Rejected` if it cannot be started, and later `Complete`
     /// or `Failed`.
+    ///
+    /// An executor that begins to stop a running task by itself, as when the task turns unhealthy, should at once report
+    /// `Running` again, with the reason as its `error` and a new timestamp. Such a task still holds its slot, but it gets no
+    /// traffic and does not count as serving in an update.
     fn start(&self, launch: Launch);
 
     /// Stops a task within its grace period. Reports `Shutdown` once nothing of the task runs.
@@ -114,6 +118,8 @@ pub(crate) struct Reports {
     /// `Ok`: the executor is ready, and `statuses` names all its tasks. `Err`: why it is not ready.
     pub readiness: Option<Result<(), String>>,
     pub statuses: BTreeMap<ObjectId, TaskStatus>,
+    /// From an executor that is not ready: it has started no other task, and has dropped the requests to start one.
+    pub inventory: Option<BTreeSet<ObjectId>>,
     pub port_errors: Option<BTreeMap<String, String>>,
 }
 
@@ -126,14 +132,23 @@ impl Reporter {
     /// requests may have been lost: the task manager then repeats those that are still due.
     pub fn recovered(&self, tasks: impl IntoIterator<Item = (ObjectId, TaskStatus)>) {
         let statuses = tasks.into_iter().collect();
-        self.update(|reports| (reports.readiness, reports.statuses) = (Some(Ok(())), statuses));
+        self.update(|reports| {
+            (reports.readiness, reports.statuses, reports.inventory) = (Some(Ok(())), statuses, None)
+        });
     }
 
     /// The executor cannot start tasks, for this reason, until the next [`Self::recovered`]. The scheduler avoids the node,
-    /// and the tasks that run there are left alone.
+    /// and the tasks that run there are left alone. If the executor was ready before, a task that it has not been asked to
+    /// start is rejected, so that another node can take its slot.
     pub fn unavailable(&self, reason: impl Into<String>) {
         let reason = reason.into();
         self.update(|reports| reports.readiness = Some(Err(reason)));
+    }
+
+    /// As [`Self::unavailable`], from an executor that knows that it has started none but these tasks. It must ignore every
+    /// request to start a task that it gets before its next [`Self::recovered`].
+    pub(crate) fn unavailable_with_inventory(&self, reason: String, tasks: BTreeSet<ObjectId>) {
+        self.update(|reports| (reports.readiness, reports.inventory) = (Some(Err(reason)), Some(tasks)));
     }
 
     /// A task has a new status. Its `timestamp` must change whenever anything else in it does, and only then.

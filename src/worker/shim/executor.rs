@@ -1,6 +1,6 @@
 //! The daemon's side: the [`Executor`], and the thread that keeps its connection to the shim.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::ops::RangeInclusive;
@@ -110,6 +110,7 @@ impl Executor for ProcessExecutor {
             mailbox: mailbox.clone(),
             reporter,
             readiness: Readiness::Unknown,
+            is_shim_absent: false,
             children: Vec::new(),
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
@@ -159,6 +160,16 @@ impl Drop for ProcessExecutor {
 }
 
 impl Pending {
+    /// Turns the starts of tasks that no shim has seen into stops. These hold no secrets, and still need a shim, so the
+    /// executor stays unavailable until one works.
+    fn cancel_starts(&mut self, known: &BTreeSet<ObjectId>) {
+        for (id, order) in &mut self.orders {
+            if matches!(order, Order::Start(_)) && !known.contains(id) {
+                *order = Order::Stop;
+            }
+        }
+    }
+
     fn needs_shim(&self) -> bool {
         !self.orders.is_empty() || self.routes.as_ref().is_some_and(|routes| !routes.is_empty())
     }
@@ -178,6 +189,9 @@ struct Link {
     mailbox: Arc<Mailbox>,
     reporter: Reporter,
     readiness: Readiness,
+    /// Nothing listened on the socket at the last attempt, and no shim has named its tasks since. So no shim has a request
+    /// that it has yet to carry out.
+    is_shim_absent: bool,
     /// Shims that this daemon started and has not reaped.
     children: Vec<Child>,
 }
@@ -189,7 +203,10 @@ enum Readiness {
     /// Ready, without tasks and without a shim. No request has been lost.
     Dormant,
     Connected,
-    Unavailable(String),
+    Unavailable {
+        reason: String,
+        inventory: Option<BTreeSet<ObjectId>>,
+    },
 }
 
 impl Link {
@@ -234,7 +251,11 @@ impl Link {
 
     /// Connects to the shim, or starts one. `None` if no shim runs and none is needed.
     fn connect(&mut self) -> Result<Option<Connection>, String> {
-        let stream = match (connect_unix(&self.layout.socket(), CONNECT_PATIENCE), self.program.clone()) {
+        let connected = connect_unix(&self.layout.socket(), CONNECT_PATIENCE);
+        self.is_shim_absent = connected
+            .as_ref()
+            .is_err_and(|error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused));
+        let stream = match (connected, self.program.clone()) {
             (Ok(stream), _) => stream,
             (Err(error), None) => {
                 return Err(format!("no shim answers at {}: {}", self.layout.socket().display(), describe(&error)));
@@ -274,17 +295,17 @@ impl Link {
         loop {
             while let Some(event) = connection.receive().map_err(lost)? {
                 if matches!(event, Event::Tasks(_)) {
-                    is_ready = true;
+                    (is_ready, self.is_shim_absent) = (true, false);
                     self.mailbox.lock().are_routes_sent = false;
                     connection.queue(&Request::Configure(self.settings.clone()));
                 }
                 self.on_event(event)?;
             }
-            connection.flush().map_err(lost)?;
+            flush(&mut connection).map_err(lost)?;
             while is_ready && connection.is_flushed() {
                 let Some(request) = self.next_request() else { break };
                 connection.queue(&request);
-                connection.flush().map_err(lost)?;
+                flush(&mut connection).map_err(lost)?;
                 if matches!(request, Request::Clear) && connection.is_flushed() {
                     return Ok(());
                 }
@@ -309,11 +330,8 @@ impl Link {
             Event::Tasks(tasks) if tasks.is_empty() && self.readiness == Readiness::Dormant => {
                 self.readiness = Readiness::Connected;
             }
-            Event::Tasks(tasks) => {
-                // The task manager repeats the starts that are still due.
-                self.mailbox.lock().orders.retain(|_, order| !matches!(order, Order::Start(_)));
-                self.set_ready(Readiness::Connected, tasks);
-            }
+            Event::Tasks(tasks) => self.set_ready(Readiness::Connected, tasks),
+            Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
             Event::Status(id, status) => self.reporter.status(id, status.into()),
             Event::PortErrors(errors) => self.reporter.port_errors(errors),
         }
@@ -352,22 +370,42 @@ impl Link {
 
     fn set_ready(&mut self, readiness: Readiness, tasks: BTreeMap<ObjectId, Status>) {
         self.readiness = readiness;
+        // The task manager repeats the starts that are still due. The lock is held so that no start comes in between.
+        let mut pending = self.mailbox.lock();
+        pending.orders.retain(|_, order| !matches!(order, Order::Start(_)));
         self.reporter.recovered(tasks.into_iter().map(|(id, status)| (id, status.into())));
+        drop(pending);
         super::forget_unavailable_reason(&self.node.data_dir);
     }
 
     fn set_unavailable(&mut self, reason: String) {
-        if matches!(&self.readiness, Readiness::Unavailable(known) if *known == reason) {
+        // The disk may be the reason. The log has it then.
+        let has_directory = self.node.data_dir.exists() && self.layout.create().is_ok();
+        // A task has its directory before it has a process.
+        let inventory = (has_directory && self.is_shim_absent).then(|| self.layout.task_ids().ok()).flatten();
+        let inventory = inventory.map(BTreeSet::from_iter);
+        let readiness = Readiness::Unavailable { reason: reason.clone(), inventory: inventory.clone() };
+        if self.readiness == readiness {
             return;
         }
+        self.readiness = readiness;
         log::warn!("this node cannot start processes: {reason}");
-        self.reporter.unavailable(&reason);
-        if self.node.data_dir.exists() {
-            // The disk may be the reason. The log has it then.
-            let _ = self.layout.create().and_then(|()| fs::write(self.layout.unavailable(), &reason));
+        if has_directory {
+            let _ = fs::write(self.layout.unavailable(), &reason);
         }
-        self.readiness = Readiness::Unavailable(reason);
+        match inventory {
+            Some(tasks) => {
+                self.mailbox.lock().cancel_starts(&tasks);
+                self.reporter.unavailable_with_inventory(reason, tasks);
+            }
+            None => self.reporter.unavailable(reason),
+        }
     }
+}
+
+/// A shim that has exited is no error here, so that its last statuses are still read.
+fn flush(connection: &mut Connection) -> io::Result<()> {
+    connection.flush().or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }
 
 const CONNECT_PATIENCE: Duration = Duration::from_millis(500);

@@ -54,6 +54,8 @@ pub enum Event {
     Tasks(BTreeMap<ObjectId, Status>),
     Status(ObjectId, Status),
     PortErrors(BTreeMap<String, String>),
+    /// The shim starts no more tasks, and exits when those that it has have ended.
+    Stopping,
 }
 
 /// One end of the socket. No method blocks.

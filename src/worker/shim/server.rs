@@ -242,6 +242,7 @@ impl Server {
             log::info!("stopping all tasks");
             self.proxy.clear();
             self.supervisor.stop_all();
+            self.daemon.iter_mut().for_each(|daemon| daemon.connection.queue(&Event::Stopping));
         }
     }
 
@@ -284,6 +285,9 @@ impl Server {
         };
         connection.queue(&Event::Hello { version: VERSION, unavailable: user::check_privileges().err() });
         connection.queue(&Event::Tasks(self.supervisor.take_all()));
+        if self.is_stopping {
+            connection.queue(&Event::Stopping);
+        }
         self.daemon = Some(Daemon { connection, settings: None, is_readable: true, port_errors: None });
     }
 
@@ -320,7 +324,9 @@ impl Server {
             }
             (_, None) => return Err(io::Error::other("it sent a request before its settings")),
             // The daemon repeats the request to the next shim.
-            (Request::Start(_) | Request::Publish(_), _) if self.is_stopping => {}
+            (Request::Publish(_), _) if self.is_stopping => {}
+            // The task ends without having started.
+            (Request::Start(spec), _) if self.is_stopping => self.supervisor.stop(spec.id),
             (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
             (Request::Stop(id), _) => self.supervisor.stop(id),
             (Request::Remove(id), _) => self.supervisor.remove(id),

@@ -50,8 +50,24 @@ pub struct OutdatedSet;
 #[derive(Debug)]
 struct ExecutorState {
     name: String,
-    /// It has named all its tasks, and takes requests.
-    is_ready: bool,
+    /// `Ok`: it has named all its tasks, and takes requests. `Err`: why it is unavailable. `None` until it has said either.
+    readiness: Option<Result<(), String>>,
+    /// The tasks that it may have besides those that it is the holder of. `None` if it may have any.
+    inventory: Option<BTreeSet<ObjectId>>,
+}
+
+impl ExecutorState {
+    fn is_ready(&self) -> bool {
+        self.readiness == Some(Ok(()))
+    }
+
+    /// Whether it is certain that the executor has never started a task.
+    fn never_started(&self, id: ObjectId, entry: &Entry) -> bool {
+        entry.holder.is_none()
+            && entry.status.is_none()
+            && entry.assigned.as_ref().is_none_or(|assigned| assigned.state < TaskState::Starting)
+            && self.inventory.as_ref().is_some_and(|inventory| !inventory.contains(&id))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -69,7 +85,10 @@ impl Machine {
     pub fn new(node: NodeFields, executors: Vec<String>) -> Self {
         Self {
             node,
-            executors: executors.into_iter().map(|name| ExecutorState { name, is_ready: false }).collect(),
+            executors: executors
+                .into_iter()
+                .map(|name| ExecutorState { name, readiness: None, inventory: None })
+                .collect(),
             tasks: BTreeMap::new(),
             files: BTreeMap::new(),
             routes: BTreeMap::new(),
@@ -98,14 +117,23 @@ impl Machine {
     /// Takes what an executor has observed.
     pub fn reports(&mut self, executor: usize, reports: Reports) {
         if let Some(readiness) = &reports.readiness {
-            self.executors[executor].is_ready = readiness.is_ok();
+            self.executors[executor].readiness = Some(readiness.clone());
+            self.dirty.extend(self.tasks.keys());
+        }
+        if let Some(inventory) = reports.inventory {
+            for (id, entry) in &mut self.tasks {
+                if entry.holder == Some(executor) && entry.status.is_none() && !inventory.contains(id) {
+                    (entry.holder, entry.is_told_to_stop) = (None, false);
+                }
+            }
+            self.executors[executor].inventory = Some(inventory);
         }
         if reports.readiness == Some(Ok(())) {
             // Requests may have been lost: it holds what it names, and nothing else.
             for entry in self.tasks.values_mut().filter(|entry| entry.holder == Some(executor)) {
                 (entry.holder, entry.is_told_to_stop) = (None, false);
             }
-            self.dirty.extend(self.tasks.keys());
+            self.executors[executor].inventory = Some(BTreeSet::new());
             self.routes_changed = true;
         }
         for (id, status) in reports.statuses {
@@ -209,7 +237,8 @@ impl Machine {
             let wanted = &entry.assigned.as_ref()?.executor;
             self.executors.iter().position(|executor| executor.name == *wanted)
         });
-        if executor.is_some_and(|executor| !self.executors[executor].is_ready) {
+        let executor_state = executor.map(|executor| &self.executors[executor]);
+        if executor_state.is_some_and(|executor| !executor.is_ready() && !executor.never_started(id, entry)) {
             return None;
         }
         let Some(assigned) = &entry.assigned else {
@@ -230,7 +259,11 @@ impl Machine {
             _ if has_started => (TaskState::Failed, "its node has lost track of it, as after a reboot".to_owned()),
             (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),
             (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
-                match launch::prepare((**task).clone(), &self.node, &self.files) {
+                let prepared = match &self.executors[executor].readiness {
+                    Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
+                    _ => launch::prepare((**task).clone(), &self.node, &self.files),
+                };
+                match prepared {
                     Ok(launch) => {
                         entry.holder = Some(executor);
                         return Some(Effect::Start(executor, launch.into()));
@@ -281,3 +314,6 @@ impl Machine {
 const REPEAT: Duration = Duration::from_secs(1);
 /// With one more status of the largest size this stays below the 32 KiB of a report.
 const REPORT_BYTES: usize = 12 << 10;
+
+#[cfg(test)]
+mod tests;
