@@ -480,6 +480,11 @@ pub fn encode(file: &NodeFile) -> Vec<u8> {
     serde_json::to_vec_pretty(file).expect("plain data")
 }
 
+/// Keeps every node from starting on the directory until the result is dropped. Fails if one runs there.
+pub(crate) fn lock_data_dir(path: &Path) -> Result<impl Sized + use<>, StartError> {
+    DataDir::lock(Arc::new(RealDisk), path)
+}
+
 /// Whether the directory says that its node has become a part of a swarm, a manager or a worker, and needs no token any more.
 /// False also when it cannot be read: whoever starts from it will be told why.
 pub fn is_member(path: &Path) -> bool {

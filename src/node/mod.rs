@@ -87,6 +87,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use dir::lock_data_dir;
 pub use dir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
 pub use locked::is_locked;
 pub use options::Options;

@@ -12,7 +12,6 @@ use super::session::data_dir;
 use super::{daemon, logger, run};
 use crate::node;
 use crate::shim::{self, ProcessExecutor, ServeOptions};
-use crate::sys::thread;
 use crate::types::Code;
 use crate::types::object::GenericResource;
 
@@ -64,32 +63,32 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
             tasks.with_executor(executor.with_task_ports(flags.task_ports.clone().unwrap_or(shim::DEFAULT_TASK_PORTS)));
     }
     run::run(common, args, |options, while_waiting| {
-        let data_dir = options.data_dir.clone();
-        let daemon = daemon::start(options, tasks, while_waiting)?;
-        // Only now is it certain that the tasks do not belong to another daemon.
         if flags.executor == ExecutorChoice::None {
-            stop_earlier_tasks(&program, &data_dir);
+            stop_earlier_tasks(&program, &options.data_dir)?;
         }
-        Ok(daemon)
+        daemon::start(options, tasks, while_waiting)
     })
 }
 
-fn stop_earlier_tasks(program: &Path, data_dir: &Path) {
+/// Waits until the tasks have ended. The managers replace them as soon as the node reports that it has no executor.
+fn stop_earlier_tasks(program: &Path, data_dir: &Path) -> Result<(), Failure> {
+    if !shim::has_state(data_dir) && shim::unavailable_reason(data_dir).is_none() {
+        return Ok(());
+    }
+    // The tasks may belong to another daemon.
+    let _lock = node::lock_data_dir(data_dir)?;
     shim::forget_unavailable_reason(data_dir);
-    if !shim::has_state(data_dir) {
-        return;
+    if shim::has_state(data_dir) {
+        log::info!("stopping the tasks of an earlier start, because of --executor none");
+        let mut command = Command::new(program);
+        command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());
+        match command.output() {
+            Ok(output) if output.status.success() => {}
+            Ok(output) => log::warn!("{}", String::from_utf8_lossy(&output.stderr).trim()),
+            Err(error) => log::warn!("cannot run `skep shim --stop`: {error}"),
+        }
     }
-    log::info!("stopping the tasks of an earlier start, because of --executor none");
-    let mut command = Command::new(program);
-    command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());
-    let started = thread::spawn("stop-tasks", move || match command.output() {
-        Ok(output) if output.status.success() => {}
-        Ok(output) => log::warn!("{}", String::from_utf8_lossy(&output.stderr).trim()),
-        Err(error) => log::warn!("cannot run `skep shim --stop`: {error}"),
-    });
-    if let Err(error) = started {
-        log::warn!("cannot run `skep shim --stop`: {error}");
-    }
+    Ok(())
 }
 
 /// `skep shim`.
