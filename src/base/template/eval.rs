@@ -15,6 +15,39 @@ pub(super) fn run(
     Ok(evaluator.output)
 }
 
+/// Finds a field that `root` lacks, in any branch. The names of labels are not checked.
+pub(super) fn check_fields(nodes: &[Node<'_>], root: &Value) -> Result<(), TemplateError> {
+    nodes.iter().try_for_each(|node| match node {
+        Node::Text(_) => Ok(()),
+        Node::Action(pipeline) => check_pipeline(pipeline, root),
+        Node::If { condition, then, otherwise } => {
+            check_pipeline(condition, root)?;
+            check_fields(then, root)?;
+            check_fields(otherwise, root)
+        }
+    })
+}
+
+fn check_pipeline(pipeline: &Pipeline, root: &Value) -> Result<(), TemplateError> {
+    pipeline.commands.iter().flatten().try_for_each(|operand| match operand {
+        Operand::Field(path) if !matches!(&path[..], [group, name, _] if group == "Service" && name == "Labels") => {
+            field(root, path).map(drop).map_err(|message| TemplateError { line: pipeline.line, message })
+        }
+        Operand::Nested(nested) => check_pipeline(nested, root),
+        _ => Ok(()),
+    })
+}
+
+fn field<'a>(root: &'a Value, path: &[String]) -> Result<&'a Value, String> {
+    path.iter().try_fold(root, |value, name| match value {
+        Value::Map(fields) => fields.get(name).ok_or_else(|| {
+            let known: Vec<&str> = fields.keys().map(String::as_str).take(8).collect();
+            format!("there is no field .{:.80}; there are {}", path.join("."), known.join(", "))
+        }),
+        _ => Err(format!("there is no field .{:.80}", path.join("."))),
+    })
+}
+
 struct Evaluator<'a> {
     root: &'a Value,
     lookup: Lookup<'a>,
@@ -68,16 +101,7 @@ impl Evaluator<'_> {
             Operand::Literal(value) => Ok(value.clone()),
             Operand::Nested(pipeline) => self.pipeline(pipeline),
             Operand::Function(name) => Err(format!("{name} needs parentheses here")),
-            Operand::Field(path) => {
-                let field = path.iter().try_fold(self.root, |value, name| match value {
-                    Value::Map(fields) => fields.get(name).ok_or_else(|| {
-                        let known: Vec<&str> = fields.keys().map(String::as_str).take(8).collect();
-                        format!("there is no field .{:.80}; there are {}", path.join("."), known.join(", "))
-                    }),
-                    _ => Err(format!("there is no field .{:.80}", path.join("."))),
-                })?;
-                self.charge(field.clone())
-            }
+            Operand::Field(path) => self.charge(field(self.root, path)?.clone()),
         }
     }
 

@@ -120,9 +120,10 @@ impl Context {
     }
 }
 
-/// Checks the syntax of a secret's or config's template.
+/// Checks the syntax and the fields of a secret's or config's template. Any label may exist.
 pub fn check(template: &[u8]) -> Result<(), TemplateError> {
-    parse::parse(template).map(drop)
+    let context = Context::new(&Task::default(), &NodeFields::default());
+    eval::check_fields(&parse::parse(template)?, &context.0)
 }
 
 /// The most that a secret or config may expand to.

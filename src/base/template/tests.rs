@@ -67,6 +67,14 @@ fn a_spec_expands_values_but_not_names_and_a_global_slot_is_the_node() {
     assert!(context(1).expand_spec(&mut spec).is_err_and(|error| error.contains("env A")));
 }
 
+#[test]
+fn a_check_finds_an_unknown_field_in_any_branch_but_accepts_any_label() {
+    assert_eq!(check(br#"{{.Service.Labels.tier}} {{index .Service.Labels "a"}} {{secret .Task.Slot}}"#), Ok(()));
+    for template in ["{{.Bogus}}", "{{if true}}{{else}}{{print (.Task.Solt)}}{{end}}", "{{if .Node.ID.X}}{{end}}"] {
+        assert!(check(template.as_bytes()).is_err_and(|error| error.message.contains("no field")), "{template}");
+    }
+}
+
 proptest::proptest! {
     #[test]
     fn no_template_panics(parts in proptest::collection::vec(r#"\{\{|\}\}|-|\(|\)|"|\||\.Task| |if|else|end|printf|%|/\*|é"#, 0..24)) {

@@ -11,6 +11,7 @@ use super::{NodeId, ObjectId};
 
 pub(crate) mod capabilities;
 pub(crate) mod change;
+pub(crate) mod process;
 pub(crate) mod wire;
 
 /// The image that means: run the command as a process on the node.

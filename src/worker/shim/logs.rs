@@ -9,50 +9,8 @@ use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
-use crate::types::object::Driver;
+use crate::types::workload::process::Rotation;
 use crate::types::workload::{LogLine, LogPage, LogPosition, LogStream};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rotation {
-    file_bytes: u64,
-    files: usize,
-}
-
-impl Rotation {
-    /// `None` if the driver keeps no log.
-    pub fn of(driver: Option<&Driver>) -> Result<Option<Self>, String> {
-        let mut rotation = Self { file_bytes: 1 << 20, files: 4 };
-        let Some(driver) = driver else { return Ok(Some(rotation)) };
-        match driver.name.as_str() {
-            "" | "json-file" | "local" => {}
-            "none" => return Ok(None),
-            name => return Err(format!("processes have no log driver {name:?}; use json-file, local or none")),
-        }
-        let invalid = |name: &str, value: &str| format!("invalid log option {name}={value}");
-        if let Some(value) = driver.options.get("max-size") {
-            rotation.file_bytes = parse_size(value).ok_or_else(|| invalid("max-size", value))?;
-        }
-        if let Some(value) = driver.options.get("max-file") {
-            rotation.files = value.parse().ok().filter(|files| *files > 0).ok_or_else(|| invalid("max-file", value))?;
-        }
-        Ok(Some(rotation))
-    }
-}
-
-/// Such as `512k`, `1.5m` or `1GiB`, in powers of 1024.
-fn parse_size(text: &str) -> Option<u64> {
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[number.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        _ => return None,
-    };
-    Some((number.trim_end().parse::<f64>().ok()? * f64::from(1 << shift)) as u64).filter(|bytes| *bytes > 0)
-}
 
 /// Appends one line in the format of the files.
 pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8]) {
@@ -278,19 +236,5 @@ mod tests {
         write(dir.path(), 2..3);
         check(dir.path(), LogPosition::Resume(page.next), 1000, 2..3);
         check(&dir.path().join("unknown"), LogPosition::Resume(0), 1000, 0..0);
-    }
-
-    #[test]
-    fn log_options_set_the_rotation() {
-        let check = |name: &str, size: &str, files: &str| {
-            let options = [("max-size".to_owned(), size.to_owned()), ("max-file".to_owned(), files.to_owned())].into();
-            Rotation::of(Some(&Driver { name: name.to_owned(), options })).ok()
-        };
-        assert_eq!(check("local", "1.5k", "2"), Some(Some(Rotation { file_bytes: 1536, files: 2 })));
-        assert_eq!(check("none", "", ""), Some(None));
-        assert_eq!(
-            [check("", "-1", "2"), check("", "1x", "2"), check("", "1m", "0"), check("gelf", "1m", "1")],
-            [None; 4]
-        );
     }
 }

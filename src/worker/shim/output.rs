@@ -11,10 +11,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 
-use super::logs::{self, LogWriter, Rotation};
+use super::logs::{self, LogWriter};
 use super::user::Credentials;
 use crate::sys::time::Instant;
 use crate::types::workload::LogStream;
+use crate::types::workload::process::Rotation;
 
 #[derive(Debug)]
 pub struct Output {

@@ -13,13 +13,12 @@ use serde::{Deserialize, Serialize};
 use super::cgroup::Cgroup;
 use super::directories::Directories;
 use super::health::HealthCheck;
-use super::logs::Rotation;
 use super::procfs::{self, ProcessId};
 use super::spawn::Environment;
-use super::spec::signal_name;
 use crate::sys::time::wall_ms;
 use crate::types::Timestamp;
 use crate::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
+use crate::types::workload::process::{Rotation, signal_name};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -119,13 +118,25 @@ impl Record {
     pub fn set_ended(&mut self, exit: Exit, was_out_of_memory: bool) {
         self.status.process = Some(ContainerStatus { exit_code: exit.code(), ..ContainerStatus::default() });
         let error = match (&self.stop_cause, exit) {
-            (Some(StopCause::Requested), _) => return self.set_state(TaskState::Shutdown, "shutdown", String::new()),
-            (Some(StopCause::Unhealthy(output)), _) => format!("unhealthy: {output}"),
+            (Some(cause), _) => match cause.error() {
+                Some(error) => error,
+                None => return self.set_state(TaskState::Shutdown, "shutdown", String::new()),
+            },
             (None, Exit::Code(0)) => return self.set_state(TaskState::Complete, "finished", String::new()),
             (None, _) if was_out_of_memory => format!("killed: out of memory (exit code {})", exit.code()),
             (None, _) => exit.to_string(),
         };
         self.set_state(TaskState::Failed, "failed", error);
+    }
+}
+
+impl StopCause {
+    /// `None` if the stop is no failure.
+    pub fn error(&self) -> Option<String> {
+        match self {
+            Self::Requested => None,
+            Self::Unhealthy(output) => Some(format!("unhealthy: {output}")),
+        }
     }
 }
 

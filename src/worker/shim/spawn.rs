@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
 use super::describe;
-use super::spec::LAST_SIGNAL;
 use super::user::Credentials;
 use crate::types::object::Ulimit;
+use crate::types::workload::process::{LAST_SIGNAL, ULIMITS, check_ulimits};
 
 /// What a task's main process and its probes start with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -200,9 +200,7 @@ fn explain(error: &io::Error, program: &str, environment: &Environment) -> Strin
 
 /// Every limit of a task: as its spec says, or else the default, as far as the shim's hard limit allows.
 fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
-    if let Some(unknown) = ulimits.iter().find(|ulimit| RESOURCES.iter().all(|(name, ..)| *name != ulimit.name)) {
-        return Err(format!("unknown ulimit {:?}", unknown.name));
-    }
+    check_ulimits(ulimits)?;
     let limit = |(name, resource, default): (&str, Resource, Option<u64>)| {
         let limit = match ulimits.iter().rfind(|ulimit| ulimit.name == name) {
             // A negative number means no limit.
@@ -214,25 +212,5 @@ fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
         };
         (resource, limit)
     };
-    Ok(RESOURCES.map(limit).to_vec())
+    Ok(ULIMITS.map(limit).to_vec())
 }
-
-/// Docker's names, and the default soft limits. Those that are set are systemd's defaults.
-const RESOURCES: [(&str, Resource, Option<u64>); 16] = [
-    ("as", Resource::As, None),
-    ("core", Resource::Core, Some(0)),
-    ("cpu", Resource::Cpu, None),
-    ("data", Resource::Data, None),
-    ("fsize", Resource::Fsize, None),
-    ("locks", Resource::Locks, None),
-    ("memlock", Resource::Memlock, None),
-    ("msgqueue", Resource::Msgqueue, None),
-    ("nice", Resource::Nice, None),
-    ("nofile", Resource::Nofile, Some(1024)),
-    ("nproc", Resource::Nproc, None),
-    ("rss", Resource::Rss, None),
-    ("rtprio", Resource::Rtprio, None),
-    ("rttime", Resource::Rttime, None),
-    ("sigpending", Resource::Sigpending, None),
-    ("stack", Resource::Stack, Some(8 << 20)),
-];

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::cgroup::Limits;
 use super::health::HealthCheck;
-use super::logs::Rotation;
 use crate::executor::{Launch, NodeInfo, TaskFile};
 use crate::types::ObjectId;
 use crate::types::object::{FileTarget, GenericResource, PortConfig, Sensitive, Task, Ulimit};
+use crate::types::workload::process::{Rotation, signal_number};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -108,80 +108,12 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
     env
 }
 
-/// A signal by its number, or by its name with or without `SIG`. Empty means `SIGTERM`.
-fn signal_number(text: &str) -> Result<i32, String> {
-    let upper = text.to_ascii_uppercase();
-    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let offset = |rest: &str| if rest.is_empty() { Some(0) } else { rest.parse::<i8>().ok().map(i32::from) };
-    let number = if text.is_empty() {
-        Some(libc::SIGTERM)
-    } else if let Some(rest) = name.strip_prefix("RTMIN") {
-        offset(rest).map(|offset| FIRST_REAL_TIME_SIGNAL + offset)
-    } else if let Some(rest) = name.strip_prefix("RTMAX") {
-        offset(rest).map(|offset| LAST_SIGNAL + offset)
-    } else {
-        SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number).or_else(|| text.parse().ok())
-    };
-    number.filter(|number| (1..=LAST_SIGNAL).contains(number)).ok_or_else(|| format!("unknown stop signal {text:?}"))
-}
-
-/// Such as `SIGKILL`.
-pub fn signal_name(number: i32) -> String {
-    let known = SIGNALS.iter().find(|(_, known)| *known == number);
-    known.map_or_else(|| format!("signal {number}"), |(name, _)| format!("SIG{name}"))
-}
-
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
-/// As glibc and Docker number it.
-const FIRST_REAL_TIME_SIGNAL: i32 = 34;
-pub const LAST_SIGNAL: i32 = 64;
-const SIGNALS: [(&str, i32); 30] = [
-    ("HUP", libc::SIGHUP),
-    ("INT", libc::SIGINT),
-    ("QUIT", libc::SIGQUIT),
-    ("ILL", libc::SIGILL),
-    ("TRAP", libc::SIGTRAP),
-    ("ABRT", libc::SIGABRT),
-    ("BUS", libc::SIGBUS),
-    ("FPE", libc::SIGFPE),
-    ("KILL", libc::SIGKILL),
-    ("USR1", libc::SIGUSR1),
-    ("SEGV", libc::SIGSEGV),
-    ("USR2", libc::SIGUSR2),
-    ("PIPE", libc::SIGPIPE),
-    ("ALRM", libc::SIGALRM),
-    ("TERM", libc::SIGTERM),
-    ("CHLD", libc::SIGCHLD),
-    ("CONT", libc::SIGCONT),
-    ("STOP", libc::SIGSTOP),
-    ("TSTP", libc::SIGTSTP),
-    ("TTIN", libc::SIGTTIN),
-    ("TTOU", libc::SIGTTOU),
-    ("URG", libc::SIGURG),
-    ("XCPU", libc::SIGXCPU),
-    ("XFSZ", libc::SIGXFSZ),
-    ("VTALRM", libc::SIGVTALRM),
-    ("PROF", libc::SIGPROF),
-    ("WINCH", libc::SIGWINCH),
-    ("IO", libc::SIGIO),
-    ("PWR", libc::SIGPWR),
-    ("SYS", libc::SIGSYS),
-];
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_stop_signal_is_a_name_or_a_number() {
-        for (text, number) in [("", 15), ("SIGINT", 2), ("quit", 3), ("9", 9), ("SIGRTMIN+3", 37), ("RTMAX", 64)] {
-            assert_eq!(signal_number(text), Ok(number), "{text}");
-        }
-        for text in ["SIG", "0", "65", "-9", "SIG9", "RTMAX+1", "STOPPP"] {
-            assert!(signal_number(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn the_spec_overrides_the_path_but_not_the_identity_of_the_task() {

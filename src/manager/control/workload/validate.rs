@@ -9,6 +9,7 @@ use crate::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
 use crate::settings::{self, Settings};
 use crate::template::{Context, NodeFields};
 use crate::types::object::*;
+use crate::types::workload::process::{Rotation, ULIMITS, check_ulimits, signal_number};
 use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::types::{Code, NodeId, Status};
 
@@ -270,7 +271,14 @@ fn process(task: &TaskSpec, spec: &ContainerSpec) -> Checked {
         let message = format!("{field} needs a container, and the image host runs a plain process");
         return Err(invalid(message, "leave it out: a process has the files, network and host name of its node"));
     }
-    let Some(driver) = &task.log_driver else { return Ok(()) };
+    signal_number(&spec.stop_signal)
+        .map_err(|why| invalid(why, "give --stop-signal a name such as SIGINT, or a number from 1 to 64"))?;
+    check_ulimits(&spec.ulimits)
+        .map_err(|why| invalid(why, &format!("the ulimits are {}", ULIMITS.map(|(name, ..)| name).join(", "))))?;
+    task.log_driver.as_ref().map_or(Ok(()), process_log_driver)
+}
+
+fn process_log_driver(driver: &Driver) -> Checked {
     let message = || format!("log-driver {:.80} is not available to a process", driver.name);
     demand(
         ["", "json-file", "local", "none"].contains(&driver.name.as_str()),
@@ -279,5 +287,7 @@ fn process(task: &TaskSpec, spec: &ContainerSpec) -> Checked {
     )?;
     let unknown = driver.options.keys().find(|option| !["max-size", "max-file"].contains(&option.as_str()));
     let message = || format!("log-opt {:.80} is not available to a process", unknown.map_or("", String::as_str));
-    demand(unknown.is_none(), message, "the options are max-size and max-file")
+    demand(unknown.is_none(), message, "the options are max-size and max-file")?;
+    let hint = "max-size is a size such as 512k or 10m, and max-file is a number above 0";
+    Rotation::of(Some(driver)).map(drop).map_err(|why| invalid(why, hint))
 }

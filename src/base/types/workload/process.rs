@@ -1,0 +1,161 @@
+//! The settings of a process that a spec gives as text. Managers check them, and nodes apply them.
+
+use rustix::process::Resource;
+use serde::{Deserialize, Serialize};
+
+use crate::types::object::{Driver, Ulimit};
+
+/// How much of a task's log is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rotation {
+    pub(crate) file_bytes: u64,
+    pub(crate) files: usize,
+}
+
+impl Rotation {
+    /// `None` if the driver keeps no log.
+    pub(crate) fn of(driver: Option<&Driver>) -> Result<Option<Self>, String> {
+        let mut rotation = Self { file_bytes: 1 << 20, files: 4 };
+        let Some(driver) = driver else { return Ok(Some(rotation)) };
+        match driver.name.as_str() {
+            "" | "json-file" | "local" => {}
+            "none" => return Ok(None),
+            name => return Err(format!("processes have no log driver {name:?}; use json-file, local or none")),
+        }
+        let invalid = |name: &str, value: &str| format!("invalid log option {name}={value:.80}");
+        if let Some(value) = driver.options.get("max-size") {
+            rotation.file_bytes = parse_size(value).ok_or_else(|| invalid("max-size", value))?;
+        }
+        if let Some(value) = driver.options.get("max-file") {
+            rotation.files = value.parse().ok().filter(|files| *files > 0).ok_or_else(|| invalid("max-file", value))?;
+        }
+        Ok(Some(rotation))
+    }
+}
+
+/// Such as `512k`, `1.5m` or `1GiB`, in powers of 1024.
+fn parse_size(text: &str) -> Option<u64> {
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let shift = match text[number.len()..].to_ascii_lowercase().as_str() {
+        "" | "b" => 0,
+        "k" | "kb" | "kib" => 10,
+        "m" | "mb" | "mib" => 20,
+        "g" | "gb" | "gib" => 30,
+        _ => return None,
+    };
+    Some((number.trim_end().parse::<f64>().ok()? * f64::from(1 << shift)) as u64).filter(|bytes| *bytes > 0)
+}
+
+/// A signal by its number, or by its name with or without `SIG`. Empty means `SIGTERM`.
+pub(crate) fn signal_number(text: &str) -> Result<i32, String> {
+    let upper = text.to_ascii_uppercase();
+    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let offset = |rest: &str| if rest.is_empty() { Some(0) } else { rest.parse::<i8>().ok().map(i32::from) };
+    let number = if text.is_empty() {
+        Some(libc::SIGTERM)
+    } else if let Some(rest) = name.strip_prefix("RTMIN") {
+        offset(rest).map(|offset| FIRST_REAL_TIME_SIGNAL + offset)
+    } else if let Some(rest) = name.strip_prefix("RTMAX") {
+        offset(rest).map(|offset| LAST_SIGNAL + offset)
+    } else {
+        SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number).or_else(|| text.parse().ok())
+    };
+    number.filter(|number| (1..=LAST_SIGNAL).contains(number)).ok_or_else(|| format!("unknown stop signal {text:.40?}"))
+}
+
+/// Such as `SIGKILL`.
+pub(crate) fn signal_name(number: i32) -> String {
+    let known = SIGNALS.iter().find(|(_, known)| *known == number);
+    known.map_or_else(|| format!("signal {number}"), |(name, _)| format!("SIG{name}"))
+}
+
+/// Every name must be one of [`ULIMITS`].
+pub(crate) fn check_ulimits(ulimits: &[Ulimit]) -> Result<(), String> {
+    let unknown = ulimits.iter().find(|ulimit| ULIMITS.iter().all(|(name, ..)| *name != ulimit.name));
+    unknown.map_or(Ok(()), |ulimit| Err(format!("unknown ulimit {:.40?}", ulimit.name)))
+}
+
+/// As glibc and Docker number it.
+const FIRST_REAL_TIME_SIGNAL: i32 = 34;
+pub(crate) const LAST_SIGNAL: i32 = 64;
+const SIGNALS: [(&str, i32); 30] = [
+    ("HUP", libc::SIGHUP),
+    ("INT", libc::SIGINT),
+    ("QUIT", libc::SIGQUIT),
+    ("ILL", libc::SIGILL),
+    ("TRAP", libc::SIGTRAP),
+    ("ABRT", libc::SIGABRT),
+    ("BUS", libc::SIGBUS),
+    ("FPE", libc::SIGFPE),
+    ("KILL", libc::SIGKILL),
+    ("USR1", libc::SIGUSR1),
+    ("SEGV", libc::SIGSEGV),
+    ("USR2", libc::SIGUSR2),
+    ("PIPE", libc::SIGPIPE),
+    ("ALRM", libc::SIGALRM),
+    ("TERM", libc::SIGTERM),
+    ("CHLD", libc::SIGCHLD),
+    ("CONT", libc::SIGCONT),
+    ("STOP", libc::SIGSTOP),
+    ("TSTP", libc::SIGTSTP),
+    ("TTIN", libc::SIGTTIN),
+    ("TTOU", libc::SIGTTOU),
+    ("URG", libc::SIGURG),
+    ("XCPU", libc::SIGXCPU),
+    ("XFSZ", libc::SIGXFSZ),
+    ("VTALRM", libc::SIGVTALRM),
+    ("PROF", libc::SIGPROF),
+    ("WINCH", libc::SIGWINCH),
+    ("IO", libc::SIGIO),
+    ("PWR", libc::SIGPWR),
+    ("SYS", libc::SIGSYS),
+];
+
+/// Docker's names, and the default soft limits. Those that are set are systemd's defaults.
+pub(crate) const ULIMITS: [(&str, Resource, Option<u64>); 16] = [
+    ("as", Resource::As, None),
+    ("core", Resource::Core, Some(0)),
+    ("cpu", Resource::Cpu, None),
+    ("data", Resource::Data, None),
+    ("fsize", Resource::Fsize, None),
+    ("locks", Resource::Locks, None),
+    ("memlock", Resource::Memlock, None),
+    ("msgqueue", Resource::Msgqueue, None),
+    ("nice", Resource::Nice, None),
+    ("nofile", Resource::Nofile, Some(1024)),
+    ("nproc", Resource::Nproc, None),
+    ("rss", Resource::Rss, None),
+    ("rtprio", Resource::Rtprio, None),
+    ("rttime", Resource::Rttime, None),
+    ("sigpending", Resource::Sigpending, None),
+    ("stack", Resource::Stack, Some(8 << 20)),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_signal_is_a_name_or_a_number() {
+        for (text, number) in [("", 15), ("SIGINT", 2), ("quit", 3), ("9", 9), ("SIGRTMIN+3", 37), ("RTMAX", 64)] {
+            assert_eq!(signal_number(text), Ok(number), "{text}");
+        }
+        for text in ["SIG", "0", "65", "-9", "SIG9", "RTMAX+1", "STOPPP"] {
+            assert!(signal_number(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn log_options_set_the_rotation() {
+        let check = |name: &str, size: &str, files: &str| {
+            let options = [("max-size".to_owned(), size.to_owned()), ("max-file".to_owned(), files.to_owned())].into();
+            Rotation::of(Some(&Driver { name: name.to_owned(), options })).ok()
+        };
+        assert_eq!(check("local", "1.5k", "2"), Some(Some(Rotation { file_bytes: 1536, files: 2 })));
+        assert_eq!(check("none", "", ""), Some(None));
+        assert_eq!(
+            [check("", "-1", "2"), check("", "1x", "2"), check("", "1m", "0"), check("gelf", "1m", "1")],
+            [None; 4]
+        );
+    }
+}
