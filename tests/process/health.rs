@@ -21,6 +21,19 @@ fn a_task_runs_once_it_is_healthy_and_fails_with_the_output_of_its_probe() {
 }
 
 #[test]
+fn an_unhealthy_task_has_an_error_from_the_start_of_its_grace_period() {
+    let cluster = Cluster::start(1, 0);
+    let flags = "--health-cmd 'test ! -e $D/sick' --health-interval 20ms --stop-signal WINCH --stop-grace-period 1h";
+    create(&cluster, "web", flags, "exec sleep 1000");
+    let pid = pids(&cluster.await_running("web", 1))[0];
+    fs::write(cluster.shared_dir().join("sick"), "").unwrap();
+    eventually("the running task has an error", || {
+        (await_state(&cluster, "web", "running")["error"] == "unhealthy: non-zero exit (1)").then_some(())
+    });
+    assert!(is_alive(pid));
+}
+
+#[test]
 fn a_probe_that_times_out_leaves_no_process() {
     let cluster = Cluster::start_without_root(1, 0);
     let probe = "--health-cmd '(setsid sleep 1000 & echo $! >>$D/probes); sleep 1000 | cat'";

@@ -283,6 +283,10 @@ impl Task {
         if self.phase != Phase::Active {
             return;
         }
+        if let Some(error) = cause.error().filter(|_| self.record.status.state == TaskState::Running) {
+            // Takes the task out of the other nodes' proxies.
+            self.record.set_state(TaskState::Running, "stopping", error);
+        }
         self.record.stop_cause = Some(cause);
         self.cancel_probe(context);
         let status = &self.record.status;
