@@ -275,3 +275,87 @@ fn a_daemon_without_its_external_shim_says_so_and_starts_tasks_once_it_is_there(
     stop_shim(&dir);
     assert!(shim.wait().unwrap().success());
 }
+
+#[test]
+fn a_node_whose_external_shim_stops_gives_up_its_slots() {
+    let mut cluster = Cluster::start(1, 0);
+    cluster.add_worker(&["--external-shim"]);
+    let dir = cluster.node("w1").dir.clone();
+    eventually("the worker looks for its shim", || dir.join("shim/unavailable").exists().then_some(()));
+    let mut shim = super::swarm::binary().args(["shim", "--stay", "--data-dir"]).arg(&dir).spawn().unwrap();
+    cluster.await_nodes();
+    cluster.run("service create -d --name web --replicas 4 --restart-delay 0s host sleep 1000").ok();
+    cluster.await_running("web", 4);
+    signal(shim.id().into(), Signal::TERM);
+    assert!(shim.wait().unwrap().success());
+    cluster.await_running("web", 4);
+    cluster.run("service rm web").ok();
+    eventually("the tasks are gone", || cluster.rows("task ls -f name=web.").is_empty().then_some(()));
+}
+
+#[test]
+fn a_task_is_rejected_if_no_shim_can_be_started_for_it() {
+    let mut cluster = Cluster::start(1, 0);
+    let (program, moved) = (cluster.swarm.path().join("program"), cluster.swarm.path().join("moved"));
+    fs::copy(env!("CARGO_BIN_EXE_skep"), &program).unwrap();
+    let node = cluster.node_mut("m1");
+    node.stop();
+    stop_shim(&node.dir);
+    fs::remove_dir_all(node.dir.join("shim")).unwrap();
+    node.program = program.display().to_string();
+    node.start();
+    fs::rename(&program, &moved).unwrap();
+    create(&cluster, "early", "", "exec sleep 1000");
+    let task = await_state(&cluster, "early", "rejected");
+    assert!(task["error"].as_str().unwrap().contains("cannot start `"), "{task}");
+    fs::rename(&moved, &program).unwrap();
+    cluster.await_nodes();
+    assert!(cluster.running("early").is_empty());
+}
+
+#[test]
+fn a_node_with_executor_none_starts_after_its_tasks_have_ended_and_spares_those_of_a_running_daemon() {
+    let mut cluster = Cluster::start(1, 0);
+    create(&cluster, "slow", "--stop-signal WINCH --stop-grace-period 1s", "exec sleep 1000");
+    let pid = pids(&cluster.await_running("slow", 1))[0];
+    let node = cluster.node_mut("m1");
+    let second = skep(|command| {
+        command.args(["run", "--executor=none", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&node.dir);
+    });
+    assert!(second.stderr.contains("another skep process is using it"), "{second:?}");
+    assert!(is_alive(pid));
+    node.stop();
+    node.arguments = vec!["--executor=none".to_owned()];
+    node.start();
+    assert!(!is_alive(pid));
+}
+
+#[test]
+fn a_scratch_directory_with_read_only_parts_is_deleted_without_following_links() {
+    let cluster = Cluster::start_without_root(1, 0);
+    let script =
+        "mkdir -p m/n $D/kept; ln -s $D/kept m/link; touch m/n/f; chmod 0 m/n; chmod 555 m . $D/kept; pwd >$D/dir";
+    create(&cluster, "untidy", "", script);
+    await_state(&cluster, "untidy", "complete");
+    await_gone(&(Vec::new(), vec![await_lines(&cluster, "dir", 1).remove(0).into()]));
+    assert_eq!(fs::metadata(cluster.shared_dir().join("kept")).unwrap().mode() & 0o777, 0o555);
+}
+
+#[test]
+fn settings_that_no_node_can_apply_are_refused_and_change_nothing() {
+    let cluster = Cluster::start(1, 0);
+    create(&cluster, "web", "", "exec sleep 1000");
+    cluster.await_running("web", 1);
+    let before = cluster.run("service inspect web").ok();
+    for (flags, error) in [
+        ("--log-driver local --log-opt max-size=banana", "max-size=banana"),
+        ("--log-driver local --log-opt max-file=0", "max-file=0"),
+        ("--stop-signal BOGUS", "unknown stop signal \"BOGUS\""),
+        ("--ulimit-add bogus=1", "unknown ulimit \"bogus\""),
+    ] {
+        cluster.run(&format!("service update -d {flags} web")).refused_with_hint(3, &[error]);
+    }
+    assert_eq!(cluster.run("service inspect web").ok(), before);
+    let arguments = ["config", "create", "--template-driver", "golang", "bogus", "-"];
+    cluster.manager().skep_with_input(b"{{.Bogus}}", &arguments).refused_with_hint(3, &["no field .Bogus"]);
+}
