@@ -139,7 +139,7 @@ fn explore(seed: u64) {
         let pause_ms = pick(&mut world, &[0, 3, 10, 30, 300, 3000]);
         world.run(pause_ms);
     }
-    if seed % 4 == 0 {
+    if seed.is_multiple_of(4) {
         world.remove_node(NODES as usize);
     }
     (1..=NODES as usize).for_each(|number| world.reconnect(number));

@@ -142,9 +142,13 @@ impl World {
     pub fn change_leader(&mut self, outage_ms: u64) {
         let proposals = std::mem::take(&mut self.proposals);
         let committed = self.random.below(proposals.len() as u64 + 1) as usize;
-        proposals.iter().take(committed).for_each(|(.., command)| drop(self.apply(command.clone())));
+        for (.., command) in proposals.iter().take(committed) {
+            self.apply(command.clone());
+        }
         self.term = self.term.next();
-        proposals.iter().skip(committed).for_each(|(.., command)| drop(self.apply(command.clone())));
+        for (.., command) in proposals.iter().skip(committed) {
+            self.apply(command.clone());
+        }
         self.statuses = StatusInbox::default();
         let mut all = controllers();
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));

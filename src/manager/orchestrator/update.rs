@@ -88,7 +88,9 @@ fn is_in_flight(view: &View<'_>, slot: &Slot<'_>) -> bool {
         // If no node takes the task, waiting helps nobody: a drain must still empty its node.
         Some((Cause::Move, _)) if task.status.state < TaskState::Running => {
             let fits_nowhere = task.status.state == TaskState::Pending && !task.status.error.is_empty();
-            (is_overlap || !fits_nowhere) && !slot::is_overdue_move(view, entry)
+            // Nor does the update that may repair the task wait for it: its slot goes first.
+            let is_due = replacement_due(view, slot) == Some(Cause::Update);
+            (is_overlap || !fits_nowhere) && !is_due && !slot::is_overdue_move(view, entry)
         }
         Some((Cause::Move, _)) => true,
         None => false,

@@ -52,6 +52,17 @@ fn a_new_task_that_never_started_does_not_hold_up_a_drain() {
 }
 
 #[test]
+fn an_update_does_not_wait_for_a_broken_task_that_a_drain_has_moved() {
+    let spec = Spec::replicated("a", 2).updates(StopFirst, 1, Pause);
+    let mut world = settled(2, &spec.clone().runs(Program::Hang));
+    set_availability(&mut world, 1, Availability::Drain);
+    world.run(1000);
+    world.update(&spec);
+    world.run(10_000);
+    assert_eq!((state(&world), world.spread("a")), (UpdateState::Completed, vec![0, 2]));
+}
+
+#[test]
 fn resuming_with_the_same_broken_spec_breaks_no_other_slot() {
     for max_attempts in [0, 1] {
         let spec = Spec::replicated("a", 3).updates(StopFirst, 1, Pause);

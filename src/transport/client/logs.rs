@@ -76,6 +76,8 @@ pub struct Logs {
     next_round: Option<Instant>,
 }
 
+type NodeAnswer = (NodeId, Result<LogPages, Status>);
+
 #[derive(Debug)]
 struct Source {
     name: String,
@@ -227,7 +229,7 @@ impl Logs {
     fn ask_nodes(
         &mut self,
         by_node: BTreeMap<NodeId, Vec<(ObjectId, LogPosition)>>,
-    ) -> Result<Vec<(NodeId, Result<LogPages, Status>)>, ClientError> {
+    ) -> Result<Vec<NodeAnswer>, ClientError> {
         let patience = self.timeout.min(NODE_TIMEOUT);
         let (deadline, deadline_ms) = (monotonic() + patience + GRACE, (patience.as_millis() as u32).max(1));
         let connection = self.client.connection(deadline)?;

@@ -144,7 +144,7 @@ struct Runner {
     pause: Duration,
     connect_at: Instant,
     log_reads: Sender<LogRead>,
-    log_answers: Receiver<(u64, NodeCall)>,
+    log_answers: Receiver<LogAnswer>,
 }
 
 struct Link {
@@ -156,8 +156,13 @@ struct Link {
 struct LogRead {
     link: u64,
     request: u64,
-    tasks: Vec<(ObjectId, LogPosition, Option<Arc<dyn Executor>>)>,
+    tasks: Vec<(ObjectId, LogPosition, Holder)>,
 }
+
+/// The executor that has a task, if one does.
+type Holder = Option<Arc<dyn Executor>>;
+/// With the number of the connection that asked.
+type LogAnswer = (u64, NodeCall);
 
 impl Runner {
     fn run(mut self) {
@@ -312,7 +317,7 @@ impl Runner {
 }
 
 /// The thread ends when the sender is dropped.
-fn spawn_log_reader(wake: Wake, metrics: &Metrics) -> io::Result<(Sender<LogRead>, Receiver<(u64, NodeCall)>)> {
+fn spawn_log_reader(wake: Wake, metrics: &Metrics) -> io::Result<(Sender<LogRead>, Receiver<LogAnswer>)> {
     let (reads, inbox) = bounded::<LogRead>(LOG_READS, metrics.queue("log_reads"));
     let (answers, outbox) = bounded(LOG_READS, metrics.queue("log_answers"));
     thread::spawn("logs", move || {
