@@ -11,6 +11,7 @@ use super::{NodeId, ObjectId};
 
 pub(crate) mod capabilities;
 pub(crate) mod change;
+pub mod network;
 pub(crate) mod process;
 pub(crate) mod wire;
 

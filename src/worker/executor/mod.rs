@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::sys::wake::Wake;
 use crate::types::object::{FileTarget, Sensitive, Task, TaskStatus};
+use crate::types::workload::network::Overlay;
 use crate::types::workload::{LogPage, LogPosition, Route};
 use crate::types::{NodeId, ObjectId};
 
@@ -53,6 +54,12 @@ pub trait Executor: Send + Sync {
     /// serves no ports ignores them.
     fn publish(&self, routes: &[Route]) {
         let _ = routes;
+    }
+
+    /// All overlay networks of the node's containers, whenever they change and after each [`Reporter::recovered`]. It
+    /// precedes the start of a task that needs one of them.
+    fn networks(&self, overlays: &[Overlay]) {
+        let _ = overlays;
     }
 
     /// The node stops. Called once, last; may block for a second.

@@ -1,0 +1,108 @@
+//! Overlay networks as a node sees them.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::object::Network;
+use crate::types::{NodeId, ObjectId};
+
+/// The driver of networks that span nodes.
+pub const OVERLAY_DRIVER: &str = "overlay";
+/// The name and the driver of the network that means: use the node's own network.
+pub const HOST_NETWORK: &str = "host";
+/// The entry of [`Network::driver_state`] that holds the VXLAN id.
+pub const VXLAN_ID_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
+/// The driver option that sets a network's MTU.
+pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+
+impl Network {
+    /// Whether it is the network `host`.
+    pub fn is_host(&self) -> bool {
+        self.spec.driver.as_ref().is_some_and(|driver| driver.name == HOST_NETWORK)
+    }
+}
+
+/// An overlay network on which a node has containers, with everything that the node needs to route and resolve in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Overlay {
+    /// The network.
+    pub id: ObjectId,
+    /// Its name; empty if it was removed while its tasks are still stopping.
+    pub name: String,
+    /// The first address of its subnet.
+    pub subnet: Ipv4Addr,
+    /// The prefix length of its subnet.
+    pub prefix_len: u8,
+    /// Its VXLAN id.
+    pub vxlan_id: u32,
+    /// The MTU that was asked for; `None` leaves it to the node.
+    pub mtu: Option<u32>,
+    /// It gives its containers no way out.
+    pub internal: bool,
+    /// The nodes that have containers on it, this one included.
+    pub nodes: Vec<OverlayNode>,
+    /// The services on it.
+    pub services: Vec<OverlayService>,
+    /// The containers on it that have a node and have not ended.
+    pub endpoints: Vec<OverlayEndpoint>,
+}
+
+/// A node on an overlay network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OverlayNode {
+    /// The node.
+    pub id: NodeId,
+    /// Where its VXLAN packets go: an IP address without brackets, or a host name.
+    pub host: String,
+    /// Its own address on the network: the source of balanced connections, and the DNS server of its containers.
+    pub address: Ipv4Addr,
+}
+
+/// A service on an overlay network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OverlayService {
+    /// The service.
+    pub id: ObjectId,
+    /// Its name, and then its aliases on this network.
+    pub names: Vec<String>,
+    /// Its virtual address. Without one, its names resolve to the addresses of its ready tasks.
+    pub virtual_ip: Option<Ipv4Addr>,
+    /// Answers that list its tasks include those that are not ready yet.
+    pub lists_unready: bool,
+    /// For a service of processes: the hosts of the nodes where one is ready. Its names resolve to these.
+    pub process_hosts: Vec<String>,
+}
+
+/// A container on an overlay network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OverlayEndpoint {
+    /// Its task.
+    pub task: ObjectId,
+    /// Its service; `None` for a standalone container.
+    pub service: Option<ObjectId>,
+    /// Its node.
+    pub node: NodeId,
+    /// Its address on the network.
+    pub address: Ipv4Addr,
+    /// The names of this container alone: the task's full name, or a standalone container's name and aliases.
+    pub names: Vec<String>,
+    /// Whether it takes traffic for its service.
+    pub state: EndpointState,
+}
+
+/// Where a container is in its life, as far as traffic is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EndpointState {
+    /// It is meant to run, and does not run yet or is not healthy yet.
+    Starting,
+    /// It runs, is healthy, and is meant to go on.
+    Ready,
+    /// It is being stopped. It is still reachable, and gets no new connections.
+    Stopping,
+}
