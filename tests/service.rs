@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[path = "process/needs.rs"]
+mod needs;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -11,8 +14,7 @@ fn unit(name: &str) -> String {
 
 #[test]
 fn systemd_finds_nothing_wrong_with_the_units() {
-    if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        eprintln!("systemd-analyze is not installed: nothing to ask");
+    if !needs::tool("systemd-analyze") {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

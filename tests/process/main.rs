@@ -33,6 +33,7 @@ mod lost_log;
 mod metrics;
 mod mounted;
 mod moved;
+mod needs;
 mod partition;
 mod ports;
 mod proxy;

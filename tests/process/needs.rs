@@ -1,0 +1,23 @@
+//! What a test needs of the machine. A test that lacks it says so and returns; with `SKEP_TEST_REQUIRE_TOOLS=1`, as in
+//! CI, it fails.
+
+use std::io::Write;
+
+/// Whether `program` is in `PATH`.
+pub fn tool(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    condition(std::env::split_paths(&path).any(|dir| dir.join(program).is_file()), &format!("`{program}` in PATH"))
+}
+
+/// Returns `met`. `what` completes the sentence "the test needs ...".
+pub fn condition(met: bool, what: &str) -> bool {
+    if !met {
+        let thread = std::thread::current();
+        let test = thread.name().unwrap_or("a test");
+        let required = std::env::var_os("SKEP_TEST_REQUIRE_TOOLS").is_some_and(|value| value == "1");
+        assert!(!required, "{test} needs {what}, and SKEP_TEST_REQUIRE_TOOLS is set");
+        // `eprintln!` would be captured, and hidden because the test passes.
+        writeln!(std::io::stderr(), "SKIPPED {test}: it needs {what}").unwrap();
+    }
+    met
+}
