@@ -75,6 +75,7 @@
 //! | `base/types` | the nouns: ids, revisions, the eleven object kinds, changes, requests, limits; plain serde data |
 //! | `base/codec` | bytes: frames, versioned envelopes with size limits, Raft messages |
 //! | `base/pki` | keys, certificates, tokens, sealing: pure functions of bytes, time and entropy |
+//! | `base/http` | blocking HTTP/1.1 for both ends of the Docker Engine API |
 //! | `base/template` | Go templates in specs, secrets and configs |
 //! | `consensus/wal` | the log and snapshot files; knows index and term, not contents |
 //! | `consensus/store` | tables, indexes, read snapshots, transactions, watch |
@@ -129,6 +130,8 @@ mod controller;
 pub mod dispatcher;
 #[path = "worker/executor/mod.rs"]
 pub mod executor;
+#[path = "base/http/mod.rs"]
+mod http;
 #[path = "manager/logbroker/mod.rs"]
 mod logbroker;
 #[path = "transport/net/mod.rs"]
