@@ -1,4 +1,5 @@
-//! The layer rule: a folder of `src` names only folders above it in the table of `src/lib.rs`.
+//! The layer rule: a folder of `src` names only folders above it in the table of `src/lib.rs`. The same holds
+//! for the parts of `src/node` and the table of `src/node/mod.rs`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -13,13 +14,13 @@ fn table(lib: &str) -> Vec<String> {
         .collect()
 }
 
-/// What code names at the top of the crate: `crate::x::y` and `crate::{x, y::z}` give `x` and `y`.
-fn named(code: &str) -> Vec<String> {
+/// The names that follow `prefix` in code: for `crate::`, `crate::x::y` and `crate::{x, y::z}` give `x` and `y`.
+fn named(code: &str, prefix: &str) -> Vec<String> {
     let mut names = Vec::new();
     let mut rest = code;
-    while let Some(at) = rest.find("crate::") {
+    while let Some(at) = rest.find(prefix) {
         let before = rest[..at].chars().next_back();
-        rest = &rest[at + "crate::".len()..];
+        rest = &rest[at + prefix.len()..];
         // `mycrate::x` is another crate.
         if before.is_some_and(|c| c.is_alphanumeric() || c == '_') {
             continue;
@@ -84,7 +85,7 @@ fn folders(dir: &Path) -> Vec<String> {
 /// Uses of a folder that is not above the user, as `file: name`.
 fn upward(folder: &str, table: &[String], code: &str) -> Vec<String> {
     let own = table.iter().position(|name| name == folder).unwrap();
-    named(code)
+    named(code, "crate::")
         .into_iter()
         .filter(|name| match table.iter().position(|folder| module(folder) == name) {
             Some(place) => place > own,
@@ -92,6 +93,51 @@ fn upward(folder: &str, table: &[String], code: &str) -> Vec<String> {
             None => true,
         })
         .collect()
+}
+
+/// Uses of a part of `node` that is not above the user. `depth` counts the modules from `node` down to the code.
+fn upward_in_node(part: &str, depth: usize, parts: &[String], code: &str) -> Vec<String> {
+    let own = parts.iter().position(|name| name == part).unwrap();
+    let mut names = named(code, "crate::node::");
+    names.extend(named(code, &"super::".repeat(depth)));
+    // What `node` itself defines or re-exports is no part, and would hide a dependency.
+    names.retain(|name| !parts[..=own].contains(name));
+    names
+}
+
+#[test]
+fn no_part_of_node_names_one_below_it() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node");
+    let parts = table(&fs::read_to_string(node.join("mod.rs")).unwrap());
+    let mut files = Vec::new();
+    sources(&node, &mut files);
+    let mut wrong = Vec::new();
+    for file in files {
+        let path = file.strip_prefix(&node).unwrap().with_extension("");
+        let modules: Vec<&str> = path.iter().map(|name| name.to_str().unwrap()).filter(|name| *name != "mod").collect();
+        // Tests may start a whole node.
+        if modules.is_empty() || modules.contains(&"tests") {
+            continue;
+        }
+        assert!(parts.iter().any(|part| part == modules[0]), "src/node/mod.rs does not list {}", modules[0]);
+        let source = without_comments(&fs::read_to_string(&file).unwrap());
+        let code = source.split("\nmod tests {").next().unwrap();
+        let names = upward_in_node(modules[0], modules.len(), &parts, code);
+        wrong.extend(names.iter().map(|name| format!("src/node/{}.rs names node::{name}", path.display())));
+    }
+    assert!(wrong.is_empty(), "a part may name only parts above it in src/node/mod.rs:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn an_upward_import_within_node_is_found_however_it_is_written() {
+    let parts = ["common", "datadir", "manager"].map(str::to_owned);
+    let check =
+        |depth, code: &str, expected: &[&str]| assert_eq!(upward_in_node("datadir", depth, &parts, code), expected);
+    check(2, "use super::keys; use crate::node::common::Config;", &[]);
+    check(2, "use crate::node::{common, manager::Manager};", &["manager"]);
+    check(2, "use super::super::manager;", &["manager"]);
+    check(1, "use super::manager;", &["manager"]);
+    check(2, "use crate::node::Node;", &["Node"]);
 }
 
 #[test]

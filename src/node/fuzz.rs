@@ -1,4 +1,4 @@
 //! For `tests/fuzz`: what reads the files of the state directory and judges hellos.
 
-pub use super::dir::{DataDir, NodeFile, Phase};
-pub use super::greeting::{Greeting, Greetings, Verdict};
+pub use crate::node::datadir::{DataDir, NodeFile, Phase};
+pub use crate::node::manager::greeting::{Greeting, Greetings, Verdict};

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use super::dir::{DataDir, NodeFile};
-use super::found::Keys;
-use super::lobby::Progress;
-use super::{StartError, StartFailure};
 use crate::agent::Own;
 use crate::ca;
 use crate::client::{Client, ClientError, TlsTarget};
 use crate::net::requests::is_unreachable_joiner;
+use crate::node::common::lobby::Progress;
+use crate::node::common::{StartError, StartFailure};
+use crate::node::datadir::keys::Keys;
+use crate::node::datadir::{DataDir, NodeFile};
 use crate::pki::keyfile::Lock;
 use crate::pki::seal::DataKey;
 use crate::pki::{self, JoinToken, KeyFile, NodeIdentity, Trust, UnlockKey};

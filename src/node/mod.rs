@@ -10,30 +10,23 @@
 //! manager that is taken out of the group becomes a worker. That needs the swarm's confirmation, because the node may
 //! have been removed entirely: it keeps `member` in `node.json`, and asks the managers for its role.
 //!
-//! ```text
-//! start.rs        from a directory to a running node       handler.rs      what the net thread does
-//! open.rs         the keys and log of an existing node     handler/        its requests, members, snapshots, diagnosis
-//! dir.rs          the directory's files and lock           assemble.rs     wiring a manager's threads
-//! found.rs        the first manager of a new swarm         service.rs      control and ca behind the request machine
-//! join.rs         getting a certificate and joining        outlet.rs       events from raft, log and apply to net
-//! lobby.rs        what a joining node answers              greeting.rs     checking a peer's hello
-//! sockets.rs      listening                                snapshots.rs    writing, sending and fetching snapshots
-//! stop.rs         why a node stops                         pace.rs         the rate limit of snapshots
-//! manager.rs      a running manager                        space.rs        monitoring free disk space
-//! worker.rs       a worker's threads                       addresses.rs    members whose address has changed
-//! supervisor.rs   changing role                            leader.rs       the leader's loops for one term
-//! inside.rs       a manager's agent's access to the swarm  controllers.rs  the leader's loops over services and tasks
-//! keeper.rs       the files that the agent writes          workloads.rs    the calls for services and tasks
-//! keys.rs         the key file                             queries.rs      service and task reads, off the net thread
-//! locksmith.rs    data key rotation and autolock           task_host.rs    the task manager, in either role
-//! locked.rs       waiting for the unlock key               repair.rs       cutting damage off a log
-//! outlived.rs     learning that its history has ended      recover.rs      one manager from a lost majority
-//! rebuild.rs      a state as the log of a new history      restore.rs      one manager from a backup
-//! ```
+//! # Parts
 //!
-//! Not here: logic that needs tests of its own. The exceptions are the check of hellos, the start of a new history
-//! (`rebuild`), the timing of data key rotation (`locksmith`), and the small machines `pace`, `addresses` and
-//! `outlived`.
+//! A part may import only from parts above it in this table; `tests/layers.rs` reads the table and enforces that.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `common` | configuration, errors, sockets, the reason to stop, the task manager |
+//! | `datadir` | the data directory: its lock, its files and keys, the first log of a new swarm |
+//! | `recovery` | offline operations: recover a lost majority, restore a backup, repair a log |
+//! | `context` | the state that outlives a change of role |
+//! | `join` | getting a certificate and a place in the Raft group |
+//! | `manager` | a running manager: its threads and their wiring |
+//! | `lifecycle` | start, the worker, change of role |
+//! | `fuzz` | exports for the fuzz targets |
+//!
+//! Programs that embed skep filter its log by target. A file whose released target differs from its module path states
+//! that target in `LOG_TARGET`.
 //!
 //! # Invariants
 //!
@@ -42,163 +35,37 @@
 //! - The boot counter is raised and synced before the node sends anything.
 //! - No global logger, signal handler or panic hook is installed, so several nodes can share a process.
 
-mod addresses;
-mod assemble;
-mod controllers;
-mod dir;
-mod found;
+mod common;
+mod context;
+mod datadir;
 #[doc(hidden)]
 pub mod fuzz;
-pub mod greeting;
-mod handler;
-mod inside;
 mod join;
-mod keeper;
-mod keys;
-mod leader;
-mod lobby;
-mod locked;
-mod locksmith;
+mod lifecycle;
 mod manager;
-mod open;
-mod options;
-mod outlet;
-mod outlived;
-mod pace;
-mod queries;
-pub mod rebuild;
-pub mod recover;
-pub mod repair;
-pub mod restore;
-mod service;
-mod snapshots;
-mod sockets;
-mod space;
-mod start;
-mod stop;
-mod supervisor;
-mod task_host;
-mod worker;
-mod workloads;
+mod recovery;
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use dir::lock_data_dir;
-pub use dir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
-pub use locked::is_locked;
-pub use options::Options;
-pub use stop::Stopped;
+pub use common::stop::Stopped;
+pub use common::{Config, Options, StartError, StartFailure};
+pub(crate) use datadir::lock_data_dir;
+pub use datadir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
+pub use lifecycle::is_locked;
+pub use manager::greeting;
+pub use recovery::{rebuild, recover, repair, restore};
 
-use self::supervisor::{Engine, Shared};
+use self::lifecycle::{Engine, Shared};
 use crate::client::{Client, ClientError};
-use crate::pki::UnlockKey;
 use crate::sys::metrics::Metrics;
 use crate::sys::thread::Thread;
 use crate::sys::time::monotonic;
 #[cfg(debug_assertions)]
 use crate::types::Change;
-use crate::types::object::{Profile, Sensitive};
 use crate::types::{NodeId, RaftId};
-
-/// How to start a node.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// The state directory; made if it is missing.
-    pub data_dir: PathBuf,
-    /// Where to listen, `host:port`; port 0 takes a free one.
-    pub listen: String,
-    /// Where others reach it; `None`: where it listens. Port 0 means the port it listens on.
-    pub advertise: Option<String>,
-    /// With an empty directory: join the swarm of this manager, `host:port`, instead of making a new one.
-    pub join: Option<String>,
-    /// The join token.
-    pub token: Option<Sensitive>,
-    /// Managers to try besides those remembered, `host:port`.
-    pub peers: Vec<String>,
-    /// Refuse an empty directory: an unmounted disk must not make a new swarm.
-    pub existing: bool,
-    /// The control socket; `None`: `skep.sock` in the directory.
-    pub socket: Option<PathBuf>,
-    /// A group that may use the control socket, by name or number.
-    pub socket_group: Option<String>,
-    /// Where to serve `/healthz`, `/readyz` and `/metrics`; `None`: nowhere.
-    pub http: Option<String>,
-    /// Timing of a new swarm; joiners take the swarm's.
-    pub profile: Profile,
-    /// The node's name; `None`: the machine's.
-    pub name: Option<String>,
-    /// Opens a directory that is locked.
-    pub unlock_key: Option<UnlockKey>,
-}
-
-impl Config {
-    /// A node of its own on the loopback, in `data_dir`, on a free port.
-    pub fn local(data_dir: impl Into<PathBuf>) -> Self {
-        Self {
-            data_dir: data_dir.into(),
-            listen: "127.0.0.1:0".to_owned(),
-            advertise: None,
-            join: None,
-            token: None,
-            peers: Vec::new(),
-            existing: false,
-            socket: None,
-            socket_group: None,
-            http: None,
-            profile: Profile::Lan,
-            name: None,
-            unlock_key: None,
-        }
-    }
-}
-
-/// What a caller does about a failed start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StartFailure {
-    /// Input or output failed, a port is in use.
-    Internal,
-    /// It will be refused again until something is changed.
-    Refused,
-    /// The swarm cannot be reached or has no leader: later may do.
-    Unavailable,
-    /// Data is damaged or missing.
-    Damaged,
-}
-
-/// Why a node did not start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StartError {
-    /// The class of failure.
-    pub failure: StartFailure,
-    /// What was attempted.
-    pub what: String,
-    /// Why it failed.
-    pub why: String,
-    /// What to type next, or empty.
-    pub hint: String,
-}
-
-impl StartError {
-    fn new(failure: StartFailure, what: impl fmt::Display, why: impl fmt::Display, hint: impl fmt::Display) -> Self {
-        Self { failure, what: what.to_string(), why: why.to_string(), hint: hint.to_string() }
-    }
-
-    fn refused(what: impl fmt::Display, why: impl fmt::Display, hint: impl fmt::Display) -> Self {
-        Self::new(StartFailure::Refused, what, why, hint)
-    }
-}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.why)
-    }
-}
-
-impl std::error::Error for StartError {}
 
 /// A running node. The crate's own page shows how to embed one.
 ///
@@ -222,7 +89,7 @@ impl Node {
 
     /// As [`Self::start`], for a node that runs tasks.
     pub fn start_with(config: Config, options: Options) -> Result<Self, StartError> {
-        start::start(config, options, None)
+        lifecycle::start(config, options, None).map(Self::running)
     }
 
     /// As [`Self::start`], but a locked directory is waited for: its control socket answers that it is locked, and takes
@@ -238,7 +105,11 @@ impl Node {
         options: Options,
         while_waiting: &mut dyn FnMut(&str),
     ) -> Result<Self, StartError> {
-        start::start(config, options, Some(while_waiting))
+        lifecycle::start(config, options, Some(while_waiting)).map(Self::running)
+    }
+
+    fn running((shared, supervisor): (Arc<Shared>, Thread)) -> Self {
+        Self { shared, supervisor: std::sync::Mutex::new(Some(supervisor)) }
     }
 
     /// This node's identity.

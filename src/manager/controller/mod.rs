@@ -11,7 +11,7 @@
 //! - A change whose outcome is unknown is proposed again under the same id until the outcome is known.
 //! - Its changes carry the term, so a deposed leader writes nothing.
 //!
-//! Not here: the thread and the clock (`node::controllers`), and the controllers (`scheduler`, `orchestrator`).
+//! Not here: the thread and the clock (`node::manager::controllers`), and the controllers (`scheduler`, `orchestrator`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -21,7 +21,7 @@
 //! - It must not repeat a request that is in flight.
 //! - It must pause before it retries a declined request.
 //!
-//! Not here: the thread, its queues and the clock (`node::leader`), and the services themselves.
+//! Not here: the thread, its queues and the clock (`node::manager::leader`), and the services themselves.
 
 mod machine;
 

@@ -1,0 +1,58 @@
+//! How to start a node.
+
+use std::path::PathBuf;
+
+use crate::pki::UnlockKey;
+use crate::types::object::{Profile, Sensitive};
+
+/// How to start a node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The state directory; made if it is missing.
+    pub data_dir: PathBuf,
+    /// Where to listen, `host:port`; port 0 takes a free one.
+    pub listen: String,
+    /// Where others reach it; `None`: where it listens. Port 0 means the port it listens on.
+    pub advertise: Option<String>,
+    /// With an empty directory: join the swarm of this manager, `host:port`, instead of making a new one.
+    pub join: Option<String>,
+    /// The join token.
+    pub token: Option<Sensitive>,
+    /// Managers to try besides those remembered, `host:port`.
+    pub peers: Vec<String>,
+    /// Refuse an empty directory: an unmounted disk must not make a new swarm.
+    pub existing: bool,
+    /// The control socket; `None`: `skep.sock` in the directory.
+    pub socket: Option<PathBuf>,
+    /// A group that may use the control socket, by name or number.
+    pub socket_group: Option<String>,
+    /// Where to serve `/healthz`, `/readyz` and `/metrics`; `None`: nowhere.
+    pub http: Option<String>,
+    /// Timing of a new swarm; joiners take the swarm's.
+    pub profile: Profile,
+    /// The node's name; `None`: the machine's.
+    pub name: Option<String>,
+    /// Opens a directory that is locked.
+    pub unlock_key: Option<UnlockKey>,
+}
+
+impl Config {
+    /// A node of its own on the loopback, in `data_dir`, on a free port.
+    pub fn local(data_dir: impl Into<PathBuf>) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            listen: "127.0.0.1:0".to_owned(),
+            advertise: None,
+            join: None,
+            token: None,
+            peers: Vec::new(),
+            existing: false,
+            socket: None,
+            socket_group: None,
+            http: None,
+            profile: Profile::Lan,
+            name: None,
+            unlock_key: None,
+        }
+    }
+}

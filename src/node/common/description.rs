@@ -1,0 +1,41 @@
+//! What a node tells others about itself.
+
+use crate::pki;
+use crate::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
+use crate::types::object::NodeDescription;
+use crate::types::{Lineage, Position, Revision};
+
+/// Describes this machine. `name` replaces the host name.
+pub fn describe(name: Option<&str>) -> NodeDescription {
+    let system = rustix::system::uname();
+    let text = |name: &std::ffi::CStr| name.to_string_lossy().into_owned();
+    let (memory, cores) = (rustix::system::sysinfo(), std::thread::available_parallelism().map_or(1, usize::from));
+    let mut description = NodeDescription {
+        nano_cpus: cores as i64 * 1_000_000_000,
+        memory_bytes: memory.totalram as i64 * i64::from(memory.mem_unit),
+        hostname: name.map(str::to_owned).unwrap_or_else(|| text(system.nodename())),
+        architecture: text(system.machine()),
+        os: text(system.sysname()).to_lowercase(),
+        engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..NodeDescription::default()
+    };
+    description.state_feature_level();
+    description
+}
+
+/// The hello of a node that has no place in the Raft group.
+pub fn hello_without_place(identity: &pki::Identity, boot: u64, nonce: u64, advertise: &str) -> Hello {
+    Hello {
+        protocol: PROTOCOL,
+        cluster_id: identity.cluster_id,
+        node_id: identity.node_id,
+        raft_id: None,
+        lineage: Lineage(0),
+        boot,
+        nonce,
+        last: Position::default(),
+        advertise: advertise.to_owned(),
+        feature_level: FEATURE_LEVEL,
+        revision: Revision(0),
+    }
+}

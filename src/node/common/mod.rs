@@ -1,0 +1,14 @@
+//! What every part of a node uses: its configuration, errors and sockets, and the task manager.
+
+mod config;
+pub mod description;
+pub mod error;
+pub mod lobby;
+mod options;
+pub mod sockets;
+pub mod stop;
+pub mod task_host;
+
+pub use config::Config;
+pub use error::{StartError, StartFailure};
+pub use options::Options;

@@ -1,0 +1,30 @@
+//! The state of a node that outlives a change of role.
+
+use std::sync::{Arc, Mutex};
+
+use crate::agent::Own;
+use crate::node::common::Config;
+use crate::node::common::lobby::Progress;
+use crate::node::common::sockets::Sockets;
+use crate::node::common::task_host::TaskHost;
+use crate::node::datadir::DataDir;
+use crate::node::datadir::keys::Keys;
+use crate::sys::metrics::Metrics;
+
+/// What outlives a change of role.
+#[derive(Debug)]
+pub struct House {
+    pub config: Config,
+    pub tasks: TaskHost,
+    pub dir: Arc<DataDir>,
+    pub sockets: Sockets,
+    pub metrics: Metrics,
+    pub own: Own,
+    /// Key files and the like, as they were read; the certificate in use is that of `own`.
+    pub keys: Keys,
+    pub progress: Progress,
+    /// The machine's clock was never set when the node started.
+    pub clock_unset: bool,
+    /// Why this node is not the manager that it is to be, for people; empty when nothing stands against it.
+    pub hindrance: Arc<Mutex<String>>,
+}

@@ -1,0 +1,93 @@
+//! The first manager of a new swarm: root certificate, own certificate, cluster and node objects.
+
+use std::sync::Arc;
+
+use super::keys::Keys;
+use super::open::ring_bytes;
+use super::{DataDir, NodeFile, Phase};
+use crate::ca;
+use crate::node::common::{StartError, StartFailure};
+use crate::pki::KeyFile;
+use crate::pki::seal::DataKey;
+use crate::raft::recover::{self, Recovery, Snapshots};
+use crate::store::State;
+use crate::sys::entropy::{Entropy, OsEntropy};
+use crate::sys::files::RealDisk;
+use crate::sys::time::wall_ms;
+use crate::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
+use crate::types::{
+    Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
+};
+use crate::wal::{self, Wal};
+
+/// 2026-01-01: no clock that was ever set shows a time before this program was written.
+const OLDEST_MS: u64 = 1_767_225_600_000;
+
+/// The first manager's log is term 1, and its raft id is 1.
+const FIRST: RaftId = RaftId(1);
+
+/// The time to sign a swarm's first certificate at, or the first of a new history: nobody is there who would know better.
+pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
+    let now_ms = wall_ms();
+    if now_ms >= OLDEST_MS {
+        return Ok(now_ms);
+    }
+    let why = format!("this machine's clock says {}, which cannot be", Timestamp(now_ms));
+    let hint = "set it first (`date -s`, or NTP): the certificates would all be over on the day it is set";
+    Err(StartError::new(StartFailure::Unavailable, what, why, hint))
+}
+
+/// Makes a new swarm in an empty directory; `file` says `member` when this returns, and is not yet written so.
+pub fn found(
+    dir: &DataDir,
+    file: &mut NodeFile,
+    description: NodeDescription,
+    advertise: &str,
+    segment_bytes: u64,
+) -> Result<(Keys, Wal, Recovery), StartError> {
+    let what = "cannot make a new swarm";
+    let internal = |error: &dyn std::fmt::Display| StartError::new(StartFailure::Internal, what, error, "");
+    let now_ms = time(what)?;
+    dir.wipe_unfinished()?;
+    let mut entropy = OsEntropy;
+    let (cluster_id, node_id) = (ClusterId(entropy.next_u128()), NodeId(entropy.next_u128()));
+    let lineage = Lineage(entropy.next_u128());
+    let founding = ca::found(cluster_id, node_id, description, CaSettings::VALIDITY, now_ms, &mut entropy)
+        .map_err(|error| internal(&error))?;
+    let contents = KeyFile::new(founding.identity.key().clone(), DataKey::generate(&mut entropy));
+    let store = dir.create_keys(contents)?;
+    let keys = Keys { identity: founding.identity, root_pem: founding.root_ca.certificate.clone(), store };
+    dir.write_certificate(&keys.identity, &keys.root_pem)?;
+
+    let mut state = State::bootstrap(lineage, node_id, advertise);
+    let mut node = founding.node;
+    node.status.state = NodeState::Ready;
+    node.status.addr = advertise.to_owned();
+    let change = Change {
+        id: ChangeId(entropy.next_u128()),
+        after: Revision(0),
+        time: Timestamp(now_ms),
+        term: None,
+        operations: vec![
+            Operation::Create(Object::Cluster(Box::new(Cluster::new(cluster_id, founding.root_ca, file.profile)))),
+            Operation::Create(Object::Node(Box::new(node))),
+        ],
+    };
+    let (outcome, _) = state.apply_change(change, Term(1));
+    assert!(matches!(outcome, Outcome::Committed(_)), "nothing stands against the first objects: {outcome:?}");
+
+    let options = wal::Options { segment_bytes, lineage };
+    let disk = Arc::new(RealDisk);
+    let (mut wal, _) =
+        Wal::open(disk.clone(), &dir.raft(), keys.store.keyring(), options).map_err(|error| internal(&error))?;
+    let snapshots = Snapshots { disk, dir: dir.raft(), keys: keys.store.keyring(), lineage };
+    let recovered = recover::bootstrap(&mut wal, &snapshots, state, &mut entropy).map_err(|error| internal(&error))?;
+    let recovery = recover::recover(&wal.reader(), &recovered, &snapshots, ring_bytes(file.profile))
+        .map_err(|error| internal(&error))?;
+    file.phase = Phase::Member;
+    file.node_id = Some(node_id);
+    file.cluster_id = Some(cluster_id);
+    file.raft_id = Some(FIRST);
+    file.lineage = Some(lineage);
+    Ok((keys, wal, recovery))
+}

@@ -1,0 +1,87 @@
+//! `managers.json`: the addresses of the managers, for a node that has no log to read them from.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use super::DataDir;
+use crate::agent::outside::LEFT_OUT;
+use crate::store::Store;
+use crate::sys::time::wall_ms;
+use crate::types::{Lineage, NodeId};
+
+const LOG_TARGET: &str = "skep::node::worker";
+
+const MANAGERS_FILE: &str = "managers.json";
+/// The format of `managers.json`.
+const FORMAT: u32 = 1;
+
+/// `managers.json`.
+#[derive(Debug, Serialize, Deserialize)]
+struct ManagersFile {
+    format: u32,
+    /// The oldest format a reader must understand.
+    min_reader: u32,
+    /// When it was written, milliseconds since 1970: no clock that shows less is right.
+    time_ms: u64,
+    managers: Vec<(NodeId, String)>,
+    /// The history of the swarm that they belong to.
+    #[serde(default)]
+    lineage: Option<Lineage>,
+}
+
+/// Writes down where the managers are. What cannot be written is told again by the next manager.
+pub fn remember(dir: &DataDir, managers: &[(NodeId, String)], lineage: Option<Lineage>) {
+    let (time_ms, managers) = (wall_ms(), managers.to_vec());
+    let file = ManagersFile { format: FORMAT, min_reader: FORMAT, time_ms, managers, lineage };
+    let bytes = serde_json::to_vec_pretty(&file).expect("plain data");
+    if let Err(error) = dir.replace(MANAGERS_FILE, &bytes) {
+        log::warn!(target: LOG_TARGET, "{error}");
+    }
+}
+
+fn read(dir: &DataDir) -> io::Result<ManagersFile> {
+    let text = dir.read_text(MANAGERS_FILE).map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
+    serde_json::from_str(&text).map_err(io::Error::other)
+}
+
+/// The managers that were written down. A file that is damaged or of the future says nothing: whoever was named with
+/// `--join` or `--peer` is asked.
+pub fn remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
+    let mut managers = all_remembered(dir);
+    // They may be of another history, which would take this node in as well.
+    managers.retain(|(node, _)| *node != LEFT_OUT);
+    managers
+}
+
+/// The same with those that a manager alone has left out ([`LEFT_OUT`]).
+pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
+    match read(dir) {
+        Ok(file) if file.min_reader <= FORMAT => file.managers,
+        Ok(_) => Vec::new(),
+        Err(error) => {
+            if error.kind() != io::ErrorKind::NotFound {
+                log::warn!(target: LOG_TARGET, "{MANAGERS_FILE} cannot be read: {error}");
+            }
+            Vec::new()
+        }
+    }
+}
+
+/// To which history of the swarm they belong, if that is written down.
+pub fn remembered_lineage(dir: &DataDir) -> Option<Lineage> {
+    read(dir).ok().filter(|file| file.min_reader <= FORMAT)?.lineage
+}
+
+/// When the file was written, as far as there is one.
+pub fn remembered_ms(dir: &DataDir) -> u64 {
+    read(dir).map_or(0, |file| file.time_ms)
+}
+
+/// The managers in a store, without this one.
+pub fn managers_of(store: &Store, own: NodeId) -> Vec<(NodeId, String)> {
+    store.view(|state| {
+        let others = state.members().values().filter(|member| member.node_id != own);
+        others.map(|member| (member.node_id, member.addr.clone())).collect()
+    })
+}

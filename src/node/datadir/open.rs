@@ -1,0 +1,183 @@
+//! What a directory holds of a node that was there before: its certificate and keys, its log; and what to say when they cannot
+//! be used.
+
+use std::sync::Arc;
+
+use super::keys::Keys;
+use super::{DataDir, NodeFile};
+use crate::node::common::{StartError, StartFailure};
+use crate::pki::{self, NodeIdentity, UnlockKey};
+use crate::raft::recover::{self, RecoverError, Recovery, Snapshots};
+use crate::sys::files::RealDisk;
+use crate::sys::time::{monotonic, wall_ms};
+use crate::types::Lineage;
+use crate::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
+use crate::types::object::Profile;
+use crate::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
+
+const LOG_TARGET: &str = "skep::node::open";
+
+/// What a manager or worker begins with.
+pub(in crate::node) struct Opened {
+    pub keys: Keys,
+    /// `None` for a joiner: its history is not known yet.
+    pub log: Option<(Wal, Recovery)>,
+}
+
+pub(in crate::node) fn segment_bytes(profile: Profile) -> u64 {
+    if profile == Profile::Sdcard { SEGMENT_BYTES_SDCARD } else { SEGMENT_BYTES }
+}
+
+pub(in crate::node) fn ring_bytes(profile: Profile) -> usize {
+    if profile == Profile::Sdcard { WATCH_RING_BYTES_SDCARD } else { WATCH_RING_BYTES }
+}
+
+/// Certificate, root and keys, if a certificate was issued already. `unlock` opens a key file that is locked.
+pub(in crate::node) fn read_keys(
+    dir: &DataDir,
+    file: &NodeFile,
+    unlock: Option<&UnlockKey>,
+) -> Result<Option<Keys>, StartError> {
+    let what = || format!("cannot use the certificate in {}", dir.path().display());
+    dir.recover_identity(unlock)?;
+    let (Some(root_pem), Some(chain)) = (dir.read_text("pki/root.crt")?, dir.read_text("pki/node.crt")?) else {
+        return Ok(None);
+    };
+    let Some(store) = dir.open_keys(unlock)? else { return Ok(None) };
+    let damaged = |error: pki::PkiError| StartError::new(StartFailure::Damaged, what(), &error, error.hint());
+    let identity = NodeIdentity::new(&chain, store.file().node_key).map_err(damaged)?;
+    if file.node_id.is_some_and(|node_id| node_id != identity.identity().node_id) {
+        let hint = "put the files of pki/ back that belong to this node.json";
+        return Err(StartError::new(StartFailure::Damaged, what(), "it names another node than node.json", hint));
+    }
+    // One that is over, or not yet valid by this machine's clock, is renewed.
+    match identity.verify_at_its_time(&root_pem, wall_ms()) {
+        Ok(()) => {}
+        Err(error @ pki::PkiError::Tls(_)) => return Err(StartError::refused(what(), &error, error.hint())),
+        Err(error) => {
+            let what = format!("cannot use {}", dir.path().join("pki/root.crt").display());
+            return Err(StartError::new(StartFailure::Damaged, what, &error, ROOT_HINT));
+        }
+    }
+    Ok(Some(Keys { identity, root_pem, store }))
+}
+
+/// What to do about the roots that a node trusts.
+const ROOT_HINT: &str = "copy the file from any other manager: all have the same";
+
+/// The certificate and keys of a node that is part of a swarm.
+pub(in crate::node) fn node_keys(
+    dir: &DataDir,
+    file: &NodeFile,
+    unlock: Option<&UnlockKey>,
+) -> Result<Keys, StartError> {
+    let what = || format!("cannot start from {}", dir.path().display());
+    read_keys(dir, file, unlock)?.ok_or_else(|| {
+        if !dir.path().join("pki/root.crt").exists() {
+            return StartError::new(StartFailure::Damaged, what(), "pki/root.crt is missing", ROOT_HINT);
+        }
+        let hint = "put back from a backup what is missing in pki/, but never an older node.key over one that is there: it alone \
+                    opens the log; or move the whole directory aside and join again";
+        StartError::new(StartFailure::Damaged, what(), "its certificate or key is missing", hint)
+    })
+}
+
+/// What a member needs to read its log, whether its certificate is in force or not. Every way to an existing log leads
+/// through here.
+pub(in crate::node) fn member_keys(
+    dir: &DataDir,
+    file: &NodeFile,
+    unlock: Option<&UnlockKey>,
+) -> Result<Keys, StartError> {
+    let what = || format!("cannot start from {}", dir.path().display());
+    let keys = node_keys(dir, file, unlock)?;
+    if !has_log(dir) {
+        if let Some(aside) = dir.retired() {
+            let why = format!("this node left the swarm or was removed from it; its log was moved to {aside}");
+            let hint = format!(
+                "to join again, move the whole directory aside and start with --join HOST:PORT and a token; if no other manager \
+                 is left, move {aside} back to raft, and then `skep recover`"
+            );
+            return Err(StartError::refused(what(), why, hint));
+        }
+        let why =
+            "its log is gone (raft/ is missing or empty): a member that forgot what it acknowledged must not vote";
+        let hint = "is its disk mounted? else put raft/ back; or remove this member on another manager (`skep node rm --force NODE`), move the whole \
+                    directory aside and join anew with `skep run --join`";
+        return Err(StartError::refused(what(), why, hint));
+    }
+    Ok(keys)
+}
+
+/// The keys and the log of a member, or the keys alone of one that was taken out of the group.
+pub(in crate::node) fn reopen(
+    dir: &DataDir,
+    file: &NodeFile,
+    unlock: Option<&UnlockKey>,
+) -> Result<Opened, StartError> {
+    if !has_log(dir) && dir.retired().is_some() && !file.left {
+        return Ok(Opened { keys: node_keys(dir, file, unlock)?, log: None });
+    }
+    let keys = member_keys(dir, file, unlock)?;
+    let lineage = lineage(dir, file)?;
+    let log = open_log(dir, &keys, file.profile, lineage)?;
+    Ok(Opened { log: Some(log), keys })
+}
+
+/// Removes unfinished snapshots. Each may be as large as the state, and neither a writer nor a fetch outlives its process; a
+/// start on a full disk needs the room.
+pub(in crate::node) fn make_room(dir: &DataDir) {
+    if has_log(dir)
+        && let Err(error) = wal::remove_unfinished_snapshots(&RealDisk, &dir.raft())
+    {
+        log::warn!(target: LOG_TARGET, "an unfinished snapshot stays: {error}");
+    }
+}
+
+pub(in crate::node) fn has_log(dir: &DataDir) -> bool {
+    let names = std::fs::read_dir(dir.raft()).into_iter().flatten().flatten();
+    names.into_iter().any(|entry| entry.file_name().to_string_lossy().starts_with("wal-"))
+}
+
+pub(in crate::node) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage, StartError> {
+    file.lineage.ok_or_else(|| {
+        let what = format!("cannot start from {}", dir.path().display());
+        StartError::new(StartFailure::Damaged, what, "node.json names no lineage", "put it back from a backup")
+    })
+}
+
+/// The log, and the state that it leads to.
+pub(in crate::node) fn open_log(
+    dir: &DataDir,
+    keys: &Keys,
+    profile: Profile,
+    lineage: Lineage,
+) -> Result<(Wal, Recovery), StartError> {
+    let begin = monotonic();
+    let snapshots = Snapshots { disk: Arc::new(RealDisk), dir: dir.raft(), keys: keys.store.keyring(), lineage };
+    let (wal, recovery) = recover::open(&snapshots, segment_bytes(profile), ring_bytes(profile))
+        .map_err(|error| recover_error(dir, &error))?;
+    log::info!(target: LOG_TARGET, "replayed the log up to index {} in {:?}", recovery.applied, monotonic().since(begin));
+    Ok((wal, recovery))
+}
+
+pub(in crate::node) fn log_error(dir: &DataDir, error: &WalError) -> StartError {
+    let what = format!("cannot open the log in {}", dir.raft().display());
+    let failure = match error {
+        WalError::Damaged { .. } => StartFailure::Damaged,
+        WalError::Io { .. } => StartFailure::Internal,
+        _ => StartFailure::Refused,
+    };
+    StartError::new(failure, what, error, error.hint())
+}
+
+pub(in crate::node) fn recover_error(dir: &DataDir, error: &RecoverError) -> StartError {
+    match error {
+        RecoverError::Wal(error) => log_error(dir, error),
+        _ => {
+            let what = format!("cannot replay the log in {}", dir.raft().display());
+            let hint = "move the whole directory aside and join again with --join and a token";
+            StartError::new(StartFailure::Damaged, what, error, hint)
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! From a directory to a running node.
+
+use std::sync::Arc;
+
+use super::locked;
+use super::supervisor::{self, Engine, Shared};
+use super::worker::Worker;
+use crate::agent::Own;
+use crate::node::common::description::describe;
+use crate::node::common::error::internal;
+use crate::node::common::lobby::{Joiner, Lobby, Progress};
+use crate::node::common::sockets::{self, Sockets};
+use crate::node::common::task_host::TaskHost;
+use crate::node::common::{Config, Options, StartError, StartFailure};
+use crate::node::context::House;
+use crate::node::datadir::found;
+use crate::node::datadir::keys::unseal;
+use crate::node::datadir::managers;
+use crate::node::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
+use crate::node::datadir::{DataDir, NodeFile, Phase};
+use crate::node::join;
+use crate::node::manager::assemble::Starter;
+use crate::pki::{self, UnlockKey};
+use crate::sys::metrics::Metrics;
+use crate::sys::thread::Thread;
+use crate::sys::time::{distrust_before, set_floor, wall_ms};
+use crate::types::{ClusterId, NodeId, Role, Timestamp};
+
+const LOG_TARGET: &str = "skep::node::start";
+
+/// Starts a node as `config` says. While its keys are locked and nobody has given the unlock key, or nobody has let it in yet,
+/// `while_waiting` is called with what is waited for, at once and then every few seconds; without it a locked directory is
+/// refused.
+pub fn start(
+    mut config: Config,
+    options: Options,
+    mut while_waiting: Option<&mut dyn FnMut(&str)>,
+) -> Result<(Arc<Shared>, Thread), StartError> {
+    // The program around the node may go to another directory.
+    for path in [Some(&mut config.data_dir), config.socket.as_mut()].into_iter().flatten() {
+        *path = std::path::absolute(&*path).map_err(internal)?;
+    }
+    let dir = DataDir::open(&config.data_dir)?;
+    let mut known = dir.read()?;
+    if let Some(file) =
+        known.as_mut().filter(|file| file.phase == Phase::Joining && !managers::remembered(&dir).is_empty())
+    {
+        // Its promotion was cut off. As a worker it hears whether it is still to manage, and knows more managers than the
+        // one that it joined by.
+        file.phase = Phase::Worker;
+        if config.join.is_some() {
+            file.join.clone_from(&config.join);
+        }
+    }
+    if let Some(error) = known.as_ref().and_then(|file| must_not_vote(file, &dir)) {
+        return Err(error);
+    }
+    if known.is_none() {
+        check_new(&config, &dir)?;
+    }
+    let waits = while_waiting.is_some();
+    let mut waiting = |what: &str| {
+        if let Some(tell) = &mut while_waiting {
+            tell(what);
+        }
+    };
+    let is_worker = known.as_ref().is_some_and(|file| file.phase == Phase::Worker);
+    let sockets = sockets::bind(&config, is_worker)?;
+    let (mut sockets, unlock) = match &known {
+        Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,
+        None => (sockets, None),
+    };
+    let mut file = match known {
+        Some(file) => file,
+        None => begin(&config, &dir)?,
+    };
+    if matches!(file.phase, Phase::Member | Phase::Worker) && config.join.is_some() {
+        log::info!(target: LOG_TARGET, "{} belongs to a member of a swarm already: --join and --token are ignored", dir.path().display());
+    }
+    if file.phase == Phase::Founding && config.join.is_some() {
+        // A first start that was cut off left nothing worth keeping, and the operator has decided otherwise since.
+        dir.wipe_unfinished()?;
+        file.phase = Phase::Joining;
+    }
+    file.boot += 1;
+    if file.advertise.is_none() {
+        file.advertise.clone_from(&config.advertise);
+    }
+    let progress = Progress::default();
+    let opened = match file.phase {
+        Phase::Founding => {
+            let description = describe(config.name.as_deref());
+            let bytes = segment_bytes(file.profile);
+            let (keys, wal, recovery) = found::found(&dir, &mut file, description, &sockets.advertise, bytes)?;
+            dir.write(&file)?;
+            log::info!(target: LOG_TARGET, "made a new swarm");
+            Opened { keys, log: Some((wal, recovery)) }
+        }
+        Phase::Restoring => {
+            let what = format!("cannot start from {}", dir.path().display());
+            let hint =
+                format!("give the command again: `skep backup restore FILE --data-dir {}`", dir.path().display());
+            return Err(StartError::refused(what, "a restore of a backup to it was not finished", hint));
+        }
+        Phase::Joining => {
+            let waiting = waits.then_some(&mut waiting as _);
+            join_begin(&config, &dir, &mut file, &sockets, &progress, unlock.as_ref(), waiting)?
+        }
+        Phase::Member => {
+            make_room(&dir);
+            // Raised and synced before anybody hears of this start.
+            dir.write(&file)?;
+            reopen(&dir, &file, unlock.as_ref())?
+        }
+        Phase::Worker => {
+            dir.write(&file)?;
+            let keys = node_keys(&dir, &file, unlock.as_ref())?;
+            unseal(&keys.store, &dir, true)?;
+            Opened { keys, log: None }
+        }
+    };
+    let role = opened.keys.identity.identity().role;
+    if role == Role::Worker && file.phase == Phase::Joining {
+        // The token was a worker's.
+        file.phase = Phase::Worker;
+        dir.write(&file)?;
+        log::info!(target: LOG_TARGET, "joined the swarm as a worker");
+    }
+    let own = Own::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
+    let clock_unset = mind_the_clock(&own, managers::remembered_ms(&dir));
+    let listen = sockets.listen.take();
+    let metrics = Metrics::default();
+    let tasks = TaskHost::start(&config, options, &own, &metrics).map_err(internal)?;
+    let house = House {
+        config,
+        tasks,
+        dir: Arc::new(dir),
+        sockets,
+        metrics,
+        own,
+        keys: opened.keys.clone(),
+        progress,
+        clock_unset,
+        hindrance: Arc::default(),
+    };
+    // A member without a log was taken out of the group: it asks what it is now.
+    let takes_part = opened.log.is_some() || file.phase == Phase::Joining;
+    let engine = match listen {
+        Some(listen) if takes_part => {
+            let advertise = house.sockets.advertise.clone();
+            let addr = file.join.clone().into_iter().collect::<Vec<_>>();
+            let manager = Starter::new(&house, file.clone(), listen, advertise, opened)?.run(&addr)?;
+            file = house.dir.read()?.unwrap_or(file);
+            Engine::Manager(Arc::new(manager))
+        }
+        _ => {
+            sweep(&house.dir, &file);
+            Engine::Worker(Arc::new(Worker::start(&house, &file, file.phase == Phase::Member)?))
+        }
+    };
+    supervisor::begin(house, file, engine).map_err(internal)
+}
+
+/// Why a member must not take part again: it has forgotten what it may have acknowledged.
+fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
+    let (failure, why) = match (&file.repaired, &file.fenced) {
+        (Some(cut), _) => (
+            StartFailure::Refused,
+            format!(
+                "its log was repaired ({cut}): what was cut off may have been acknowledged, and a member that forgot that \
+                 must not vote"
+            ),
+        ),
+        (None, Some(why)) => (StartFailure::Damaged, format!("it must not vote any more: {why}")),
+        (None, None) => return None,
+    };
+    let hint = format!(
+        "with a majority of the other managers alive: remove this member there unless it runs elsewhere (`skep node rm --force NODE`), move the \
+         directory aside and join anew with `skep run --join`; without one: make it a swarm of its own with `skep recover --data-dir {}`",
+        dir.path().display()
+    );
+    Some(StartError::new(failure, format!("cannot start from {}", dir.path().display()), why, hint))
+}
+
+/// A machine without a battery for its clock begins in the past. One that shows a time before this node's own certificate
+/// was made was never set: then the time goes on from the newest that the node knows of. True when that is so.
+///
+/// On a machine that has run for a while somebody may have set the clock, and the certificate be from one that was ahead: there
+/// only a time before the swarm's root was made cannot be.
+fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
+    let identity = own.identity();
+    let is_young = rustix::system::sysinfo().uptime < UNSET_S;
+    let possible_ms = match is_young {
+        true => identity.not_before_ms,
+        false => {
+            let roots = pki::root_facts(&own.roots()).unwrap_or_default();
+            roots.iter().map(|root| root.not_before_ms).min().unwrap_or(0)
+        }
+    };
+    let now_ms = wall_ms();
+    if now_ms >= possible_ms {
+        return false;
+    }
+    let signed_ms = (identity.not_before_ms + pki::BACKDATED_MS).min(identity.not_after_ms);
+    let floor_ms = known_ms.max(signed_ms);
+    log::warn!(target: LOG_TARGET,
+        "this machine's clock says {}, which cannot be: going on from {} until it is set{}",
+        Timestamp(now_ms),
+        Timestamp(floor_ms),
+        if is_young { "; if it is right, start skep again when the machine has run for ten minutes" } else { "" }
+    );
+    distrust_before(possible_ms);
+    set_floor(floor_ms);
+    true
+}
+
+/// By then a machine's clock has been set, if there is anything to set it by.
+const UNSET_S: std::ffi::c_long = 600;
+
+/// A crash between the decision that a node is a worker and the end of its log: does the rest.
+fn sweep(dir: &DataDir, file: &NodeFile) {
+    if file.phase == Phase::Worker && has_log(dir) {
+        match dir.retire(wall_ms()) {
+            Ok(aside) => log::info!(target: LOG_TARGET, "the log was moved to {}", aside.display()),
+            Err(error) => log::error!(target: LOG_TARGET, "the log could not be moved aside: {error}"),
+        }
+    }
+}
+
+fn check_new(config: &Config, dir: &DataDir) -> Result<(), StartError> {
+    if config.existing {
+        let what = format!("cannot start from {}", dir.path().display());
+        let hint = "is its disk mounted? to join a swarm again, give `--join HOST:PORT --token-file FILE` in the place of --existing; \
+                    without either it begins a new swarm";
+        return Err(StartError::refused(what, "it is empty, and --existing was given", hint));
+    }
+    Ok(())
+}
+
+/// `node.json` of a new node, written before anything else.
+fn begin(config: &Config, dir: &DataDir) -> Result<NodeFile, StartError> {
+    let phase = if config.join.is_some() { Phase::Joining } else { Phase::Founding };
+    let mut file = NodeFile::new(phase, config.profile);
+    file.join.clone_from(&config.join);
+    dir.write(&file)?;
+    Ok(file)
+}
+
+fn join_begin(
+    config: &Config,
+    dir: &DataDir,
+    file: &mut NodeFile,
+    sockets: &Sockets,
+    progress: &Progress,
+    unlock: Option<&UnlockKey>,
+    while_waiting: Option<&mut dyn FnMut(&str)>,
+) -> Result<Opened, StartError> {
+    // The command line wins over what an earlier start was told: the operator may have mended it.
+    if config.join.is_some() {
+        file.join.clone_from(&config.join);
+    }
+    dir.write(file)?;
+    let keys = match read_keys(dir, file, unlock)? {
+        Some(keys) => keys,
+        None => {
+            let addr = file.join.clone().unwrap_or_default();
+            let description = describe(config.name.as_deref());
+            progress.say(format!("beginning to join {addr}"));
+            let joiner = Joiner {
+                node_id: NodeId(0),
+                cluster_id: ClusterId(0),
+                hostname: description.hostname.clone(),
+                progress: progress.clone(),
+            };
+            let Sockets { unix, of_group, http, .. } = sockets;
+            let _lobby = Lobby::open(unix, *of_group, http.as_ref(), joiner).map_err(internal)?;
+            join::certificate(dir, file, &addr, config.token.as_ref(), description, progress, while_waiting)?
+        }
+    };
+    Ok(Opened { keys, log: None })
+}

@@ -1,0 +1,305 @@
+//! A worker: a session with a manager, and a control socket that says so.
+//!
+//! It has no log, no store and no port. What it knows of the swarm is where the managers are, which it keeps in
+//! `managers.json`: when the manager that it talks to is gone it asks another one, also after a restart.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::agent::outside::{Outside, Parts};
+use crate::agent::run::{Agent, Follow};
+use crate::agent::{Link, Own, run};
+use crate::codec::envelope;
+use crate::control;
+use crate::net::handler::Incoming;
+use crate::net::routes;
+use crate::node::common::StartError;
+use crate::node::common::description::hello_without_place;
+use crate::node::common::error::internal;
+use crate::node::common::lobby::{Lobby, Porter};
+use crate::node::common::stop::StopCell;
+use crate::node::common::task_host::{Source, TaskHost};
+use crate::node::context::House;
+use crate::node::datadir::keeper::Keeper;
+use crate::node::datadir::keys::{KeyStore, unseal};
+use crate::node::datadir::managers::{all_remembered, remember, remembered_lineage};
+use crate::node::datadir::{DataDir, NodeFile, Phase};
+use crate::pki::Identity;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::metrics::Gauge;
+use crate::sys::queue::{Sender, bounded};
+use crate::sys::thread::Thread;
+use crate::sys::time::wall_ms;
+use crate::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
+use crate::types::object::NodeDescription;
+use crate::types::{ClusterId, Code, NodeId, Role, Status};
+
+const LOG_TARGET: &str = "skep::node::worker";
+
+/// Why a worker is one no longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkerEnd {
+    /// The node stops.
+    Asked,
+    /// It has a manager's certificate, and is to be one.
+    Promoted,
+    /// It is no longer part of the swarm.
+    Removed,
+}
+
+/// A worker at work.
+#[derive(Debug)]
+pub struct Worker {
+    end: Arc<StopCell<WorkerEnd>>,
+    running: Mutex<Option<Running>>,
+}
+
+#[derive(Debug)]
+struct Running {
+    lobby: Lobby,
+    /// Dropped, it ends the agent.
+    stop: Sender<()>,
+    agent: Thread,
+}
+
+impl Worker {
+    /// Begins. With `in_doubt` the node was taken out of the Raft group, and whether it is a worker now is what it asks
+    /// first.
+    pub fn start(house: &House, file: &NodeFile, in_doubt: bool) -> Result<Self, StartError> {
+        let end = Arc::new(StopCell::default());
+        let link = Link::default();
+        let description = house.tasks.describe();
+        let identity = house.own.identity();
+        let attendant = Attendant {
+            node_id: identity.node_id,
+            cluster_id: identity.cluster_id,
+            hostname: description.hostname.clone(),
+            own: house.own.clone(),
+            link: link.clone(),
+            in_doubt: Arc::new(Mutex::new(in_doubt)),
+            hindrance: house.hindrance.clone(),
+        };
+        let follower = Follower {
+            end: end.clone(),
+            in_doubt: attendant.in_doubt.clone(),
+            dir: house.dir.clone(),
+            keys: house.keys.store.clone(),
+            file: file.clone(),
+            tasks: house.tasks.clone(),
+        };
+        let sockets = &house.sockets;
+        let lobby = Lobby::open(&sockets.unix, sockets.of_group, sockets.http.as_ref(), attendant).map_err(internal)?;
+        let (stop, stopped) = bounded(1, Gauge::default());
+        let remembering = house.dir.clone();
+        let given = house.config.peers.iter().cloned().chain(file.join.clone()).collect();
+        let hello = hello_without_place(&identity, file.boot, OsEntropy.next_u64(), "");
+        house.tasks.follow(Source::Session { link: link.clone(), hello: Box::new(hello.clone()) });
+        let outside = Outside::new(Parts {
+            own: house.own.clone(),
+            description: description.clone(),
+            known: all_remembered(&house.dir),
+            given,
+            hello,
+            lineage: file.lineage.or_else(|| remembered_lineage(&house.dir)),
+            stop: stopped,
+            link,
+            remember: Box::new(move |managers, lineage| remember(&remembering, managers, lineage)),
+        });
+        let agent = run::spawn(Agent {
+            own: house.own.clone(),
+            swarm: outside,
+            keep: Box::new(Keeper::new(house.dir.clone(), house.keys.store.clone())),
+            follow: Box::new(follower),
+            description,
+            advertise: listen_host(&house.config.listen),
+        })
+        .map_err(internal)?;
+        Ok(Self { end, running: Mutex::new(Some(Running { lobby, stop, agent })) })
+    }
+
+    /// Blocks until it is one no longer.
+    pub fn wait(&self) -> WorkerEnd {
+        self.end.wait()
+    }
+
+    /// Stops its threads.
+    pub fn stop(&self, deadline: Duration) {
+        let running = self.running.lock().expect("no code panics while it holds this lock").take();
+        if let Some(Running { lobby, stop, agent }) = running {
+            drop(stop);
+            if !agent.join(deadline) {
+                log::warn!(target: LOG_TARGET, "thread agent did not stop in time");
+            }
+            drop(lobby);
+        }
+        self.end.stop(WorkerEnd::Asked);
+    }
+}
+
+/// What the swarm's wishes mean for a worker.
+struct Follower {
+    end: Arc<StopCell<WorkerEnd>>,
+    in_doubt: Arc<Mutex<bool>>,
+    dir: Arc<DataDir>,
+    keys: KeyStore,
+    file: NodeFile,
+    tasks: TaskHost,
+}
+
+impl Follow for Follower {
+    fn told(&mut self, identity: &Identity, item: &SessionItem) {
+        let is_to_manage = item.role == Role::Manager && item.desired_role == Role::Manager;
+        // Not locked while it is written down: whoever asks for the status does not wait for the disk.
+        let in_doubt = *self.in_doubt.lock().expect("no code panics while it holds this lock");
+        if in_doubt {
+            if item.member {
+                // This manager has not heard yet that the node was taken out.
+                return;
+            }
+            // One that was promoted again before it heard of its demotion joins anew as well.
+            if self.settle() {
+                *self.in_doubt.lock().expect("no code panics while it holds this lock") = false;
+                log::info!(target: LOG_TARGET, "this node is a worker now");
+            }
+        }
+        if is_to_manage && identity.role == Role::Manager {
+            self.end.stop(WorkerEnd::Promoted);
+        }
+    }
+
+    fn removed(&mut self, why: &Status) {
+        log::error!(target: LOG_TARGET, "{why}");
+        self.end.stop(WorkerEnd::Removed);
+    }
+
+    fn description(&mut self) -> Option<NodeDescription> {
+        Some(self.tasks.describe())
+    }
+}
+
+impl Follower {
+    /// Writes down that the node is a worker. The managers that told it have the state, unless they are of another history: what
+    /// this one had of it goes, for it would lie on the disk of a worker with the key beside it.
+    fn settle(&mut self) -> bool {
+        let has_state = self.file.lineage.is_some() && self.file.lineage == remembered_lineage(&self.dir);
+        let mut file = self.file.clone();
+        file.phase = Phase::Worker;
+        (file.raft_id, file.lineage) = (None, None);
+        let unsealed = unseal(&self.keys, &self.dir, true);
+        match unsealed.and_then(|()| self.dir.write(&file)) {
+            Ok(()) => {
+                self.file = file;
+                // Only now: a member with neither a log nor one that was moved aside is refused at its next start.
+                if has_state {
+                    self.dir.forget_retired();
+                }
+                true
+            }
+            Err(error) => {
+                log::error!(target: LOG_TARGET, "{error}");
+                false
+            }
+        }
+    }
+}
+
+/// Answers on a worker's control socket.
+struct Attendant {
+    node_id: NodeId,
+    cluster_id: ClusterId,
+    hostname: String,
+    own: Own,
+    link: Link,
+    in_doubt: Arc<Mutex<bool>>,
+    hindrance: Arc<Mutex<String>>,
+}
+
+impl Attendant {
+    fn status(&self) -> StatusReport {
+        let link = self.link.state();
+        let mut status = control::joining_status(self.node_id, self.cluster_id, &self.hostname, "");
+        status.state = if link.manager.is_some() { "ready" } else { "no manager" }.to_owned();
+        status.role = RaftState::Worker;
+        status.manager = link.manager;
+        status.certificate = Some(self.own.report());
+        status.warnings = Vec::new();
+        if *self.in_doubt.lock().expect("no code panics while it holds this lock") {
+            let words = "this node was taken out of the group of managers, and asks whether it is a worker now";
+            status.warnings.push(words.to_owned());
+        }
+        let hindrance = self.hindrance.lock().expect("no code panics while it holds this lock");
+        // Once it is to be a worker again nothing is in its way.
+        if !hindrance.is_empty() && self.own.identity().role == Role::Manager {
+            status.warnings.push(hindrance.clone());
+        }
+        drop(hindrance);
+        if !link.trouble.is_empty() {
+            status.warnings.push(format!("no session with a manager: {}", link.trouble));
+        }
+        if let Some(offset_ms) = link.clock_offset_ms {
+            status.warnings.extend(control::clock_words("the manager", offset_ms));
+        }
+        status.warnings.extend(control::certificate_warning(status.certificate.as_ref(), wall_ms()));
+        status
+    }
+}
+
+impl Porter for Attendant {
+    fn identity(&self) -> (NodeId, ClusterId) {
+        (self.node_id, self.cluster_id)
+    }
+
+    fn answer(&self, request: &Incoming) -> Result<Bytes, Status> {
+        if request.call == Call::Health {
+            return Ok(control::encode(&Answer::Done));
+        }
+        if !routes::route(request.call).before_joining {
+            let leaves = || matches!(envelope::decode(&request.body, request.body.len()), Ok(Admin::Leave { .. }));
+            return Err(if request.call == Call::Admin && leaves() { self.cannot_leave() } else { self.refusal() });
+        }
+        match envelope::decode::<Query>(&request.body, request.body.len()) {
+            Ok(Query { what: QueryKind::Status, .. }) => Ok(control::encode(&Answer::Status(Box::new(self.status())))),
+            _ => Err(self.refusal()),
+        }
+    }
+
+    fn refusal(&self) -> Status {
+        let hint = match self.link.state().manager {
+            Some((_, addr)) => {
+                format!("run the command on a manager, such as the one at {addr}; `skep status` works here")
+            }
+            None => "run the command on a manager; `skep status` shows why this node is in touch with none".to_owned(),
+        };
+        let message = "this node is a worker: it keeps no state of the swarm and takes no orders for it";
+        Status::new(Code::FailedPrecondition, message).with_hint(hint)
+    }
+
+    fn http(&self, path: &str) -> (u16, &'static str, String) {
+        let link = self.link.state();
+        match path.split('?').next().unwrap_or_default() {
+            "/healthz" => (200, "text/plain", "ok\n".to_owned()),
+            "/readyz" if link.manager.is_some() => (200, "text/plain", "ok\n".to_owned()),
+            "/readyz" => (503, "text/plain", format!("no session with a manager: {}\n", link.trouble)),
+            _ => (404, "text/plain", "not found: there are /healthz and /readyz\n".to_owned()),
+        }
+    }
+}
+
+impl Attendant {
+    /// The order to leave: given to a manager it would take that one out.
+    fn cannot_leave(&self) -> Status {
+        let place =
+            self.link.state().manager.map(|(_, addr)| format!(", such as the one at {addr}")).unwrap_or_default();
+        let node = self.own.identity().node_id;
+        self.refusal().with_hint(format!("take it out on a manager{place}: `skep node rm --force {node}`"))
+    }
+}
+
+/// The host of `--listen`, which tasks bind. Empty if that is every address: the managers then take the address that the
+/// worker connects from.
+fn listen_host(listen: &str) -> String {
+    let is_everywhere = listen.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
+    listen.rsplit_once(':').filter(|_| !is_everywhere).map(|(host, _)| host.to_owned()).unwrap_or_default()
+}

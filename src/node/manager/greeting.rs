@@ -1,0 +1,588 @@
+//! Who may take part: judges a manager's hello before anything else of its connection is looked at.
+//!
+//! A member that comes back with less log than it had acknowledged, or a second process from a copied directory, would
+//! vote away what the others rely on. What can be noticed is: a boot counter that went back, the same boot with another
+//! nonce, a start while the one before it still answers, and a log that ends before a floor that a mark in the log recorded.
+//! What cannot: a directory rolled back by less than the marks know while every other manager was down as well, one that was
+//! started so often before it met anybody that it counts more starts again than its peers have seen, or a copy that comes to a
+//! peer which the original cannot reach.
+//!
+//! Who was turned away for what it lacks does not get there: its directory says so from then on
+//! ([`crate::node::NodeFile::fenced`]), and starts no more. Who was turned away because the original answers may start again: peers
+//! that see different ones of the two would bar both.
+//!
+//! A recovery or a restore begins a new history, and no member of another one may take part. Which of two is the later one
+//! their revisions tell. A member of the former one that has no majority any more stops when it learns of the later one; a
+//! majority goes on: a recovery on the wrong side of a cut must not end a healthy swarm.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::net::handler::{Demotion, Shown};
+use crate::node::common::StartError;
+use crate::node::common::stop::Stopped;
+use crate::store::{ERA, State};
+use crate::sys::faults::{Fault, planted};
+use crate::sys::files::{self, RealDisk};
+use crate::sys::time::Instant;
+use crate::types::api::{Hello, PROTOCOL};
+use crate::types::object::MembershipState;
+use crate::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
+
+const LOG_TARGET: &str = "skep::node::greeting";
+
+/// The newest start seen of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Seen {
+    boot: u64,
+    nonce: u64,
+}
+
+/// The format of `peers.json`.
+const FORMAT: u32 = 1;
+
+/// `peers.json`. Before format 1 the map of peers was all of it.
+#[derive(Debug, Serialize, Deserialize)]
+struct PeersFile {
+    format: u32,
+    /// The oldest format a reader must understand.
+    min_reader: u32,
+    peers: BTreeMap<String, Seen>,
+}
+
+impl PeersFile {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        let value: serde_json::Value = serde_json::from_slice(bytes)?;
+        let Some(min_reader) = value.get("min_reader").and_then(serde_json::Value::as_u64) else {
+            return Ok(Self { format: 0, min_reader: 0, peers: serde_json::from_value(value)? });
+        };
+        if min_reader > u64::from(FORMAT) {
+            return Err(Unreadable::Newer(min_reader));
+        }
+        Ok(serde_json::from_value(value)?)
+    }
+}
+
+/// Why a `peers.json` cannot be used.
+#[derive(Debug)]
+enum Unreadable {
+    Newer(u64),
+    Damaged(serde_json::Error),
+}
+
+impl From<serde_json::Error> for Unreadable {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Damaged(error)
+    }
+}
+
+/// What was seen of peers; kept in `peers.json`.
+#[derive(Debug, Default)]
+pub struct Greetings {
+    seen: BTreeMap<NodeId, Seen>,
+    /// Hellos that fell short of a floor once, and that floor. A hello is as old as its handshake, and a floor may have
+    /// risen past it since: only a later hello of the same process that is still below the first floor is a verdict, and only
+    /// when it cannot have been on its way already as the first one was judged.
+    suspects: BTreeMap<(NodeId, u64, u64), (Index, Instant)>,
+    /// Starts that came while an earlier one of the same node still answered, and when the first hello of each did.
+    doubles: BTreeMap<(NodeId, u64, u64), Instant>,
+}
+
+/// A hello and what its receiver knows of the connections with its sender.
+#[derive(Clone, Copy, Debug)]
+pub struct Greeting<'a> {
+    /// What it says.
+    pub hello: &'a Hello,
+    /// There is another link with this node, and it has answered one of the last pings there.
+    pub is_heard: bool,
+}
+
+/// What becomes of a hello.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It may take part.
+    Welcome,
+    /// It may take part, and these are the new contents of `peers.json`.
+    WelcomeNew(Vec<u8>),
+    /// It may not.
+    Refused(Status),
+}
+
+const ROLLED_BACK: &str = "was rolled back";
+const TWICE: &str = "runs twice";
+const OUTLIVED: &str = "belongs to a former history of this swarm";
+const FOREIGN: &str = "belongs to another history of this swarm";
+/// Suspects remembered; each is a process of a member, so that there are few.
+const MAX_SUSPECTS: usize = 64;
+/// No hello is on its way for longer: a handshake has to be over by then.
+const UNDER_WAY: Duration = Duration::from_secs(5);
+
+impl Greetings {
+    /// What `peers.json` holds. A file that is missing or damaged forgets what was seen; the floors in the log remain.
+    ///
+    /// # Errors
+    /// When a newer skep wrote it in a format that this one does not understand.
+    pub fn load(path: &Path) -> Result<Self, StartError> {
+        let forgotten = "which starts of peers were seen is forgotten";
+        let peers = match files::read(&RealDisk, path) {
+            Ok(bytes) => match PeersFile::decode(&bytes) {
+                Ok(file) => file.peers,
+                Err(Unreadable::Newer(min_reader)) => {
+                    let what = format!("cannot read {}", path.display());
+                    let why =
+                        format!("it was written by a newer skep (format {min_reader}, this one reads up to {FORMAT})");
+                    return Err(StartError::refused(what, why, "install the newer skep again"));
+                }
+                Err(Unreadable::Damaged(error)) => {
+                    log::warn!(target: LOG_TARGET, "{} cannot be read ({error}): {forgotten}", path.display());
+                    BTreeMap::new()
+                }
+            },
+            Err(error) => {
+                if error.kind() != std::io::ErrorKind::NotFound {
+                    log::warn!(target: LOG_TARGET, "{}: {error}: {forgotten}", path.display());
+                }
+                BTreeMap::new()
+            }
+        };
+        let seen = peers.into_iter().filter_map(|(node, seen)| Some((node.parse().ok()?, seen))).collect();
+        Ok(Self { seen, ..Self::default() })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let peers = self.seen.iter().map(|(node, seen)| (node.to_string(), *seen)).collect();
+        let file = PeersFile { format: FORMAT, min_reader: FORMAT, peers };
+        serde_json::to_vec_pretty(&file).expect("plain data")
+    }
+
+    /// Judges a hello against what was seen and what the state knows.
+    pub fn judge(
+        &mut self,
+        now: Instant,
+        caller: &Caller,
+        greeting: Greeting<'_>,
+        state: &State,
+        lineage: Lineage,
+    ) -> Verdict {
+        let Some(node) = caller.node_id() else { return Verdict::Welcome };
+        let hello = greeting.hello;
+        if hello.protocol != PROTOCOL {
+            let message = format!("protocol {} is spoken here, and the peer speaks {}", PROTOCOL, hello.protocol);
+            return refused(Code::FailedPrecondition, message, "run versions of skep that are next to each other");
+        }
+        if let Err(status) = same_history(hello, lineage, state.revision()) {
+            return Verdict::Refused(status);
+        }
+        if state.is_revoked(node) {
+            return Verdict::Refused(Status::removed(node).with_hint(REMOVED_HINT));
+        }
+        let Some(raft_id) = hello.raft_id else { return Verdict::Welcome };
+        if state.is_removed_raft_id(raft_id) {
+            return Verdict::Refused(taken_out(state, node));
+        }
+        if let Some(member) = state.members().get(&raft_id)
+            && member.node_id != node
+        {
+            let message = format!("raft id {raft_id} belongs to node {}, not to {node}", member.node_id);
+            return refused(Code::PermissionDenied, message, "");
+        }
+        if planted(Fault::RolledBackWelcome) {
+            return Verdict::Welcome;
+        }
+        let floor = state.floors().get(&raft_id).copied().unwrap_or_default();
+        if hello.last.index < floor {
+            return self.below_floor(now, node, hello, floor);
+        }
+        self.judge_start(now, node, greeting, state)
+    }
+
+    fn below_floor(&mut self, now: Instant, node: NodeId, hello: &Hello, floor: Index) -> Verdict {
+        let process = (node, hello.boot, hello.nonce);
+        let last = hello.last.index;
+        match self.suspects.get(&process) {
+            Some((first, since)) if last < *first && now.since(*since) >= UNDER_WAY => {
+                let message =
+                    format!("node {node} {ROLLED_BACK}: its log ends at {last}, and it had acknowledged {first}");
+                refused(Code::FailedPrecondition, message, ROLLED_BACK_HINT)
+            }
+            found => {
+                if found.is_none_or(|(first, _)| last >= *first) {
+                    if self.suspects.len() >= MAX_SUSPECTS {
+                        self.suspects.pop_first();
+                    }
+                    self.suspects.insert(process, (floor, now));
+                }
+                let message =
+                    format!("the log of node {node} ended at {last} when it said so, and should reach {floor}");
+                refused(Code::Unavailable, message, "it connects again by itself")
+            }
+        }
+    }
+
+    fn judge_start(&mut self, now: Instant, node: NodeId, greeting: Greeting<'_>, state: &State) -> Verdict {
+        let Greeting { hello, is_heard } = greeting;
+        let new = Seen { boot: hello.boot, nonce: hello.nonce };
+        match self.seen.get(&node) {
+            Some(seen) if hello.boot < seen.boot => {
+                let message = format!(
+                    "node {node} {ROLLED_BACK}: this is its start {}, and start {} was seen before",
+                    hello.boot, seen.boot
+                );
+                refused(Code::FailedPrecondition, message, ROLLED_BACK_HINT)
+            }
+            Some(seen) if hello.boot == seen.boot && hello.nonce != seen.nonce => {
+                let message =
+                    format!("node {node} {ROLLED_BACK} or {TWICE}: two processes claim its start {}", hello.boot);
+                refused(Code::FailedPrecondition, message, ROLLED_BACK_HINT)
+            }
+            Some(seen) if *seen == new => Verdict::Welcome,
+            Some(seen) if is_heard => {
+                let earlier = seen.boot;
+                self.double(now, node, hello, earlier)
+            }
+            _ => {
+                // Those whom the swarm knows no more come under another id if they come again: the file must not grow for ever.
+                let is_known = |id: NodeId| state.member_of(id).is_some() || state.get(Kind::Node, id.into()).is_some();
+                self.seen.retain(|id, _| is_known(*id));
+                self.seen.insert(node, new);
+                Verdict::WelcomeNew(self.encode())
+            }
+        }
+    }
+
+    /// A start of a node of which an earlier one still answers: it comes from a copy of the directory, or what was heard of the
+    /// earlier one was still on its way when that ended.
+    fn double(&mut self, now: Instant, node: NodeId, hello: &Hello, earlier: u64) -> Verdict {
+        let process = (node, hello.boot, hello.nonce);
+        if self.doubles.len() >= MAX_SUSPECTS && !self.doubles.contains_key(&process) {
+            self.doubles.pop_first();
+        }
+        let since = *self.doubles.entry(process).or_insert(now);
+        let both = format!("its start {earlier} still answers, and this is its start {}", hello.boot);
+        if now.since(since) < UNDER_WAY {
+            return refused(
+                Code::Unavailable,
+                format!("node {node} is there already: {both}"),
+                "it connects again by itself",
+            );
+        }
+        refused(Code::FailedPrecondition, format!("node {node} {TWICE}: {both}"), TWICE_HINT)
+    }
+
+    /// What being turned away for this reason means for the node that was.
+    pub fn meaning(status: &Status) -> Option<Stopped> {
+        if status.is_removal() {
+            return Some(Stopped::Removed);
+        }
+        if status.is_demotion() {
+            return Some(Stopped::Demoted);
+        }
+        if status.code != Code::FailedPrecondition {
+            return None;
+        }
+        if status.message.contains(OUTLIVED) {
+            return Some(Stopped::Outlived(status.message.clone()));
+        }
+        if status.message.contains(ROLLED_BACK) {
+            return Some(Stopped::Fenced(status.message.clone()));
+        }
+        // Its directory stays as good as it is: another peer may have taken it and turn the other process away.
+        status.message.contains(TWICE).then(|| Stopped::Twice(status.message.clone()))
+    }
+}
+
+/// What to think of a node that comes as a manager.
+pub fn demotion(state: &State, node: NodeId, shown: Shown) -> Demotion {
+    let known_until = match state.get(Kind::Node, node.into()).map(|stored| &stored.object) {
+        Some(Object::Node(node)) if node.role == Role::Worker => node.revoked_until(),
+        _ => None,
+    };
+    if known_until.is_none_or(|until| until.0 < shown.certificate_ends_ms) {
+        return Demotion::None;
+    }
+    // Its place was taken from it before its role was.
+    match shown.raft_id.is_none_or(|raft_id| state.is_removed_raft_id(raft_id)) {
+        true => Demotion::Certain,
+        false => Demotion::Perhaps,
+    }
+}
+
+/// Whether a node that is no member any more stays in the swarm: as a worker, or because it was promoted again meanwhile.
+pub fn is_demoted(state: &State, node: NodeId) -> bool {
+    let stored = state.get(Kind::Node, node.into()).map(|stored| &stored.object);
+    matches!(stored, Some(Object::Node(node)) if node.spec.membership != MembershipState::Leaving)
+}
+
+/// Why a node is no member of the Raft group any more; [`Greetings::meaning`] reads it.
+pub fn taken_out(state: &State, node: NodeId) -> Status {
+    match is_demoted(state, node) {
+        true => Status::demoted(node),
+        false => Status::removed(node).with_hint(REMOVED_HINT),
+    }
+}
+
+/// Whether a hello's member, if it is one, belongs to the history of `lineage`, which has come to revision `ours`. Neither takes a
+/// member of the other; only one of the former is told that it is over.
+pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(), Status> {
+    if hello.raft_id.is_none() || hello.lineage == lineage {
+        return Ok(());
+    }
+    let node = hello.node_id;
+    // Who has joined and has no data yet shows nothing of its history's age.
+    let has_data = hello.revision > Revision(0) || hello.last.index > Index(0);
+    let (words, hint) = if has_data && hello.revision.0 / ERA < ours.0 / ERA {
+        (OUTLIVED, "a recovery or a restore has begun a new one: start it on an empty data directory with a join token")
+    } else {
+        (
+            FOREIGN,
+            "compare `skep status` on both; keep one swarm, and join the others to it from empty data directories",
+        )
+    };
+    Err(Status::new(Code::FailedPrecondition, format!("node {node} {words}")).with_hint(hint))
+}
+
+const REMOVED_HINT: &str = "to join again, start it on an empty data directory with a join token";
+const TWICE_HINT: &str = "keep one of the two and delete the other's data directory";
+const ROLLED_BACK_HINT: &str = "move its data directory away and start it on an empty one with --join and a token";
+
+fn refused(code: Code, message: String, hint: &str) -> Verdict {
+    Verdict::Refused(Status::new(code, message).with_hint(hint))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::types::api::FEATURE_LEVEL;
+    use crate::types::{ClusterId, Position, RaftId, Role, Term};
+
+    const HERE: NodeId = NodeId(1);
+    const PEER: NodeId = NodeId(2);
+
+    fn caller() -> Caller {
+        Caller::Node { node_id: PEER, role: Role::Manager, cluster_id: ClusterId(1), expired: false }
+    }
+
+    fn hello(lineage: u128, revision: u64, raft_id: Option<u64>) -> Hello {
+        Hello {
+            protocol: PROTOCOL,
+            cluster_id: ClusterId(1),
+            node_id: PEER,
+            raft_id: raft_id.map(RaftId),
+            lineage: Lineage(lineage),
+            boot: 1,
+            nonce: 1,
+            last: Position::default(),
+            advertise: "b:1".to_owned(),
+            feature_level: FEATURE_LEVEL,
+            revision: Revision(revision),
+        }
+    }
+
+    /// The only connection with its sender.
+    fn alone(hello: &Hello) -> Greeting<'_> {
+        Greeting { hello, is_heard: false }
+    }
+
+    #[test]
+    fn a_copy_is_turned_away_while_the_original_answers_and_a_restart_is_not() {
+        let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
+        state.advance(Position { term: Term(1), index: Index(2) });
+        let mut greetings = Greetings::default();
+        let mut judge = |seconds: u64, boot: u64, nonce: u64, is_heard: bool| {
+            let hello = Hello { boot, nonce, ..hello(1, 1, Some(2)) };
+            let now = Instant::default() + Duration::from_secs(seconds);
+            match greetings.judge(now, &caller(), Greeting { hello: &hello, is_heard }, &state, Lineage(1)) {
+                Verdict::Refused(status) => Err(Greetings::meaning(&status)),
+                _ => Ok(()),
+            }
+        };
+        assert_eq!(judge(1, 4, 7, false), Ok(()));
+        // A second connection of the same process.
+        assert_eq!(judge(1, 4, 7, true), Ok(()));
+        // A restart: what came of the earlier process a moment ago was its last.
+        assert_eq!(judge(2, 5, 8, true), Err(None));
+        assert_eq!(judge(4, 5, 8, false), Ok(()));
+        // A copy.
+        assert_eq!(judge(10, 6, 9, true), Err(None));
+        assert_eq!(judge(14, 6, 9, true), Err(None));
+        let stopped = judge(15, 6, 9, true);
+        assert!(
+            matches!(&stopped, Err(Some(Stopped::Twice(why))) if why.contains("its start 5 still answers")),
+            "{stopped:?}"
+        );
+        assert_eq!(judge(16, 5, 8, true), Ok(()), "the original goes on");
+    }
+
+    /// What a manager of the history 2, the second one, says to a peer, and what that means to the peer.
+    fn check(hello: &Hello, said: &str, meaning: Option<Stopped>) {
+        let state = State::bootstrap(Lineage(1), HERE, "a:1").begin_anew(Lineage(2), HERE, "a:1", Term(1), Revision(0));
+        match Greetings::default().judge(Instant::default(), &caller(), alone(hello), &state, Lineage(2)) {
+            Verdict::Refused(status) => {
+                assert!(status.message.ends_with(said) && !said.is_empty(), "{status}");
+                assert_eq!(Greetings::meaning(&status), meaning, "{status}");
+            }
+            verdict => assert_eq!(said, "", "{verdict:?}"),
+        }
+    }
+
+    #[test]
+    fn who_was_demoted_is_told_by_its_certificate_and_not_by_what_it_says_of_itself() {
+        use crate::types::object::Node;
+        use crate::types::{Change, ChangeId, Operation, Outcome, Timestamp};
+        let state = |role, manager_until| {
+            let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
+            state.advance(Position { term: Term(1), index: Index(2) });
+            let node = Node { manager_until: Timestamp(manager_until), ..Node::new(PEER, role) };
+            let change = Change {
+                id: ChangeId(1),
+                after: Revision(0),
+                time: Timestamp(1),
+                term: None,
+                operations: vec![Operation::Create(Object::Node(Box::new(node)))],
+            };
+            let (outcome, _) = state.apply_change(change, Term(1));
+            assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
+            state
+        };
+        let shown =
+            |certificate_ends_ms, raft_id: Option<u64>| Shown { certificate_ends_ms, raft_id: raft_id.map(RaftId) };
+        let demoted = state(Role::Worker, 500);
+        assert_eq!(demotion(&demoted, PEER, shown(500, None)), Demotion::Certain);
+        // A place that this store has not heard of may be new, and may be made up.
+        assert_eq!(demotion(&demoted, PEER, shown(500, Some(99))), Demotion::Perhaps);
+        assert_eq!(demotion(&demoted, PEER, shown(501, Some(99))), Demotion::None);
+        // A promotion that this store has not heard of.
+        assert_eq!(demotion(&state(Role::Worker, 0), PEER, shown(500, Some(2))), Demotion::None);
+        assert_eq!(demotion(&state(Role::Manager, 500), PEER, shown(500, Some(2))), Demotion::None);
+    }
+
+    #[test]
+    fn a_member_of_another_history_takes_no_part_and_only_a_former_one_is_over() {
+        let outlived = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
+        check(&hello(1, ERA - 1, Some(2)), "former history of this swarm", Some(outlived));
+        check(&hello(3, ERA + 7, Some(2)), "another history of this swarm", None);
+        check(&hello(3, 2 * ERA, Some(2)), "another history of this swarm", None);
+        check(&hello(2, ERA, Some(3)), "", None);
+        // One of a still later history has joined that, and has received nothing yet.
+        check(&hello(3, 0, Some(9)), "another history of this swarm", None);
+        let last = Position { term: Term(1), index: Index(4) };
+        let outlived = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
+        check(&Hello { last, ..hello(1, 0, Some(2)) }, "former history of this swarm", Some(outlived));
+        // A newcomer has no history yet.
+        check(&hello(0, 0, None), "", None);
+    }
+
+    #[test]
+    fn a_member_that_a_recovery_dropped_is_told_of_the_new_history_first() {
+        let before = {
+            let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
+            state.advance(Position { term: Term(1), index: Index(2) });
+            let change =
+                crate::types::MemberChange::AddLearner { raft_id: RaftId(2), node_id: PEER, addr: "b:1".to_owned() };
+            assert!(state.apply_member_change(&change));
+            state
+        };
+        let state = before.begin_anew(Lineage(2), HERE, "a:1", Term(1), Revision(0));
+        let say = |hello: &Hello| match Greetings::default().judge(
+            Instant::default(),
+            &caller(),
+            alone(hello),
+            &state,
+            Lineage(2),
+        ) {
+            Verdict::Refused(status) => Greetings::meaning(&status),
+            _ => None,
+        };
+        assert!(matches!(say(&hello(1, 5, Some(2))), Some(Stopped::Outlived(_))));
+        // Its certificate is still good, and the place that it had gives it none under the new history.
+        assert_eq!(say(&hello(2, ERA, Some(2))), Some(Stopped::Removed));
+        // As a node without a place it may ask for one, and is heard if the new history has it.
+        assert_eq!(say(&hello(0, 0, None)), None);
+    }
+
+    fn load(text: &str) -> Result<Greetings, StartError> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("peers.json");
+        std::fs::write(&path, text).unwrap();
+        Greetings::load(&path)
+    }
+
+    fn seen(text: &str) -> Vec<(u128, u64, u64)> {
+        load(text).unwrap().seen.into_iter().map(|(node, seen)| (node.0, seen.boot, seen.nonce)).collect()
+    }
+
+    #[test]
+    fn hellos_that_were_delayed_together_convict_nobody() {
+        let mut greetings = Greetings::default();
+        let at = |seconds| Instant::default() + Duration::from_secs(seconds);
+        let mut judge = |now, last: u64, floor: u64| {
+            let last = Position { term: Term(1), index: Index(last) };
+            match greetings.below_floor(now, PEER, &Hello { last, ..hello(1, 0, Some(2)) }, Index(floor)) {
+                Verdict::Refused(status) => Greetings::meaning(&status).is_some(),
+                verdict => panic!("{verdict:?}"),
+            }
+        };
+        assert!(!judge(at(1), 5, 10));
+        assert!(!judge(at(2), 5, 10));
+        // What it sends afterwards reaches the first floor, if it has what it had acknowledged.
+        assert!(!judge(at(7), 10, 20));
+        assert!(!judge(at(8), 19, 20));
+        assert!(judge(at(12), 19, 30));
+    }
+
+    #[test]
+    fn what_was_seen_of_nodes_that_are_gone_is_forgotten() {
+        let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
+        for (raft_id, node) in [(RaftId(2), PEER), (RaftId(3), NodeId(8))] {
+            let change = crate::types::MemberChange::AddLearner { raft_id, node_id: node, addr: format!("{node}:1") };
+            assert!(state.apply_member_change(&change));
+        }
+        let mut greetings = Greetings::default();
+        let mut greet = |state: &State, node_id: NodeId, raft_id: u64| {
+            let caller = Caller::Node { node_id, role: Role::Manager, cluster_id: ClusterId(5), expired: false };
+            let hello = Hello { node_id, boot: 1, raft_id: Some(RaftId(raft_id)), ..hello(1, 0, Some(raft_id)) };
+            let verdict = greetings.judge(Instant::default(), &caller, alone(&hello), state, Lineage(1));
+            assert!(matches!(verdict, Verdict::WelcomeNew(_)), "{verdict:?}");
+            greetings.seen.keys().copied().collect::<Vec<_>>()
+        };
+        assert_eq!(greet(&state, PEER, 2), [PEER]);
+        let mut both = vec![PEER, NodeId(8)];
+        both.sort();
+        assert_eq!(greet(&state, NodeId(8), 3), both);
+        assert!(state.apply_member_change(&crate::types::MemberChange::Remove { raft_id: RaftId(2) }));
+        let add =
+            crate::types::MemberChange::AddLearner { raft_id: RaftId(4), node_id: NodeId(9), addr: "c:1".to_owned() };
+        assert!(state.apply_member_change(&add));
+        assert_eq!(greet(&state, NodeId(9), 4), [NodeId(8), NodeId(9)]);
+    }
+
+    #[test]
+    fn what_was_seen_of_peers_is_read_back_in_this_format_and_in_the_one_before_it() {
+        let seven = NodeId(7).to_string();
+        let greetings = Greetings { seen: [(NodeId(7), Seen { boot: 3, nonce: 9 })].into(), ..Greetings::default() };
+        let text = String::from_utf8(greetings.encode()).unwrap();
+        assert!(text.contains("\"format\": 1") && text.contains("\"min_reader\": 1"), "{text}");
+        assert_eq!(seen(&text), [(7, 3, 9)]);
+        assert_eq!(seen(&format!("{{\"{seven}\": {{\"boot\": 3, \"nonce\": 9}}}}")), [(7, 3, 9)]);
+        assert_eq!(seen("{}"), []);
+        // A later format that this reader still understands, with something more in it.
+        let later = format!(
+            "{{\"format\": 2, \"min_reader\": 1, \"more\": 5, \"peers\": {{\"{seven}\": {{\"boot\": 3, \"nonce\": 9}}}}}}"
+        );
+        assert_eq!(seen(&later), [(7, 3, 9)]);
+    }
+
+    #[test]
+    fn a_peers_file_of_the_future_is_refused_and_a_damaged_one_forgotten() {
+        let error = load("{\"format\": 9, \"min_reader\": 9, \"peers\": []}").unwrap_err();
+        assert!(error.why.contains("newer skep (format 9"), "{error}");
+        assert!(!error.hint.is_empty());
+        for damaged in ["", "[]", "{\"x", "{\"min_reader\": 1}"] {
+            assert_eq!(seen(damaged), [], "{damaged}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Carries reads of services and tasks to their thread, reads of logs to their node, and store events to assignment streams.
+
+use super::*;
+use crate::logbroker::{self, LogRead};
+use crate::node::manager::queries;
+use crate::node::manager::workloads::decode;
+use crate::types::workload::wire::{NodeCall, WorkloadQuery};
+
+impl NodeHandler {
+    /// A request of version 2 that the requests machine has admitted and does not answer itself.
+    pub(super) fn serve_workload(&mut self, request: &Incoming, out: &mut Outbox) {
+        let Some(member) = &self.member else { return };
+        let (stream, deadline) = (request.stream, request.deadline);
+        let effect = match (request.call, request.caller.node_id()) {
+            (Call::Session, Some(from)) => {
+                out.answer(stream, Bytes::new());
+                let Ok(NodeCall::Logs { request, result }) = decode(request) else { return };
+                self.logs.node_answered(from, request, result)
+            }
+            _ => match decode(request) {
+                Ok(WorkloadQuery::Read { what, .. }) => {
+                    let busy = || Status::new(Code::ResourceExhausted, "this manager is busy: too many reads wait");
+                    let refused = member.queries.try_send(queries::Query { stream, what, deadline }).is_err();
+                    refused.then(|| logbroker::Effect::Answer { caller: stream, result: Err(busy()) })
+                }
+                Ok(WorkloadQuery::Logs { node, tasks, relayed }) => {
+                    let peers =
+                        self.links.values().filter(|link| link.alive && !relayed).map(|link| link.node_id).collect();
+                    let mut assignments = member.requests.service().workloads.assignments();
+                    let read = LogRead { caller: stream, node, tasks, deadline };
+                    self.logs.begin(read, |node, record| assignments.send(node, record), peers)
+                }
+                Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
+            },
+        };
+        self.carry_out_log_effect(effect, out);
+    }
+
+    /// Another manager has answered a read of logs.
+    pub(super) fn relayed_logs(&mut self, read: u64, reply: Reply, out: &mut Outbox) {
+        let result = match reply {
+            Reply::Answer { body, .. } => Ok(body),
+            Reply::Refused(status) => Err(status),
+            Reply::Lost { .. } => Err(logbroker::not_connected()),
+        };
+        let effect = self.logs.peer_answered(read, result);
+        self.carry_out_log_effect(effect, out);
+    }
+
+    /// Before the requests machine ends its turn.
+    pub(super) fn end_workload_turn(&mut self, now: Instant, out: &mut Outbox) {
+        while let Some(effect) = self.logs.expire(now) {
+            self.carry_out_log_effect(Some(effect), out);
+        }
+        let Some(member) = &mut self.member else { return };
+        let workloads = &member.requests.service().workloads;
+        out.commands.extend(workloads.take_outdated_peers(&member.store).into_iter().map(Command::Disconnect));
+        let mut assignments = workloads.assignments();
+        assignments.route_events(&member.store);
+        let woken = assignments.take_woken();
+        drop(assignments);
+        woken.into_iter().for_each(|stream| member.requests.wake(stream));
+    }
+
+    fn carry_out_log_effect(&mut self, effect: Option<logbroker::Effect<StreamId>>, out: &mut Outbox) {
+        match effect {
+            Some(logbroker::Effect::Answer { caller, result: Ok(body) }) => out.answer(caller, body),
+            Some(logbroker::Effect::Answer { caller, result: Err(status) }) => out.refuse(caller, status),
+            Some(logbroker::Effect::AskPeers { read, peers, query, deadline }) => {
+                let deadline_ms = u32::try_from(deadline.since(monotonic()).as_millis()).unwrap_or(u32::MAX).max(1);
+                for peer in peers {
+                    let (token, to, body) = (self.own_token(), Target::Node(peer), query.clone());
+                    self.relaying.insert(token, read);
+                    out.commands.push(Command::Call {
+                        token,
+                        to,
+                        call: Call::Query,
+                        deadline_ms,
+                        forwarded: None,
+                        body,
+                    });
+                }
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The thread that watches how full the disk is, keeps the log's reserve, and checks that the log's files are still there.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::raft::Event;
+use crate::raft::run::{Handle, Input};
+use crate::store::{State, Store};
+use crate::sys::metrics::Metrics;
+use crate::sys::queue::{Received, Sender, bounded};
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::monotonic;
+use crate::types::api::{DiskLevel, DiskSpace};
+use crate::types::object::Profile;
+use crate::wal::{FileMonitor, LogReader, Loss, Reserve};
+
+const LOG_TARGET: &str = "skep::node::space";
+
+/// Between two looks at a disk with plenty of room, and at one with little.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(200));
+/// Plenty: nothing writes this much in the longer pause.
+const fn plenty_bytes(profile: Profile) -> u64 {
+    match profile {
+        Profile::Sdcard => 200 << 20,
+        _ => 2 << 30,
+    }
+}
+
+/// Looks once, then starts the thread. It ends when the sender is dropped.
+pub fn spawn(
+    reserve: Reserve,
+    log: LogReader,
+    profile: Profile,
+    store: Arc<Store>,
+    raft: Handle,
+    metrics: &Metrics,
+) -> io::Result<(Sender<()>, Thread)> {
+    let (sender, stop) = bounded::<()>(1, metrics.queue("space"));
+    let free = metrics.gauge("skep_disk_free_bytes");
+    let held = metrics.gauge("skep_disk_reserve_bytes");
+    let level = metrics.gauge("skep_disk_level");
+    let mut last = DiskSpace::default();
+    let mut failing = false;
+    let mut files = Files { monitor: FileMonitor::new(log.clone()), log, loss: None };
+    let mut look = move || -> Duration {
+        let space = match files.check(&raft) {
+            Some(lost) => Ok(lost),
+            None => reserve.check(last.level, store.view(State::all_bytes)),
+        };
+        match space {
+            Ok(space) => {
+                failing = false;
+                free.set(space.free_bytes);
+                held.set(space.reserve_bytes);
+                level.set(space.level as u64);
+                tell(&last, &space);
+                let pause = if space.free_bytes > plenty_bytes(profile) { PAUSES.0 } else { PAUSES.1 };
+                // Nobody decides anything by the exact number while there is room.
+                if space.level != DiskLevel::Ok || last.level != space.level || last.dir.is_empty() {
+                    raft.internal(Input::Event(Event::DiskSpace(space.clone())));
+                }
+                last = space;
+                pause
+            }
+            Err(error) => {
+                if !std::mem::replace(&mut failing, true) {
+                    log::warn!(target: LOG_TARGET, "cannot see how full the disk of the log is: {error}");
+                }
+                PAUSES.0
+            }
+        }
+    };
+    let mut pause = look();
+    let thread = thread::spawn("space", move || {
+        while !matches!(stop.recv_until(monotonic() + pause), Received::Closed) {
+            pause = look();
+        }
+    })?;
+    Ok((sender, thread))
+}
+
+/// Acts on files of the log that were removed or replaced.
+struct Files {
+    monitor: FileMonitor,
+    log: LogReader,
+    /// What the last check found.
+    loss: Option<Loss>,
+}
+
+impl Files {
+    /// Orders a snapshot if that repairs the log. Returns the report for raft if nothing can.
+    fn check(&mut self, raft: &Handle) -> Option<DiskSpace> {
+        let loss = self.monitor.check();
+        match &loss {
+            _ if loss == self.loss => {}
+            None => log::info!(target: LOG_TARGET, "the log is complete again"),
+            Some(Loss::OpenSegment(path)) => {
+                log::error!(target: LOG_TARGET, "{} is no longer the file that was opened", path.display())
+            }
+            Some(Loss::Replaceable(path)) => {
+                log::error!(target: LOG_TARGET, "{} was removed or replaced: writing a snapshot that makes it unnecessary", path.display());
+                raft.internal(Input::Event(Event::Retire { upto: self.log.last().index }));
+            }
+        }
+        self.loss = loss;
+        let Some(Loss::OpenSegment(path)) = &self.loss else { return None };
+        Some(DiskSpace::log_lost(path.parent().unwrap_or(Path::new("")).display().to_string()))
+    }
+}
+
+fn tell(before: &DiskSpace, now: &DiskSpace) {
+    if let Some((message, hint)) = now.log_loss().filter(|_| !before.is_log_lost()) {
+        log::error!(target: LOG_TARGET, "{message}; {hint}");
+        return;
+    }
+    if now.level == before.level || before.is_log_lost() && now.level == DiskLevel::Ok {
+        return;
+    }
+    let DiskSpace { free_bytes, needed_bytes, dir, .. } = now;
+    match now.level {
+        DiskLevel::Ok => {
+            log::info!(target: LOG_TARGET, "there is room on the disk of {dir} again: {free_bytes} bytes are free")
+        }
+        DiskLevel::Low => log::warn!(target: LOG_TARGET,
+            "the disk of {dir} is almost full, {free_bytes} bytes are free: this manager takes no changes until \
+             {needed_bytes} bytes more are"
+        ),
+        DiskLevel::Full => log::error!(target: LOG_TARGET,
+            "the disk of {dir} is full, {free_bytes} bytes are free: this manager takes nothing new into its log until \
+             {needed_bytes} bytes more are"
+        ),
+    }
+}

@@ -1,0 +1,468 @@
+//! `skep recover`: a swarm of one manager from the directory of one that lost its majority.
+//!
+//! Offline: the directory's lock is held, and nobody is asked. All of the log is taken, also what lies behind the last
+//! entry known to be committed, because the members that are gone may have acknowledged it: an entry too many is one that
+//! a caller was not told of, an entry too few is one that a caller relied on.
+//!
+//! When the log is damaged so that no part of it stands by itself, the newest snapshot that is whole may still be
+//! ([`Basis::Snapshot`]). That leaves out what the log has after it, and so is done only on request.
+//!
+//! The old log is read without changing it and stays beside the new one. Until `rebuild::replace_log` has decided, the
+//! directory is what it was.
+//!
+//! Managers of the former history are kept out by its lineage: none of their messages is looked at. One that
+//! meets this one says so and goes on, and stops only when it has had no leader for minutes, because a recovery on the wrong
+//! side of a cut must not end a healthy swarm. Join tokens, the root certificate and the swarm's id stay.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{AtFlags, StatxAttributes, StatxFlags};
+
+use super::rebuild::{self, Heir, NEXT_LOG, ReplaceError};
+use crate::ca;
+use crate::node::common::description::describe;
+use crate::node::common::{StartError, StartFailure};
+use crate::node::datadir::keys::{Keys, word};
+use crate::node::datadir::open;
+use crate::node::datadir::{DataDir, Issued, NodeFile, Phase};
+use crate::pki::{self, UnlockKey};
+use crate::raft::recover::{RecoverError, Snapshots};
+use crate::store::State;
+use crate::sys::entropy::{Entropy, OsEntropy};
+use crate::sys::files::{Disk, RealDisk};
+use crate::sys::time::wall_ms;
+use crate::types::object::{Node, Sensitive};
+use crate::types::{
+    ClusterId, Index, Kind, Lineage, Member, NodeId, Object, Position, RaftId, Revision, Role, Term, Timestamp,
+};
+use crate::wal::{self, WalError};
+
+const LOG_TARGET: &str = "skep::node::recover";
+
+/// What a recovery begins from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Basis {
+    /// Snapshot and log, all of it.
+    Log,
+    /// The newest snapshot that is whole, and nothing of the log.
+    Snapshot,
+}
+
+/// A directory that can be recovered, locked and read. Nothing of it has been changed.
+#[derive(Debug)]
+pub struct Recovery {
+    dir: DataDir,
+    file: NodeFile,
+    keys: Keys,
+    state: State,
+    voted: Term,
+    known: Revision,
+    found: Found,
+}
+
+/// What the directory holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The manager.
+    pub node_id: NodeId,
+    /// The swarm.
+    pub cluster_id: ClusterId,
+    /// Its history.
+    pub lineage: Lineage,
+    /// The last entry of the log.
+    pub last: Position,
+    /// Entries after the last one that this manager knew to be committed; they are taken too.
+    pub uncommitted: u64,
+    /// An unfinished last write, of which nothing was acknowledged, is left out.
+    pub unfinished: bool,
+    /// Only a snapshot is taken, and `last` is the entry that it was made at.
+    pub from_snapshot: bool,
+    /// The log has entries up to this one, or more, which are left out.
+    pub left_out: Option<Index>,
+    /// The revision of the state with all of the log applied.
+    pub revision: Revision,
+    /// The members, with their names; this one among them, if it was one.
+    pub members: Vec<(Member, String)>,
+    /// How many objects there are of each kind that has any.
+    pub objects: Vec<(Kind, u64)>,
+    /// Where this manager listened.
+    pub addr: String,
+}
+
+/// The new swarm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovered {
+    /// Its history.
+    pub lineage: Lineage,
+    /// The history before.
+    pub parent: Lineage,
+    /// The manager's new place.
+    pub raft_id: RaftId,
+    /// Where it says it listens.
+    pub addr: String,
+    /// The revision that the new history begins with.
+    pub revision: Revision,
+    /// Where the old log is now.
+    pub aside: PathBuf,
+    /// Its keys are sealed under another unlock key than the recovered state names, which is newer and will be in force.
+    pub relocked: bool,
+    /// The recovered state is from before the swarm's present root certificate: nodes that have a certificate of that one
+    /// cannot come back with it.
+    pub rerooted: bool,
+}
+
+impl Recovery {
+    /// Locks the directory, finishes a recovery that was interrupted after it had been decided, and reads everything.
+    /// `unlock` opens a key file that is locked. Whether the certificate is in force does not matter.
+    pub fn open(path: &Path, basis: Basis, unlock: Option<&UnlockKey>) -> Result<Self, StartError> {
+        Self::open_on(Arc::new(RealDisk), path, basis, unlock)
+    }
+
+    fn open_on(disk: Arc<dyn Disk>, path: &Path, basis: Basis, unlock: Option<&UnlockKey>) -> Result<Self, StartError> {
+        let what = || format!("cannot recover {}", path.display());
+        let nothing =
+            |why: &str| StartError::refused(what(), why, "name the data directory of a manager with --data-dir");
+        // A directory that is missing is not made.
+        if !path.is_dir() {
+            return Err(nothing("there is no such directory"));
+        }
+        let (dir, file) = DataDir::rescue(disk.clone(), path)?;
+        let Some(mut file) = file else { return Err(nothing("no manager has kept anything there")) };
+        if file.phase != Phase::Member {
+            if let Some(aside) = dir.retired() {
+                let why = format!("its manager was made a worker; its log lies in {aside} and cannot be recovered");
+                let hint = format!(
+                    "name the data directory of a manager with --data-dir, or begin from a backup with `skep backup restore \
+                     FILE`; keep this one until either has worked: `skep wal inspect {}` shows how far its log goes",
+                    path.join(aside).display()
+                );
+                return Err(StartError::refused(what(), why, hint));
+            }
+            let hint = match file.phase {
+                Phase::Restoring => "finish the restore that was begun there: `skep backup restore FILE`",
+                Phase::Worker => return Err(nothing("its node is a worker")),
+                _ => "start it with `skep run`, or remove the directory",
+            };
+            return Err(StartError::refused(what(), "its manager never became a member of a swarm", hint));
+        }
+        let attempted = |error| StartError { what: what(), ..error };
+        let keys = open::member_keys(&dir, &file, unlock).map_err(attempted)?;
+        let lineage = open::lineage(&dir, &file).map_err(attempted)?;
+        let snapshots = Snapshots { disk, dir: dir.raft(), keys: keys.store.keyring(), lineage };
+        let read = match basis {
+            Basis::Log => read_log(&dir, &snapshots, open::segment_bytes(file.profile))?,
+            Basis::Snapshot => read_snapshot(&dir, &snapshots)?,
+        };
+        let Read { state, known, voted, last, uncommitted, unfinished, left_out } = read;
+        let certificate = *keys.identity.identity();
+        let Some(cluster) = state.cluster() else {
+            let hint = "move the whole directory aside and join again with --join and a token";
+            let why = "the swarm's data has not reached this manager yet: there is nothing to recover";
+            return Err(StartError::refused(what(), why, hint));
+        };
+        file.profile = cluster.spec.raft.profile;
+        let named = |member: &Member| (member.clone(), name(&state, member.node_id));
+        let own = state.member_of(certificate.node_id);
+        let found = Found {
+            node_id: certificate.node_id,
+            cluster_id: certificate.cluster_id,
+            lineage,
+            last,
+            uncommitted,
+            unfinished,
+            from_snapshot: basis == Basis::Snapshot,
+            left_out,
+            revision: state.revision(),
+            members: state.members().values().map(named).collect(),
+            objects: objects(&state),
+            // One that was taken out before the others were lost is no member any more.
+            addr: own.map(|member| member.addr.clone()).or_else(|| file.advertise.clone()).unwrap_or_default(),
+        };
+        Ok(Self { dir, file, keys, state, voted, known, found })
+    }
+
+    /// What the directory holds.
+    pub const fn found(&self) -> &Found {
+        &self.found
+    }
+
+    #[cfg(test)]
+    pub(super) fn into_state(self) -> State {
+        self.state
+    }
+
+    /// Makes the new swarm. `advertise` is where its manager listens from now on; without it, where it did before.
+    pub fn carry_out(self, advertise: Option<String>) -> Result<Recovered, StartError> {
+        let segment_bytes = open::segment_bytes(self.file.profile);
+        self.carry_out_with(segment_bytes, advertise)
+    }
+
+    fn carry_out_with(self, segment_bytes: u64, advertise: Option<String>) -> Result<Recovered, StartError> {
+        let what = format!("cannot recover {}", self.dir.path().display());
+        let failed = |why: &dyn std::fmt::Display| {
+            let hint = "nothing was lost: make room or mend the disk, and give the same command again";
+            StartError::new(StartFailure::Internal, &what, why, hint)
+        };
+        let Self { dir, file, keys, state, voted, known, found } = self;
+        let log = dir.raft();
+        if is_mount_point(&log) {
+            let why = format!("{} is a mount point, and the new log could not take its place", log.display());
+            let hint = "copy what is in it to a directory beside it, unmount it and take it out of /etc/fstab (mounted again, it \
+                        would cover the new log), and rename the copy as it was called";
+            return Err(StartError::refused(what, why, hint));
+        }
+        let mut entropy = OsEntropy;
+        let Renewed { node, certificate, rerooted } =
+            renew(&keys, &state, &mut entropy).map_err(|error| StartError { what: what.clone(), ..error })?;
+        // A snapshot may be older than the last change of the lock, and name a key that nobody has any more: then the one that opens
+        // this manager now becomes the swarm's.
+        let held = keys.store.file().lock;
+        let word = state.cluster().and_then(word).filter(|word| word.key != held.key);
+        let relocked = word.as_ref().is_some_and(|word| word.version > held.version);
+        let lock = (word.is_some() && !relocked).then(|| held.key.map(|key| Sensitive(key.expose().to_vec())));
+        let (lineage, now_ms) = (Lineage(entropy.next_u128()), wall_ms());
+        let addr = advertise.unwrap_or(found.addr);
+        let heir = Heir { node_id: found.node_id, addr: addr.clone(), node, lock, voted, known };
+        let (state, raft_id) = rebuild::succeed(state, lineage, heir, now_ms, &mut entropy);
+        let revision = state.revision();
+        let disk = dir.disk();
+        let random: &dyn Fn() -> Box<dyn Entropy> = &|| Box::new(OsEntropy);
+        let next = dir.path().join(NEXT_LOG);
+        let give_up = |why: &dyn std::fmt::Display| {
+            // What cannot be removed now is removed by the next attempt.
+            let _ = std::fs::remove_dir_all(&next);
+            failed(why)
+        };
+        rebuild::write_next(&disk, dir.path(), &keys.store.keyring(), &state, segment_bytes, random)
+            .map_err(|error| give_up(&error))?;
+        // Nothing else is taken over: whatever kept the former member from starting is about its log.
+        let file = NodeFile {
+            node_id: Some(found.node_id),
+            cluster_id: Some(found.cluster_id),
+            raft_id: Some(raft_id),
+            lineage: Some(lineage),
+            parent_lineage: Some(found.lineage),
+            advertise: Some(addr.clone()),
+            boot: file.boot,
+            replaced_certificate: certificate,
+            ..NodeFile::new(Phase::Member, file.profile)
+        };
+        let aside = aside(now_ms);
+        rebuild::replace_log(disk.as_ref(), dir.path(), &file, &aside).map_err(|error| match error {
+            ReplaceError::Undecided(error) => give_up(&error),
+            ReplaceError::Decided(error) => {
+                let what = format!("cannot finish the recovery of {}", dir.path().display());
+                let hint = "nothing is lost, and the new swarm is decided on: make room or mend the disk, and start the \
+                            manager with `skep run`, which does the rest; do not recover it a second time";
+                StartError::new(StartFailure::Internal, what, error, hint)
+            }
+        })?;
+        let aside = dir.path().join(aside);
+        Ok(Recovered { lineage, parent: found.lineage, raft_id, addr, revision, aside, relocked, rerooted })
+    }
+}
+
+/// Whether something is mounted there, so that it cannot be renamed. Linux tells since 5.8; before, nothing is known to be.
+fn is_mount_point(path: &Path) -> bool {
+    let found = rustix::fs::statx(rustix::fs::CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+/// What there is to go on from.
+struct Read {
+    state: State,
+    /// The newest revision known to be committed.
+    known: Revision,
+    /// The newest term that this manager may have voted in.
+    voted: Term,
+    last: Position,
+    uncommitted: u64,
+    unfinished: bool,
+    left_out: Option<Index>,
+}
+
+/// All of the log.
+fn read_log(dir: &DataDir, snapshots: &Snapshots, segment_bytes: u64) -> Result<Read, StartError> {
+    let options = wal::Options { segment_bytes, lineage: snapshots.lineage };
+    let (reader, recovered) = wal::look(snapshots.disk.as_ref(), &dir.raft(), snapshots.keys.clone(), &options)
+        .map_err(|error| mendable(open::log_error(dir, &error)))?;
+    let (state, known) =
+        rebuild::read_all(&reader, &recovered, snapshots).map_err(|error| open::recover_error(dir, &error))?;
+    Ok(Read {
+        known,
+        voted: recovered.hard_state.term,
+        last: recovered.last.max(state.applied()),
+        uncommitted: recovered.last.index.0.saturating_sub(recovered.hard_state.commit.max(first(&recovered)).0),
+        unfinished: recovered.cut.is_some(),
+        left_out: None,
+        state,
+    })
+}
+
+/// Added to the newest term found when a part of the log cannot be read, which may name a later one: an election a second
+/// for more than a century.
+const UNREAD_TERMS: u64 = 1 << 32;
+
+/// The newest snapshot that is whole. Of the log only what can still be read of its end and its terms.
+fn read_snapshot(dir: &DataDir, snapshots: &Snapshots) -> Result<Read, StartError> {
+    let error = |error: &WalError| open::log_error(dir, error);
+    let disk = snapshots.disk.as_ref();
+    let mut whole = None;
+    for index in wal::list_snapshots(disk, &dir.raft()).map_err(|found| error(&found))?.into_iter().rev() {
+        match snapshots.load(index) {
+            Ok(state) => {
+                whole = Some(state);
+                break;
+            }
+            // One that may not be read may be whole, and the one before it has less.
+            Err(RecoverError::Wal(found @ WalError::Io { .. })) => return Err(error(&found)),
+            Err(_) => {}
+        }
+    }
+    let Some(state) = whole else {
+        let what = format!("cannot recover {}", dir.path().display());
+        let hint = "look at each with `skep snapshot inspect FILE`, and at the other managers with `skep recover \
+                    --dry-run`; or begin from a backup with `skep backup restore FILE`";
+        return Err(StartError::new(StartFailure::Damaged, what, "it holds no snapshot that is whole", hint));
+    };
+    let (mut voted, mut end, mut unread) = (Term(0), Index(0), 0);
+    let mut inspecting = wal::inspect(disk, &dir.raft(), Some(&snapshots.keys)).map_err(|found| error(&found))?;
+    for found in inspecting.by_ref() {
+        match found {
+            wal::Found::Segment { header, .. } => {
+                voted = voted.max(header.hard_state.term);
+                end = end.max(header.last.index);
+            }
+            wal::Found::Batch { header, records, .. } => {
+                if header.entries > 0 {
+                    end = end.max(Index(header.first.saturating_add(u64::from(header.entries)).saturating_sub(1)));
+                }
+                let terms = records.iter().flatten().filter_map(|record| match record {
+                    wal::Record::HardState(hard_state) => Some(hard_state.term),
+                    _ => None,
+                });
+                voted = terms.fold(voted, Term::max);
+            }
+            wal::Found::Problem { file, harmless: false, .. } if !file.starts_with("snap-") => unread = UNREAD_TERMS,
+            _ => {}
+        }
+    }
+    if let Some(found) = inspecting.failure() {
+        return Err(error(&found));
+    }
+    Ok(Read {
+        known: state.revision(),
+        voted: Term(voted.max(state.applied().term).0 + unread),
+        last: state.applied(),
+        uncommitted: 0,
+        unfinished: false,
+        left_out: Some(end).filter(|end| *end > state.applied().index),
+        state,
+    })
+}
+
+/// What the manager goes on with.
+#[derive(Debug, Default)]
+struct Renewed {
+    /// The node that has the new certificate, if there was need of one.
+    node: Option<Node>,
+    /// To be put in the place of what is in `pki/`.
+    certificate: Option<Issued>,
+    /// See [`Recovered::rerooted`].
+    rerooted: bool,
+}
+
+/// A manager's certificate in the place of another, of one that is not in force, or of one whose root the state does not have: nobody
+/// else is left to ask. Signed for the key that there is. It takes its place when the new log does: until then this node may
+/// have to go back to those that know the present one.
+fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewed, StartError> {
+    let now_ms = wall_ms();
+    let Some(cluster) = state.cluster() else { return Ok(Renewed::default()) };
+    let root = &cluster.root_ca.certificate;
+    // One that was demoted while it was away may have a worker's already.
+    let is_manager = keys.identity.identity().role == Role::Manager;
+    let in_force = is_manager && keys.identity.verify(&keys.root_pem, now_ms).is_ok();
+    if in_force && keys.root_pem == *root {
+        return Ok(Renewed::default());
+    }
+    let is_signed_by = |root: &str| keys.identity.verify_signed_by(root, now_ms).is_ok();
+    let signed = is_signed_by(root);
+    // In the middle of a rotation the state has both roots, and takes everybody to the new one.
+    let rotation = cluster.root_ca.rotation.as_ref();
+    let rerooted = !signed
+        && is_older(state, keys.identity.identity())
+        && !rotation.is_some_and(|rotation| is_signed_by(&rotation.certificate));
+    if in_force && signed {
+        let certificate = Issued { chain: keys.identity.chain_pem().to_owned(), root: root.clone() };
+        return Ok(Renewed { node: None, certificate: Some(certificate), rerooted });
+    }
+    crate::node::datadir::found::time("")?;
+    let node_id = keys.identity.identity().node_id;
+    let description = match state.get(Kind::Node, node_id.into()).map(|stored| &stored.object) {
+        Some(Object::Node(node)) => node.description.clone(),
+        _ => describe(None),
+    };
+    let key = keys.store.file().node_key;
+    let (node, identity) = match ca::succeed_with(cluster, node_id, key, description, now_ms, entropy) {
+        Ok(signed) => signed,
+        // The data can still be read, though nobody can join.
+        Err(status) if in_force => {
+            log::warn!(target: LOG_TARGET, "the recovered swarm cannot make a certificate for this node, which keeps its own: {status}");
+            return Ok(Renewed { rerooted, ..Renewed::default() });
+        }
+        Err(status) => {
+            let why = format!("its certificate is not in force, and no other can be made: {}", status.message);
+            let hint = "set this machine's clock, or begin from a backup: `skep backup restore FILE`";
+            return Err(StartError::refused("", why, hint));
+        }
+    };
+    log::warn!(target: LOG_TARGET, "this node gives itself another certificate: the one that it had is not in force, or of another root");
+    let certificate = Issued { chain: identity.chain_pem().to_owned(), root: root.clone() };
+    Ok(Renewed { node: Some(node), certificate: Some(certificate), rerooted })
+}
+
+/// Whether a state is from before this certificate was made.
+fn is_older(state: &State, own: &pki::Identity) -> bool {
+    let Some(Object::Node(node)) = state.get(Kind::Node, own.node_id.into()).map(|stored| &stored.object) else {
+        return true;
+    };
+    pki::identity_of_pem(&node.certificate.certificate).is_ok_and(|known| known.not_before_ms < own.not_before_ms)
+}
+
+/// Damage is no reason to give up here: a log that is cut at it is what is left of the swarm.
+fn mendable(error: StartError) -> StartError {
+    if error.failure != StartFailure::Damaged {
+        return error;
+    }
+    let hint = "look with `skep wal inspect DIR`; if no backup and no other manager has more, cut the log there with \
+                `skep wal repair DIR`, and give this command again; `skep recover --dry-run` on the other managers that \
+                are left tells what they have; with a backup: `skep backup restore FILE`";
+    StartError { hint: hint.to_owned(), ..error }
+}
+
+/// Everything up to a snapshot is committed, whatever the hard state says.
+fn first(recovered: &wal::Recovered) -> Index {
+    recovered.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.position.index)
+}
+
+/// What the old log is called from then on, such as `raft.before-recover-20260131T235959123Z`.
+fn aside(now_ms: u64) -> String {
+    let time = Timestamp(now_ms).to_string();
+    format!("raft.before-recover-{}", time.replace(['-', ':', '.'], ""))
+}
+
+/// A node's name for people.
+fn name(state: &State, node_id: NodeId) -> String {
+    match state.get(Kind::Node, node_id.into()).map(|stored| &stored.object) {
+        Some(Object::Node(node)) => node.description.hostname.clone(),
+        _ => String::new(),
+    }
+}
+
+fn objects(state: &State) -> Vec<(Kind, u64)> {
+    Kind::ALL.into_iter().map(|kind| (kind, state.count(kind) as u64)).filter(|(_, count)| *count > 0).collect()
+}
+
+#[cfg(test)]
+mod tests;
