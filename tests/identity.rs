@@ -15,17 +15,17 @@
 //! - Locking seals the node's key and replaces what lay there in the clear, the log's key and the certificate;
 //!   unlocking keeps the log's key:
 //!   - `tests/process/autolock.rs three_managers_lock_change_their_key_and_open_again`
-//!   - `src/node/manager/locksmith.rs a_power_cut_at_any_call_of_locking_and_rotation_loses_nothing_and_the_next_start_ends_it`
+//!   - `src/node/manager/key_manager.rs a_power_cut_at_any_call_of_locking_and_rotation_loses_nothing_and_the_next_start_ends_it`
 //! - A newer word of the swarm about the unlock key is followed, an older one is not, and two keys of one version are
 //!   a contradiction:
 //!   - `src/base/pki/keyfile.rs a_word_of_the_swarm_is_followed_when_it_is_newer`
-//!   - `src/node/manager/locksmith.rs the_swarms_word_is_followed_first_and_a_contradiction_told_once`
+//!   - `src/node/manager/key_manager.rs the_swarms_word_is_followed_first_and_a_contradiction_told_once`
 //! - The unlock key is given to managers only, with the version of the cluster it belongs to:
 //!   - `tests/process/autolock.rs a_manager_that_joins_locked_managers_is_locked_and_a_credential_opens_it`
 //!   - `src/manager/control/tests/writes.rs the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off`
 //!   - `src/transport/net/routes.rs every_call_admits_exactly_its_callers`
 //! - One log key is replaced at a time, while writes go on and while the certificate is renewed:
-//!   - `src/node/manager/locksmith.rs one_key_is_replaced_at_a_time_and_a_log_kept_aside_holds_up_nothing`
+//!   - `src/node/manager/key_manager.rs one_key_is_replaced_at_a_time_and_a_log_kept_aside_holds_up_nothing`
 //!   - `tests/process/autolock.rs a_data_key_is_replaced_while_writes_go_on`
 //!   - `tests/identity.rs a_certificate_is_renewed_while_the_key_of_the_log_is_replaced`
 //! - No secret stands in output, logs, pages, bundles or files:

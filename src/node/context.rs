@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use crate::agent::Own;
 use crate::node::common::Config;
-use crate::node::common::lobby::Progress;
 use crate::node::common::sockets::Sockets;
+use crate::node::common::startup_server::Progress;
 use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
 use crate::node::datadir::keys::Keys;
@@ -13,7 +13,7 @@ use crate::sys::metrics::Metrics;
 
 /// What outlives a change of role.
 #[derive(Debug)]
-pub struct House {
+pub struct NodeContext {
     pub config: Config,
     pub tasks: TaskHost,
     pub dir: Arc<DataDir>,
@@ -26,5 +26,5 @@ pub struct House {
     /// The machine's clock was never set when the node started.
     pub clock_unset: bool,
     /// Why this node is not the manager that it is to be, for people; empty when nothing stands against it.
-    pub hindrance: Arc<Mutex<String>>,
+    pub blocked_reason: Arc<Mutex<String>>,
 }

@@ -9,7 +9,7 @@ use crate::agent::Own;
 use crate::ca;
 use crate::client::{Client, ClientError, TlsTarget};
 use crate::net::requests::is_unreachable_joiner;
-use crate::node::common::lobby::Progress;
+use crate::node::common::startup_server::Progress;
 use crate::node::common::{StartError, StartFailure};
 use crate::node::datadir::keys::Keys;
 use crate::node::datadir::{DataDir, NodeFile};

@@ -58,7 +58,7 @@ pub use lifecycle::is_locked;
 pub use manager::greeting;
 pub use recovery::{rebuild, recover, repair, restore};
 
-use self::lifecycle::{Engine, Shared};
+use self::lifecycle::{ActiveRole, Shared};
 use crate::client::{Client, ClientError};
 use crate::sys::metrics::Metrics;
 use crate::sys::thread::Thread;
@@ -74,7 +74,7 @@ use crate::types::{NodeId, RaftId};
 #[derive(Debug)]
 pub struct Node {
     shared: Arc<Shared>,
-    supervisor: std::sync::Mutex<Option<Thread>>,
+    role_loop: std::sync::Mutex<Option<Thread>>,
 }
 
 impl Node {
@@ -108,8 +108,8 @@ impl Node {
         lifecycle::start(config, options, Some(while_waiting)).map(Self::running)
     }
 
-    fn running((shared, supervisor): (Arc<Shared>, Thread)) -> Self {
-        Self { shared, supervisor: std::sync::Mutex::new(Some(supervisor)) }
+    fn running((shared, role_loop): (Arc<Shared>, Thread)) -> Self {
+        Self { shared, role_loop: std::sync::Mutex::new(Some(role_loop)) }
     }
 
     /// This node's identity.
@@ -119,23 +119,23 @@ impl Node {
 
     /// Its place in the Raft group; zero while it is a worker.
     pub fn raft_id(&self) -> RaftId {
-        match self.shared.engine() {
-            Engine::Manager(manager) => manager.raft_id,
-            Engine::Worker(_) | Engine::Changing => RaftId(0),
+        match self.shared.active_role() {
+            ActiveRole::Manager(manager) => manager.raft_id,
+            ActiveRole::Worker(_) | ActiveRole::Changing => RaftId(0),
         }
     }
 
     /// Where it listens for peers; port 0 while it is a worker, which listens nowhere.
     pub fn listen_addr(&self) -> SocketAddr {
-        match self.shared.engine() {
-            Engine::Manager(manager) => manager.listen,
-            Engine::Worker(_) | Engine::Changing => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        match self.shared.active_role() {
+            ActiveRole::Manager(manager) => manager.listen,
+            ActiveRole::Worker(_) | ActiveRole::Changing => (Ipv4Addr::UNSPECIFIED, 0).into(),
         }
     }
 
     /// Whether it is a worker now.
     pub fn is_worker(&self) -> bool {
-        matches!(self.shared.engine(), Engine::Worker(_))
+        matches!(self.shared.active_role(), ActiveRole::Worker(_))
     }
 
     /// Where it serves HTTP, if it does.
@@ -178,10 +178,10 @@ impl Node {
     pub fn stop(&self, deadline: Duration) {
         let until = monotonic() + deadline;
         self.shared.ask_to_stop();
-        match self.shared.engine() {
-            Engine::Manager(manager) => manager.stop(deadline),
-            Engine::Worker(worker) => worker.stop(deadline),
-            Engine::Changing => {}
+        match self.shared.active_role() {
+            ActiveRole::Manager(manager) => manager.stop(deadline),
+            ActiveRole::Worker(worker) => worker.stop(deadline),
+            ActiveRole::Changing => {}
         }
         self.end(until.since(monotonic()));
         self.shared.stop.stop(Stopped::Asked);
@@ -189,9 +189,9 @@ impl Node {
 
     /// Waits for the thread that follows the node's role.
     fn end(&self, deadline: Duration) {
-        let supervisor = self.supervisor.lock().expect("no code panics while it holds this lock").take();
-        if let Some(supervisor) = supervisor
-            && !supervisor.join(deadline)
+        let role_loop = self.role_loop.lock().expect("no code panics while it holds this lock").take();
+        if let Some(role_loop) = role_loop
+            && !role_loop.join(deadline)
         {
             log::warn!("the node did not stop in time");
         }
@@ -199,9 +199,9 @@ impl Node {
 
     /// Whether raft, log and apply have made progress since the last call, or had nothing to do.
     pub fn progress(&self) -> bool {
-        match self.shared.engine() {
-            Engine::Manager(manager) => manager.progress(),
-            Engine::Worker(_) | Engine::Changing => true,
+        match self.shared.active_role() {
+            ActiveRole::Manager(manager) => manager.progress(),
+            ActiveRole::Worker(_) | ActiveRole::Changing => true,
         }
     }
 
@@ -210,7 +210,7 @@ impl Node {
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn rot(&self, config: &str) {
-        if let Engine::Manager(manager) = self.shared.engine() {
+        if let ActiveRole::Manager(manager) = self.shared.active_role() {
             manager.rot(config);
         }
     }
@@ -219,7 +219,7 @@ impl Node {
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn scrub(&self) {
-        if let Engine::Manager(manager) = self.shared.engine() {
+        if let ActiveRole::Manager(manager) = self.shared.active_role() {
             manager.scrub();
         }
     }
@@ -228,7 +228,7 @@ impl Node {
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn diverge(&self, change: Change) {
-        if let Engine::Manager(manager) = self.shared.engine() {
+        if let ActiveRole::Manager(manager) = self.shared.active_role() {
             manager.diverge(change);
         }
     }
@@ -237,14 +237,14 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.shared.ask_to_stop();
-        match self.shared.engine() {
-            Engine::Manager(manager) => {
+        match self.shared.active_role() {
+            ActiveRole::Manager(manager) => {
                 manager.halt(Duration::from_secs(2), &Stopped::Asked);
                 // The thread that follows the node's role holds the directory, and waits for a reason to let go of it.
                 manager.stop.stop(Stopped::Asked);
             }
-            Engine::Worker(worker) => worker.stop(Duration::from_secs(2)),
-            Engine::Changing => {}
+            ActiveRole::Worker(worker) => worker.stop(Duration::from_secs(2)),
+            ActiveRole::Changing => {}
         }
         self.end(Duration::from_secs(2));
     }

@@ -301,15 +301,15 @@ impl<T> Latest<T> {
 /// Wakes a thread that has several queues: senders ring after they have queued, the thread waits on the bell and then
 /// looks at every queue in its own order. Rings while one is pending cost nothing and wake nobody twice.
 #[derive(Debug)]
-pub struct Bell(Arc<Belfry>);
+pub struct Bell(Arc<BellState>);
 
 /// The waiting end of a [`Bell`].
 #[derive(Debug)]
-pub struct Waiter(Arc<Belfry>);
+pub struct Waiter(Arc<BellState>);
 
 /// What a bell and its waiter share.
 #[derive(Debug)]
-struct Belfry {
+struct BellState {
     rung: AtomicBool,
     /// Bells that are left.
     bells: AtomicUsize,
@@ -318,7 +318,7 @@ struct Belfry {
 
 /// A bell and its waiter.
 pub fn bell() -> (Bell, Waiter) {
-    let belfry = Arc::new(Belfry { rung: AtomicBool::new(false), bells: AtomicUsize::new(1), bed: Bed::default() });
+    let belfry = Arc::new(BellState { rung: AtomicBool::new(false), bells: AtomicUsize::new(1), bed: Bed::default() });
     (Bell(belfry.clone()), Waiter(belfry))
 }
 
@@ -348,7 +348,7 @@ impl Drop for Bell {
 impl Waiter {
     /// Waits for a ring until `deadline`. False once every bell is gone.
     pub fn wait_until(&self, deadline: Instant) -> bool {
-        let Belfry { rung, bells, bed } = &*self.0;
+        let BellState { rung, bells, bed } = &*self.0;
         let heard = || {
             let rung = rung.swap(false, Ordering::SeqCst);
             let gone = bells.load(Ordering::SeqCst) == 0;

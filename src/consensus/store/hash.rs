@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::ring::Record;
+use super::dedup::Record;
 use super::state::State;
 use crate::codec::{digest128, envelope};
 use crate::types::{Kind, Object};

@@ -47,18 +47,18 @@
 //!   by different ones.
 //! - What is forgotten, and when, depends only on the sequence of changes.
 
-mod ahead;
-mod anew;
 mod by_age;
 mod change;
+mod dedup;
+mod fork_lineage;
 mod handle;
 mod hash;
 mod membership;
 mod names;
 mod pages;
+mod prefetch;
 mod radix;
 mod revoked;
-mod ring;
 pub mod scrub;
 mod snapshot;
 mod state;
@@ -71,8 +71,8 @@ mod typed;
 pub(crate) use tests::samples;
 pub mod watch;
 
-pub use anew::ERA;
 pub use change::Prepared;
+pub use fork_lineage::ERA;
 pub use handle::Store;
 pub use snapshot::{SNAPSHOT_CHUNK_BYTES, SnapshotDecoder, SnapshotEncoder, SnapshotError};
 pub use state::{MAX_CANDIDATES, ResolveError, State, Stored};

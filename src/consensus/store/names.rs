@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::radix::{EACH, Radix, Ways};
+use super::radix::{EACH, Paths, Radix};
 use super::{Objects, Stored};
 use crate::types::{Object, ObjectId};
 
@@ -75,8 +75,8 @@ impl NameKey {
 
 impl Names {
     /// Adds the way to where this key stands.
-    pub fn add_way<'a>(&'a self, key: NameKey, ways: &mut Ways<'a, Arc<Stored>>) {
-        ways.add(&self.first, key.0);
+    pub fn add_way<'a>(&'a self, key: NameKey, paths: &mut Paths<'a, Arc<Stored>>) {
+        paths.add(&self.first, key.0);
     }
 
     /// Of those whose name has this key the one of the lowest id.

@@ -46,7 +46,7 @@ struct Leaf<V> {
     values: [Option<V>; ROOM],
 }
 
-/// In this order for [`Ways::go`], which touches its beginning, its middle and its end.
+/// In this order for [`Paths::go`], which touches its beginning, its middle and its end.
 #[derive(Clone)]
 #[repr(C)]
 struct Branch<V> {
@@ -138,15 +138,15 @@ impl<V: Clone> Radix<V> {
 }
 
 /// Ways to keys, each in a map of its own choice, that are gone side by side so that their waits for memory overlap.
-pub(super) struct Ways<'a, V> {
+pub(super) struct Paths<'a, V> {
     /// Those that have not come to their leaves.
     going: Vec<(&'a Node<V>, u128)>,
     leaves: Vec<(&'a Arc<Leaf<V>>, u128)>,
 }
 
-impl<'a, V: Clone> Ways<'a, V> {
-    pub fn with_capacity(ways: usize) -> Self {
-        Self { going: Vec::with_capacity(ways), leaves: Vec::with_capacity(ways) }
+impl<'a, V: Clone> Paths<'a, V> {
+    pub fn with_capacity(paths: usize) -> Self {
+        Self { going: Vec::with_capacity(paths), leaves: Vec::with_capacity(paths) }
     }
 
     pub fn add(&mut self, map: &'a Radix<V>, key: u128) {

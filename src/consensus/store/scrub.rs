@@ -25,7 +25,7 @@ mod run;
 
 pub use run::{Pace, Pass, Scrub, spawn};
 
-use super::ring::Ring;
+use super::dedup::Ring;
 use super::{State, hash};
 use crate::codec::envelope;
 use crate::types::{Kind, ObjectId};
@@ -213,11 +213,11 @@ mod tests {
         state.apply_change(change, Term(1));
     }
 
-    /// Passes over what `spoil` has done to a state of 20 configs, with a small and a large budget.
-    fn check(spoil: impl Fn(&mut State), expected: Option<&str>) {
+    /// Passes over what `corrupt` has done to a state of 20 configs, with a small and a large budget.
+    fn check(corrupt: impl Fn(&mut State), expected: Option<&str>) {
         for budget in [1, 1000, 1 << 20] {
             let mut state = state(20);
-            spoil(&mut state);
+            corrupt(&mut state);
             let mut scrubber = Scrubber::default();
             let ended = loop {
                 match scrubber.step(&state, budget) {
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn a_bit_that_flips_in_a_cold_object_is_found_and_named() {
         for id in [1, 13, 20] {
-            let spoil = move |state: &mut State| {
+            let corrupt = move |state: &mut State| {
                 let before = state.hash();
                 assert!(state.rot(Kind::Config, ObjectId(id), |object| match object {
                     Object::Config(config) => config.spec.data[50] ^= 4,
@@ -250,27 +250,27 @@ mod tests {
                 }));
                 assert_eq!(state.hash(), before, "the sum that replicas compare says nothing");
             };
-            check(spoil, Some(&format!("the config {} in memory is not what was written", ObjectId(id))));
+            check(corrupt, Some(&format!("the config {} in memory is not what was written", ObjectId(id))));
         }
     }
 
     #[test]
     fn a_digest_that_flips_is_found_like_its_object() {
-        let spoil = |state: &mut State| {
+        let corrupt = |state: &mut State| {
             let old = state.get(Kind::Config, ObjectId(4)).unwrap().clone();
             let stored = Stored { object: old.object.clone(), hash: old.hash ^ 1, bytes: old.bytes };
             state.tables[Kind::Config as usize].replace(ObjectId(4), Some(Arc::new(stored)));
         };
-        check(spoil, Some("is not what was written"));
+        check(corrupt, Some("is not what was written"));
     }
 
     #[test]
     fn an_object_in_anothers_place_is_found() {
-        let spoil = |state: &mut State| {
+        let corrupt = |state: &mut State| {
             let stored = state.get(Kind::Config, ObjectId(4)).unwrap().clone();
-            state.tables[Kind::Config as usize].spoil(ObjectId(5), stored);
+            state.tables[Kind::Config as usize].corrupt(ObjectId(5), stored);
         };
-        check(spoil, Some("says that it is"));
+        check(corrupt, Some("says that it is"));
     }
 
     #[test]

@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::ahead::ahead;
+use super::dedup::{Horizons, Limits, Record, Ring};
 use super::hash;
 use super::membership::Membership;
-use super::ring::{Horizons, Limits, Record, Ring};
+use super::prefetch::ahead;
 use super::state::{State, Stored};
 use super::table::Loading;
 use crate::codec::{DecodeError, envelope};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::change::{Prepared, Step};
+use super::dedup::{Limits, Record, Ring};
 use super::hash;
 use super::membership::Membership;
 use super::names::NameKey;
-use super::radix::Ways;
-use super::ring::{Limits, Record, Ring};
+use super::radix::Paths;
 use super::table::{New, Search, Table, Taken};
 use super::watch::EventBatch;
 use crate::codec::digest128;
@@ -356,7 +356,8 @@ impl State {
         operations: impl ExactSizeIterator<Item = &'a Prepared>,
     ) {
         self.ring.fetch(ids);
-        let (mut ways, mut created) = (Ways::with_capacity(2 * operations.len()), Vec::with_capacity(operations.len()));
+        let (mut paths, mut created) =
+            (Paths::with_capacity(2 * operations.len()), Vec::with_capacity(operations.len()));
         let mut meets_old = false;
         for Prepared(step) in operations {
             let (kind, id, name) = match step {
@@ -374,15 +375,15 @@ impl State {
             };
             let table = self.table(kind);
             if table.len() > CACHED {
-                table.add_ways(id, name, &mut ways);
+                table.add_ways(id, name, &mut paths);
                 meets_old |= matches!(step, Step::AsGiven(_));
             }
         }
         // In a replay another processor has prepared them.
         touch(&created);
-        ways.go();
+        paths.go();
         if meets_old {
-            touch(&ways.found());
+            touch(&paths.found());
         }
     }
 
@@ -463,7 +464,7 @@ impl State {
         let mut object = stored.object.clone();
         flip(&mut object);
         let stored = Stored { object, hash: stored.hash, bytes: stored.bytes };
-        self.tables[kind as usize].spoil(id, Arc::new(stored));
+        self.tables[kind as usize].corrupt(id, Arc::new(stored));
         true
     }
 

@@ -8,7 +8,7 @@ use imbl::{OrdMap, OrdSet};
 use super::Stored;
 use super::by_age::{ByAge, Place};
 use super::names::{NameKey, Names};
-use super::radix::{Radix, Ways};
+use super::radix::{Paths, Radix};
 use crate::sys::faults::{Fault, planted};
 use crate::types::{Kind, Object, ObjectId};
 
@@ -67,10 +67,10 @@ impl Table {
     }
 
     /// Adds the ways to where an object stands by its id and by its name.
-    pub fn add_ways<'a>(&'a self, id: ObjectId, name: Option<NameKey>, ways: &mut Ways<'a, Arc<Stored>>) {
-        ways.add(&self.objects, id.0);
+    pub fn add_ways<'a>(&'a self, id: ObjectId, name: Option<NameKey>, paths: &mut Paths<'a, Arc<Stored>>) {
+        paths.add(&self.objects, id.0);
         if let Some(key) = name {
-            self.names.add_way(key, ways);
+            self.names.add_way(key, paths);
         }
     }
 
@@ -89,7 +89,7 @@ impl Table {
     }
 
     /// Puts `stored` in a place without a change in any index, as a fault of memory would.
-    pub fn spoil(&mut self, id: ObjectId, stored: Arc<Stored>) {
+    pub fn corrupt(&mut self, id: ObjectId, stored: Arc<Stored>) {
         let old = self.objects.insert(id.0, stored.clone());
         // Both trees lead to one object, which is what rots.
         if let Some(key) = old.and_then(|old| NameKey::of_object(&old.object)) {

@@ -27,7 +27,7 @@ pub struct NamedKeys {
 pub fn named_keys(disk: &dyn Disk, dir: &Path) -> Result<NamedKeys, WalError> {
     let mut found = NamedKeys::default();
     for name in disk.list(dir).doing("list", dir)? {
-        let is_spare = name == super::ahead::SPARE;
+        let is_spare = name == super::preallocate::SPARE;
         let is_segment = !segment::sequences(std::slice::from_ref(&name)).is_empty();
         let index = snapshot::index_of(&name);
         if !is_spare && !is_segment && index.is_none() {

@@ -35,7 +35,7 @@
 //! | `reserve` | space held for a full disk |
 //! | `lost+found/` | what was cut off |
 //!
-//! The modules `format`, `newest` and `snapshot` describe the bytes. A helper thread (`ahead`) allocates, zeroes and
+//! The modules `format`, `newest` and `snapshot` describe the bytes. A helper thread (`preallocate`) allocates, zeroes and
 //! syncs each segment before it is renamed into place. A write is then one positioned write and one `fdatasync`. On
 //! ext4 and XFS, writes bypass the page cache (`append`), so every start reads the log from the disk.
 //!
@@ -57,7 +57,6 @@
 //! - Segments are removed oldest first, and only when a snapshot recorded in the log covers them. A start that writes
 //!   anything adds a segment, which counts in full towards the next snapshot, so restarts cannot pile up segments.
 
-mod ahead;
 mod append;
 mod catalog;
 mod error;
@@ -66,10 +65,11 @@ mod format;
 pub mod fuzz;
 mod inspect;
 mod keys;
-mod look;
 mod map;
 mod monitor;
 mod newest;
+mod preallocate;
+mod read_only;
 mod recover;
 pub mod repair;
 mod reserve;
@@ -84,7 +84,6 @@ use std::sync::Arc;
 
 use ::raft::eraftpb::Entry;
 
-use self::ahead::{Ahead, SPARE};
 use self::append::Appender;
 use self::catalog::Effect;
 pub use self::catalog::LogReader;
@@ -94,10 +93,11 @@ use self::format::{BATCH_HEADER, OTHER_RECORDS, SECTOR};
 pub use self::format::{BatchHeader, HardState, Record, SegmentHeader};
 pub use self::inspect::{Found, Inspect, inspect};
 pub use self::keys::{NamedKeys, named_keys};
-pub use self::look::{committed_at_least, lineage_of, look};
 pub use self::map::report_media_errors;
 pub(crate) use self::monitor::{FileMonitor, Loss};
 use self::newest::{NEWEST, Newest};
+use self::preallocate::{Preallocator, SPARE};
+pub use self::read_only::{committed_at_least, lineage_of, look};
 pub use self::recover::Cut;
 pub use self::reserve::{Reserve, abandon_reserve, is_full, with_reserve};
 use self::segment::Segment;
@@ -201,7 +201,7 @@ pub struct Wal {
     key: Arc<DataKey>,
     options: Options,
     entropy: Source,
-    ahead: Ahead,
+    ahead: Preallocator,
     newest: Newest,
     reader: LogReader,
     /// The segment that is written, and where its last batch ends.
@@ -272,7 +272,7 @@ impl Wal {
             "a segment is a number of sectors, eight at least"
         );
         disk.create_dir(dir).doing("create", dir)?;
-        let mut ahead = Ahead::new(disk.clone(), dir, options.segment_bytes, threaded)?;
+        let mut ahead = Preallocator::new(disk.clone(), dir, options.segment_bytes, threaded)?;
         let mut found = recover::recover(disk.as_ref(), dir, &keys, &options, each)?;
         let state =
             State { hard_state: found.hard_state, snapshot: found.catalog.snapshot(), last: found.catalog.last() };
@@ -585,7 +585,7 @@ impl Begin {
         key: &DataKey,
         options: &Options,
         entropy: &mut Source,
-        ahead: &mut Ahead,
+        ahead: &mut Preallocator,
     ) -> Result<(Arc<Segment>, Appender), WalError> {
         let mut salt = [0; crate::pki::seal::SALT_BYTES];
         entropy.0.fill(&mut salt);

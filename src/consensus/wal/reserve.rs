@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use super::ahead::{SPARE, UNFINISHED};
+use super::preallocate::{SPARE, UNFINISHED};
 use crate::sys::files::Disk;
 use crate::types::api::{DiskLevel, DiskSpace};
 

@@ -11,10 +11,10 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, linkat, openat, rename
 use serde_json::{Value, json};
 
 use super::args::{BackupCommand, Common, PassphraseArgs, RestoreArgs, SaveArgs};
+use super::context::{CommandContext, data_dir};
 use super::exit::{Ended, Exit, Failure};
 use super::output::{Output, clean, tell, warn};
 use super::passphrase::Passphrase;
-use super::session::{Session, data_dir};
 use super::{address, advertise, question};
 use crate::backup::{self, BackupError, Reader, Summary, Writer};
 use crate::client;
@@ -75,8 +75,8 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
             "warning: the backup holds the swarm's root key and all secrets in the clear; seal it with --passphrase-file",
         );
     }
-    let session = Session::open(common, Output::new(Box::new(io::sink()), out.json))?;
-    let stream = session.client.backup(common.stale, common.timeout)?;
+    let context = CommandContext::open(common, Output::new(Box::new(io::sink()), out.json))?;
+    let stream = context.client.backup(common.stale, common.timeout)?;
     let info = stream.info().clone();
     let secret = passphrase.as_ref().map(|it| it.text.as_slice());
     let summary = if is_stream(&args.file) {

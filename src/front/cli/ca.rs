@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::{CaCommand, Common, RotateArgs};
+use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
 use super::output::{Output, Written, clean, table, tell};
-use super::session::{Session, unexpected};
 use super::text::TextFile;
 use crate::client::{given_root, own_root};
 use crate::pki::root_digest;
@@ -24,19 +24,19 @@ use crate::types::object::Standing;
 pub fn run(common: &Common, command: &CaCommand, out: Output) -> Ended {
     let exit = match command {
         CaCommand::Show => {
-            let mut session = Session::open(common, out)?;
-            let report = report(&mut session)?;
-            match session.out.json {
-                true => session.out.document(&json!(report))?,
-                false => session.out.text(&shown(&report))?,
+            let mut context = CommandContext::open(common, out)?;
+            let report = report(&mut context)?;
+            match context.out.json {
+                true => context.out.document(&json!(report))?,
+                false => context.out.text(&shown(&report))?,
             };
-            session.out.flush()?;
+            context.out.flush()?;
             Exit::Done
         }
         CaCommand::Rotate(args) => {
             // Read before a manager is asked: a person who types a key keeps no connection waiting.
             let root = root(args).map_err(|failure| failure.while_attempting(attempted))?;
-            rotate(&mut Session::open(common, out)?, args, root)?
+            rotate(&mut CommandContext::open(common, out)?, args, root)?
         }
     };
     Ok(exit)
@@ -57,29 +57,29 @@ fn root(args: &RotateArgs) -> Result<NewRoot, Failure> {
     Ok(given_root(&read(args.cert.as_deref())?, read(args.key.as_deref())?.into_bytes(), &mut OsEntropy))
 }
 
-fn rotate(session: &mut Session, args: &RotateArgs, root: NewRoot) -> Ended {
+fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> Ended {
     let resume = !args.skip.is_empty() && args.cert.is_none() && args.key.is_none();
     let write = Write::RotateRoot { root, skip: args.skip.clone(), resume };
-    let written = session.write(&args.write, write).map_err(|failure| failure.while_attempting(attempted))?;
-    if !args.skip.is_empty() && !session.out.json {
+    let written = context.write(&args.write, write).map_err(|failure| failure.while_attempting(attempted))?;
+    if !args.skip.is_empty() && !context.out.json {
         tell(
             "hint: a skipped node that has no new certificate when the rotation ends is cut off: it has to join again, on \
              an empty data directory with a new token",
         );
     }
     // What was asked for may have been asked for before under the same id, with another root: the store tells.
-    let report = report(session).map_err(|failure| {
+    let report = report(context).map_err(|failure| {
         failure.while_attempting(|| "the change was made, but cannot show it".to_owned()).with_hint(GOES_ON)
     })?;
     let target = report.rotation.as_ref().map_or(&report.digest, |rotation| &rotation.root.digest).clone();
     if args.wait {
-        return wait(session, report, &target);
+        return wait(context, report, &target);
     }
-    if session.out.json {
+    if context.out.json {
         let under_way = report.rotation.is_some();
-        session.out.document(&json!({ "digest": target, "version": written.revision, "rotating": under_way }))?;
+        context.out.document(&json!({ "digest": target, "version": written.revision, "rotating": under_way }))?;
     } else {
-        session.out.line(&target)?;
+        context.out.line(&target)?;
         if let Some(rotation) = &report.rotation {
             tell(&format!("{}; `skep ca show` tells more", progress(rotation)));
             tell(
@@ -87,24 +87,24 @@ fn rotate(session: &mut Session, args: &RotateArgs, root: NewRoot) -> Ended {
             );
         }
     }
-    session.out.flush()?;
+    context.out.flush()?;
     Ok(Exit::Done)
 }
 
 /// Until the swarm's root is `target`: a line whenever something moves.
-fn wait(session: &mut Session, mut report: RootCaReport, target: &str) -> Ended {
-    let deadline = session.is_limited.then(|| monotonic() + session.timeout);
+fn wait(context: &mut CommandContext, mut report: RootCaReport, target: &str) -> Ended {
+    let deadline = context.is_limited.then(|| monotonic() + context.timeout);
     let mut told = None;
     loop {
         let now = match &report.rotation {
             None if report.digest == target => {
-                wait_for_root_file(session, target);
-                let done = match session.out.json {
+                wait_for_root_file(context, target);
+                let done = match context.out.json {
                     true => json!({ "digest": target, "done": true }).to_string(),
                     false => format!("the root certificate is {target}"),
                 };
-                session.out.line(&done)?;
-                session.out.flush()?;
+                context.out.line(&done)?;
+                context.out.flush()?;
                 return Ok(Exit::Done);
             }
             None => {
@@ -119,16 +119,16 @@ fn wait(session: &mut Session, mut report: RootCaReport, target: &str) -> Ended 
                     rotation.root.digest
                 )));
             }
-            Some(rotation) => match session.out.json {
+            Some(rotation) => match context.out.json {
                 true => progress_json(rotation, target).to_string(),
                 false => progress(rotation),
             },
         };
         if told.as_ref() != Some(&now) {
-            if let Written::Closed = session.out.line(&now)? {
+            if let Written::Closed = context.out.line(&now)? {
                 return Ok(Exit::Done);
             }
-            if let Written::Closed = session.out.flush()? {
+            if let Written::Closed = context.out.flush()? {
                 return Ok(Exit::Done);
             }
             told = Some(now);
@@ -139,7 +139,7 @@ fn wait(session: &mut Session, mut report: RootCaReport, target: &str) -> Ended 
             );
         }
         std::thread::sleep(LOOK);
-        report = self::report(session).map_err(|failure| {
+        report = self::report(context).map_err(|failure| {
             failure.while_attempting(|| "cannot wait for the rotation to end".to_owned()).with_hint(GOES_ON)
         })?;
     }
@@ -147,10 +147,10 @@ fn wait(session: &mut Session, mut report: RootCaReport, target: &str) -> Ended 
 
 /// A manager replaces its `pki/root.crt` shortly after the rotation ends, and a script may copy that file next. Gives up where the
 /// file cannot be read or does not change: the rotation has ended all the same.
-fn wait_for_root_file(session: &mut Session, target: &str) {
-    let Ok(Answer::Diagnosis(diagnosis)) = session.client.call(Call::Diagnose, &(), session.timeout) else { return };
+fn wait_for_root_file(context: &mut CommandContext, target: &str) {
+    let Ok(Answer::Diagnosis(diagnosis)) = context.client.call(Call::Diagnose, &(), context.timeout) else { return };
     // The log's path is relative to the manager's working directory if its --data-dir is.
-    let beside = [Path::new(&diagnosis.raft.disk.dir), &session.socket].map(|path| path.with_file_name("pki/root.crt"));
+    let beside = [Path::new(&diagnosis.raft.disk.dir), &context.socket].map(|path| path.with_file_name("pki/root.crt"));
     let Some(file) = beside.iter().find(|file| file.is_absolute() && file.exists()).or(beside.last()) else { return };
     let deadline = monotonic() + ROOT_FILE_PATIENCE;
     while std::fs::read_to_string(file).is_ok_and(|roots| root_digest(&roots) != target) && monotonic() < deadline {
@@ -168,8 +168,8 @@ fn superseded(why: &str) -> Failure {
         .with_hint("`skep ca show` tells what is under way")
 }
 
-fn report(session: &mut Session) -> Result<RootCaReport, Failure> {
-    match session.query(QueryKind::RootCa)? {
+fn report(context: &mut CommandContext) -> Result<RootCaReport, Failure> {
+    match context.query(QueryKind::RootCa)? {
         Answer::RootCa(report) => Ok(*report),
         _ => Err(unexpected()),
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::*;
+use super::context::{CommandContext, read_data, unexpected};
 use super::exit::{DONE, Ended, Failure};
 use super::nodes::member_reports;
 use super::objects;
 use super::output::{Written, clean, tell, tell_first, warn};
 use super::parse;
-use super::session::{Session, read_data, unexpected};
 use super::{labels, several, unlock};
 use crate::client;
 use crate::types::api::{Answer, Autolock, QueryKind, Write};
@@ -51,17 +51,17 @@ fn cannot_update_resource(object: &str) -> String {
 }
 
 /// `skep config` and `skep secret`. `data` is what a new one holds.
-pub fn data(session: &mut Session, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
+pub fn data(context: &mut CommandContext, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
     if kind == Kind::Secret && !data.is_empty() && data.trim_ascii().is_empty() {
-        warn(session.out.json, "the secret's data is only white space; was a variable not set?");
+        warn(context.out.json, "the secret's data is only white space; was a variable not set?");
     }
     match command {
         DataCommand::Create { name, label, template_driver: Some(driver), write, .. } => {
             let annotations = Annotations { name: name.clone(), labels: pairs(label), ..Annotations::default() };
-            let written = session
+            let written = context
                 .write_workload(write, create_template(kind, annotations, driver, data))
                 .map_err(|failure| failure.while_attempting(|| cannot_create(kind.name(), name)))?;
-            show_written(session, written)
+            show_written(context, written)
         }
         DataCommand::Create { name, label, write, .. } => {
             let attempted = || cannot_create(kind.name(), name);
@@ -70,21 +70,21 @@ pub fn data(session: &mut Session, kind: Kind, command: &DataCommand, data: Vec<
                 Kind::Secret => Write::CreateSecret { name, labels, data: Sensitive(data) },
                 _ => Write::CreateConfig { name, labels, data },
             };
-            write_and_show(session, write, request, attempted)
+            write_and_show(context, write, request, attempted)
         }
         DataCommand::Update { object, label, label_rm, version, write } => {
             let request = Write::UpdateLabels {
                 kind,
                 object: object.object.clone(),
                 set: pairs(label),
-                remove: labels::keys_to_remove(session, kind, &object.object, label_rm, write),
+                remove: labels::keys_to_remove(context, kind, &object.object, label_rm, write),
                 if_version: version.if_version,
             };
-            write_and_show(session, write, request, || format!("cannot update {kind} {}", clean(&object.object)))
+            write_and_show(context, write, request, || format!("cannot update {kind} {}", clean(&object.object)))
         }
-        DataCommand::Ls(args) => ls(session, kind, args),
-        DataCommand::Inspect(names) => inspect(session, kind, &names.objects),
-        DataCommand::Rm(args) => rm(session, kind, args),
+        DataCommand::Ls(args) => ls(context, kind, args),
+        DataCommand::Inspect(names) => inspect(context, kind, &names.objects),
+        DataCommand::Rm(args) => rm(context, kind, args),
     }
 }
 
@@ -106,7 +106,7 @@ fn create_template(kind: Kind, annotations: Annotations, driver: &str, data: Vec
 }
 
 /// `skep extension`.
-pub fn extension(session: &mut Session, command: &ExtensionCommand) -> Ended {
+pub fn extension(context: &mut CommandContext, command: &ExtensionCommand) -> Ended {
     match command {
         ExtensionCommand::Create { name, description, write } => {
             let request = Write::CreateExtension {
@@ -114,16 +114,16 @@ pub fn extension(session: &mut Session, command: &ExtensionCommand) -> Ended {
                 description: description.clone(),
                 labels: BTreeMap::new(),
             };
-            write_and_show(session, write, request, || format!("cannot create extension {}", clean(name)))
+            write_and_show(context, write, request, || format!("cannot create extension {}", clean(name)))
         }
-        ExtensionCommand::Ls(args) => ls(session, Kind::Extension, args),
-        ExtensionCommand::Inspect(names) => inspect(session, Kind::Extension, &names.objects),
-        ExtensionCommand::Rm(args) => rm(session, Kind::Extension, args),
+        ExtensionCommand::Ls(args) => ls(context, Kind::Extension, args),
+        ExtensionCommand::Inspect(names) => inspect(context, Kind::Extension, &names.objects),
+        ExtensionCommand::Rm(args) => rm(context, Kind::Extension, args),
     }
 }
 
 /// `skep resource`. `payload` is what one holds from now on.
-pub fn resource(session: &mut Session, command: &ResourceCommand, payload: Vec<u8>) -> Ended {
+pub fn resource(context: &mut CommandContext, command: &ResourceCommand, payload: Vec<u8>) -> Ended {
     match command {
         ResourceCommand::Create { name, kind, label, index, write, .. } => {
             let attempted = || cannot_create("resource", name);
@@ -134,7 +134,7 @@ pub fn resource(session: &mut Session, command: &ResourceCommand, payload: Vec<u
                 indices: pairs(index),
                 payload,
             };
-            write_and_show(session, write, request, attempted)
+            write_and_show(context, write, request, attempted)
         }
         ResourceCommand::Update { object, version, write, .. } => {
             let attempted = || cannot_update_resource(&object.object);
@@ -145,11 +145,11 @@ pub fn resource(session: &mut Session, command: &ResourceCommand, payload: Vec<u
                 indices: None,
                 if_version: version.if_version,
             };
-            write_and_show(session, write, request, attempted)
+            write_and_show(context, write, request, attempted)
         }
-        ResourceCommand::Ls(args) => ls(session, Kind::Resource, args),
-        ResourceCommand::Inspect(names) => inspect(session, Kind::Resource, &names.objects),
-        ResourceCommand::Rm(args) => rm(session, Kind::Resource, args),
+        ResourceCommand::Ls(args) => ls(context, Kind::Resource, args),
+        ResourceCommand::Inspect(names) => inspect(context, Kind::Resource, &names.objects),
+        ResourceCommand::Rm(args) => rm(context, Kind::Resource, args),
     }
 }
 
@@ -157,11 +157,11 @@ pub fn resource(session: &mut Session, command: &ResourceCommand, payload: Vec<u
 const UNLESS: &str = ", unless there was one before";
 
 /// `skep cluster`.
-pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
+pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended {
     match command {
         ClusterCommand::Inspect => {
-            let id = session.client.hello().cluster_id.to_string();
-            inspect(session, Kind::Cluster, &[id])
+            let id = context.client.hello().cluster_id.to_string();
+            inspect(context, Kind::Cluster, &[id])
         }
         ClusterCommand::Update {
             snapshot_bytes,
@@ -190,9 +190,9 @@ pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
                     task_history_limit: *task_history_limit,
                     if_version,
                 };
-                let written = session.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
+                let written = context.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
                 if !has_others {
-                    return show_written(session, written);
+                    return show_written(context, written);
                 }
                 if_version = if_version.and(Some(written.revision));
             }
@@ -211,19 +211,19 @@ pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
             };
             if *autolock == Some(false) {
                 // Before the change: after it nobody can show the key, even if the answer is lost.
-                if let Some(text) = unlock::parting(session).map_err(|failure| failure.while_attempting(attempted))? {
-                    tell_first(session.out.json, &text);
+                if let Some(text) = unlock::parting(context).map_err(|failure| failure.while_attempting(attempted))? {
+                    tell_first(context.out.json, &text);
                 }
             }
             if *autolock != Some(true) {
-                return write_and_show(session, write, request, attempted);
+                return write_and_show(context, write, request, attempted);
             }
-            session
+            context
                 .write(write, request)
                 .map_err(|failure| unlock::in_doubt(failure, write, &key, UNLESS))
                 .map_err(|failure| failure.while_attempting(attempted))?;
-            unlock::show(session).map_err(|failure| unlock::perhaps(failure, write, &key, UNLESS))?;
-            if session.out.json {
+            unlock::show(context).map_err(|failure| unlock::perhaps(failure, write, &key, UNLESS))?;
+            if context.out.json {
                 return DONE;
             }
             tell(
@@ -235,75 +235,80 @@ pub fn cluster(session: &mut Session, command: &ClusterCommand) -> Ended {
     }
 }
 
-pub(super) fn list(session: &mut Session, kind: Kind, args: &LsArgs) -> Result<Vec<Object>, Failure> {
-    list_as(session, kind, args, |object| object)
+pub(super) fn list(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Result<Vec<Object>, Failure> {
+    list_as(context, kind, args, |object| object)
 }
 
 /// Of each object what `take` leaves, oldest first.
-fn list_as<T>(session: &mut Session, kind: Kind, args: &LsArgs, take: impl Fn(Object) -> T) -> Result<Vec<T>, Failure> {
+fn list_as<T>(
+    context: &mut CommandContext,
+    kind: Kind,
+    args: &LsArgs,
+    take: impl Fn(Object) -> T,
+) -> Result<Vec<T>, Failure> {
     let filter = parse::filters(&args.filter)?;
     if kind != Kind::Resource && !filter.kinds.is_empty() {
-        warn(session.out.json, "--filter kind= is only for resources");
+        warn(context.out.json, "--filter kind= is only for resources");
     }
-    let mut listed = session
+    let mut listed = context
         .client
-        .list_as(kind, &filter, session.stale, session.timeout, |object| (object.meta().created_at, take(object)))
+        .list_as(kind, &filter, context.stale, context.timeout, |object| (object.meta().created_at, take(object)))
         .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot list {kind}s")))?;
     // They come in the order of their ids, which are random: people look for what is new.
     listed.sort_by_key(|(created_at, _)| *created_at);
     Ok(listed.into_iter().map(|(_, taken)| taken).collect())
 }
 
-fn ls(session: &mut Session, kind: Kind, args: &LsArgs) -> Ended {
-    if args.quiet && !session.out.json {
-        let listed = list_as(session, kind, args, |object| object.id())?;
-        return ids(session, listed);
+fn ls(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Ended {
+    if args.quiet && !context.out.json {
+        let listed = list_as(context, kind, args, |object| object.id())?;
+        return ids(context, listed);
     }
-    let rows: Vec<Value> = list_as(session, kind, args, |object| objects::row(&object))?;
-    session.out.rows(objects::columns(kind), &rows)?;
+    let rows: Vec<Value> = list_as(context, kind, args, |object| objects::row(&object))?;
+    context.out.rows(objects::columns(kind), &rows)?;
     DONE
 }
 
-pub(super) fn ids(session: &mut Session, ids: impl IntoIterator<Item = ObjectId>) -> Ended {
+pub(super) fn ids(context: &mut CommandContext, ids: impl IntoIterator<Item = ObjectId>) -> Ended {
     for id in ids {
-        if let Written::Closed = session.out.line(&id.to_string())? {
+        if let Written::Closed = context.out.line(&id.to_string())? {
             break;
         }
     }
     DONE
 }
 
-pub(super) fn inspect(session: &mut Session, kind: Kind, names: &[String]) -> Ended {
-    several::show(session, names, |session, name| document(session, kind, name))
+pub(super) fn inspect(context: &mut CommandContext, kind: Kind, names: &[String]) -> Ended {
+    several::show(context, names, |context, name| document(context, kind, name))
 }
 
-fn document(session: &mut Session, kind: Kind, object: &str) -> Result<Value, Failure> {
-    let answer = session
+fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Result<Value, Failure> {
+    let answer = context
         .query(QueryKind::Inspect(kind, object.to_owned()))
         .map_err(|failure| failure.while_attempting(|| format!("cannot show {kind} {}", clean(object))))?;
     let Answer::Object(mut object) = answer else { return Err(unexpected()) };
     let mut phase = None;
     if let Object::Node(node) = &mut *object {
-        let members = member_reports(session)?;
+        let members = member_reports(context)?;
         phase = Some(objects::phase(node, &members));
         if let Some(member) = members.iter().find(|member| member.node_id == node.id) {
             node.status.state = objects::manager_state(member);
         }
     }
     let mut document =
-        if session.out.json { objects::document(&object) } else { objects::document_for_people(&object) };
+        if context.out.json { objects::document(&object) } else { objects::document_for_people(&object) };
     if let Some(phase) = phase {
         document["phase"] = phase.into();
     }
     Ok(document)
 }
 
-fn rm(session: &mut Session, kind: Kind, args: &RmArgs) -> Ended {
+fn rm(context: &mut CommandContext, kind: Kind, args: &RmArgs) -> Ended {
     let (names, if_version) = (&args.objects.objects, args.version.if_version);
     if if_version.is_some() && names.len() > 1 {
         return Err(Failure::usage("--if-version is about one object; give one name"));
     }
-    several::write(session, names, &args.write, &format!("remove {kind}"), |object| Write::Remove {
+    several::write(context, names, &args.write, &format!("remove {kind}"), |object| Write::Remove {
         kind,
         object,
         if_version,
@@ -311,19 +316,19 @@ fn rm(session: &mut Session, kind: Kind, args: &RmArgs) -> Ended {
 }
 
 pub(super) fn write_and_show(
-    session: &mut Session,
+    context: &mut CommandContext,
     args: &WriteArgs,
     request: Write,
     attempted: impl FnOnce() -> String,
 ) -> Ended {
-    let written = session.write(args, request).map_err(|failure| failure.while_attempting(attempted))?;
-    show_written(session, written)
+    let written = context.write(args, request).map_err(|failure| failure.while_attempting(attempted))?;
+    show_written(context, written)
 }
 
-fn show_written(session: &mut Session, written: client::Written) -> Ended {
-    match session.out.json {
-        true => session.out.document(&json!({ "id": written.id, "version": written.revision }))?,
-        false => session.out.line(&written.id.to_string())?,
+fn show_written(context: &mut CommandContext, written: client::Written) -> Ended {
+    match context.out.json {
+        true => context.out.document(&json!({ "id": written.id, "version": written.revision }))?,
+        false => context.out.line(&written.id.to_string())?,
     };
     DONE
 }

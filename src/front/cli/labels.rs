@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::args::WriteArgs;
+use super::context::CommandContext;
 use super::output::{clean, warn};
-use super::session::Session;
 use crate::types::Kind;
 use crate::types::api::{Answer, QueryKind};
 
 /// The keys that `--label-rm` names as `K` or `K=V`. Warns of each that the object does not have.
 pub fn keys_to_remove(
-    session: &mut Session,
+    context: &mut CommandContext,
     kind: Kind,
     object: &str,
     flags: &[String],
@@ -21,7 +21,7 @@ pub fn keys_to_remove(
     }
     // A failed read is left for the write to report. The local read comes first, because it does not wait for a leader.
     let mut read =
-        |stale| match session.client.query(QueryKind::Inspect(kind, object.to_owned()), stale, session.timeout) {
+        |stale| match context.client.query(QueryKind::Inspect(kind, object.to_owned()), stale, context.timeout) {
             Ok(Answer::Object(object)) => Some(object.labels().clone()),
             _ => None,
         };
@@ -33,7 +33,7 @@ pub fn keys_to_remove(
     let warns = labels.is_some() && args.change_id.is_none();
     let labels = labels.unwrap_or_default();
     for flag in flags.iter().filter(|flag| warns && !labels.contains_key(key(flag, &labels))) {
-        warn(session.out.json, &clean(&format!("--label-rm {flag}: {kind} {object} has no such label")));
+        warn(context.out.json, &clean(&format!("--label-rm {flag}: {kind} {object} has no such label")));
     }
     flags.iter().map(|flag| key(flag, &labels).to_owned()).collect()
 }

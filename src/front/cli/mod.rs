@@ -39,6 +39,7 @@ mod bench;
 mod bundle;
 mod ca;
 mod commands;
+mod context;
 mod daemon;
 mod doctor;
 mod exit;
@@ -57,7 +58,6 @@ mod raft;
 mod recover;
 mod run;
 mod service;
-mod session;
 mod several;
 mod shim;
 mod snapshot;
@@ -70,12 +70,12 @@ mod wal;
 mod watch;
 
 use args::{Cli, Command};
+use context::CommandContext;
 pub use daemon::{Daemon, Options, Stopped};
 use exit::Ended;
 pub use exit::{Exit, Failure};
 use output::Output;
 use service::CommandError;
-use session::Session;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
@@ -161,36 +161,36 @@ fn dispatch(cli: Cli) -> Ended {
     if let Command::Unlock(args) = &cli.command {
         // Before a manager is asked: a person who types keeps no connection waiting.
         let key = unlock::key_to_unlock_with(args)?;
-        let mut session = Session::open(&cli.common, out)?;
-        let exit = unlock::unlock(&mut session, &key)?;
-        session.out.flush()?;
+        let mut context = CommandContext::open(&cli.common, out)?;
+        let exit = unlock::unlock(&mut context, &key)?;
+        context.out.flush()?;
         return Ok(exit);
     }
     let input = commands::input(&cli.command)?;
-    let mut session = Session::open(&cli.common, out)?;
-    let exit = ask(&mut session, &cli.command, input)?;
-    session.out.flush()?;
+    let mut context = CommandContext::open(&cli.common, out)?;
+    let exit = ask(&mut context, &cli.command, input)?;
+    context.out.flush()?;
     Ok(exit)
 }
 
 /// Commands that are questions to a manager; `input` is what the command read.
-fn ask(session: &mut Session, command: &Command, input: Vec<u8>) -> Ended {
+fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended {
     use crate::types::Kind;
     match command {
-        Command::Status => status::status(session),
-        Command::Members => nodes::members(session),
-        Command::Watch(args) => watch::watch(session, args),
-        Command::Node(command) => nodes::node(session, command),
-        Command::Task(command) => service::task(session, command),
-        Command::Config(command) => commands::data(session, Kind::Config, command, input),
-        Command::Secret(command) => commands::data(session, Kind::Secret, command, input),
-        Command::Extension(command) => commands::extension(session, command),
-        Command::Resource(command) => commands::resource(session, command, input),
-        Command::Cluster(command) => commands::cluster(session, command),
-        Command::Token(command) => tokens::token(session, command),
-        Command::UnlockKey(command) => unlock::key(session, command),
-        Command::Raft(command) => raft::raft(session, command),
-        Command::Leave(args) => raft::leave(session, args),
+        Command::Status => status::status(context),
+        Command::Members => nodes::members(context),
+        Command::Watch(args) => watch::watch(context, args),
+        Command::Node(command) => nodes::node(context, command),
+        Command::Task(command) => service::task(context, command),
+        Command::Config(command) => commands::data(context, Kind::Config, command, input),
+        Command::Secret(command) => commands::data(context, Kind::Secret, command, input),
+        Command::Extension(command) => commands::extension(context, command),
+        Command::Resource(command) => commands::resource(context, command, input),
+        Command::Cluster(command) => commands::cluster(context, command),
+        Command::Token(command) => tokens::token(context, command),
+        Command::UnlockKey(command) => unlock::key(context, command),
+        Command::Raft(command) => raft::raft(context, command),
+        Command::Leave(args) => raft::leave(context, args),
         Command::Run(_)
         | Command::Shim(_)
         | Command::Service(_)

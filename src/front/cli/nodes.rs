@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::args::{AvailabilityArg, LsArgs, NodeCommand, NodesArgs};
 use super::commands::{ids, inspect, list, pairs, write_and_show};
+use super::context::{CommandContext, unexpected};
 use super::exit::{DONE, Ended, Failure};
 use super::output::{clean, tell};
 use super::parse::{self, FilterTerm};
 use super::service::spec::values::choice;
 use super::service::{drain, node_ps};
-use super::session::{Session, unexpected};
 use super::{labels, objects, several};
 use crate::client::ClientError;
 use crate::control::even_managers;
@@ -22,8 +22,8 @@ use crate::types::object::Kind;
 use crate::types::{Code, MemberRole, Object, ObjectId, Role};
 
 /// `skep members`.
-pub fn members(session: &mut Session) -> Ended {
-    let members = member_reports(session)?;
+pub fn members(context: &mut CommandContext) -> Ended {
+    let members = member_reports(context)?;
     let rows: Vec<Value> = members.iter().map(member_row).collect();
     let columns = [
         ("NODE", "node_id"),
@@ -36,8 +36,8 @@ pub fn members(session: &mut Session) -> Ended {
         ("MATCH", "match"),
         ("RTT MS", "rtt_ms"),
     ];
-    session.out.rows(&columns, &rows)?;
-    show_tolerance(session, &members)?;
+    context.out.rows(&columns, &rows)?;
+    show_tolerance(context, &members)?;
     DONE
 }
 
@@ -57,14 +57,14 @@ fn member_row(member: &MemberReport) -> Value {
 }
 
 /// `skep node`.
-pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
+pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
     match command {
         NodeCommand::Ls { quiet, filter } => {
-            let objects = list_nodes(session, filter)?;
-            if *quiet && !session.out.json {
-                return ids(session, objects.iter().map(Object::id));
+            let objects = list_nodes(context, filter)?;
+            if *quiet && !context.out.json {
+                return ids(context, objects.iter().map(Object::id));
             }
-            let members = member_reports(session)?;
+            let members = member_reports(context)?;
             let rows: Vec<Value> = objects
                 .iter()
                 .map(|object| {
@@ -73,40 +73,40 @@ pub fn node(session: &mut Session, command: &NodeCommand) -> Ended {
                     row
                 })
                 .collect();
-            session.out.rows(objects::columns(Kind::Node), &rows)?;
-            show_tolerance(session, &members)?;
+            context.out.rows(objects::columns(Kind::Node), &rows)?;
+            show_tolerance(context, &members)?;
             DONE
         }
         NodeCommand::Inspect(names) => {
-            let names = names.objects.iter().map(|name| resolve_self(session, name)).collect::<Result<Vec<_>, _>>()?;
-            inspect(session, Kind::Node, &names)
+            let names = names.objects.iter().map(|name| resolve_self(context, name)).collect::<Result<Vec<_>, _>>()?;
+            inspect(context, Kind::Node, &names)
         }
-        NodeCommand::Ps { nodes, list } => node_ps(session, nodes, list).and(DONE),
+        NodeCommand::Ps { nodes, list } => node_ps(context, nodes, list).and(DONE),
         NodeCommand::Approve { objects, write } => {
-            several::write(session, &objects.objects, write, "approve node", |node| Write::ApproveNode { node })
+            several::write(context, &objects.objects, write, "approve node", |node| Write::ApproveNode { node })
         }
-        NodeCommand::Promote(args) => each_node(session, args, "promote", |node| role_of(node, Role::Manager)),
-        NodeCommand::Demote(args) => each_node(session, args, "demote", |node| role_of(node, Role::Worker)),
+        NodeCommand::Promote(args) => each_node(context, args, "promote", |node| role_of(node, Role::Manager)),
+        NodeCommand::Demote(args) => each_node(context, args, "demote", |node| role_of(node, Role::Worker)),
         NodeCommand::Rm { force, nodes } => {
-            each_node(session, nodes, "remove", |node| Write::RemoveNode { node, force: *force })
+            each_node(context, nodes, "remove", |node| Write::RemoveNode { node, force: *force })
         }
         NodeCommand::Update { object, availability, wait, label, label_rm, version, write } => {
             if *wait && *availability != Some(AvailabilityArg::Drain) {
                 return Err(Failure::usage("--wait needs --availability drain"));
             }
-            let node = resolve_self(session, &object.object)?;
+            let node = resolve_self(context, &object.object)?;
             let request = Write::UpdateNode {
                 node: node.clone(),
                 role: None,
                 availability: availability.map(Into::into),
                 set: pairs(label),
-                remove: labels::keys_to_remove(session, Kind::Node, &node, label_rm, write),
+                remove: labels::keys_to_remove(context, Kind::Node, &node, label_rm, write),
                 if_version: version.if_version,
             };
-            write_and_show(session, write, request, || format!("cannot update node {}", clean(&object.object)))?;
+            write_and_show(context, write, request, || format!("cannot update node {}", clean(&object.object)))?;
             if *wait {
-                session.out.flush()?;
-                drain::wait(session, &node)?;
+                context.out.flush()?;
+                drain::wait(context, &node)?;
             }
             DONE
         }
@@ -139,7 +139,7 @@ pub fn filter(text: &str) -> Result<NodeFilterTerm, String> {
 }
 
 /// Several values of one field mean any of them.
-fn list_nodes(session: &mut Session, terms: &[NodeFilterTerm]) -> Result<Vec<Object>, Failure> {
+fn list_nodes(context: &mut CommandContext, terms: &[NodeFilterTerm]) -> Result<Vec<Object>, Failure> {
     let (mut filter, mut fields) = (Vec::new(), BTreeMap::<&str, Vec<&str>>::new());
     for term in terms {
         match term {
@@ -147,7 +147,7 @@ fn list_nodes(session: &mut Session, terms: &[NodeFilterTerm]) -> Result<Vec<Obj
             NodeFilterTerm::Common(term) => filter.push(term.clone()),
         }
     }
-    let mut nodes = list(session, Kind::Node, &LsArgs { quiet: false, filter })?;
+    let mut nodes = list(context, Kind::Node, &LsArgs { quiet: false, filter })?;
     for (name, values) in fields {
         nodes.retain(|node| objects::row(node)[name].as_str().is_some_and(|found| values.contains(&found)));
     }
@@ -155,13 +155,13 @@ fn list_nodes(session: &mut Session, terms: &[NodeFilterTerm]) -> Result<Vec<Obj
 }
 
 /// Replaces `self` by the id of the node that answers, unless a node has that name.
-pub fn resolve_self(session: &mut Session, node: &str) -> Result<String, Failure> {
+pub fn resolve_self(context: &mut CommandContext, node: &str) -> Result<String, Failure> {
     if node == "self"
         && let Err(ClientError::Refused(status)) =
-            session.client.query(QueryKind::Inspect(Kind::Node, node.to_owned()), true, session.timeout)
+            context.client.query(QueryKind::Inspect(Kind::Node, node.to_owned()), true, context.timeout)
         && status.code == Code::NotFound
     {
-        let Answer::Status(status) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
+        let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
         return Ok(status.node_id.to_string());
     }
     Ok(node.to_owned())
@@ -179,23 +179,23 @@ fn role_of(node: String, role: Role) -> Write {
 }
 
 /// Asks the same of several nodes, one after the other, and waits for each if that is wanted.
-fn each_node(session: &mut Session, args: &NodesArgs, verb: &str, request: impl Fn(String) -> Write) -> Ended {
+fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request: impl Fn(String) -> Write) -> Ended {
     if args.write.change_id.is_some() && args.nodes.len() > 1 {
         return Err(Failure::usage("--change-id asks about one change; give the one node that it is about"));
     }
     let mut rows = Vec::new();
-    let before = managers(session, args);
+    let before = managers(context, args);
     let mut each = |node: &String| {
-        let target = resolve_self(session, node)?;
-        let written = session.write(&args.write, request(target))?;
+        let target = resolve_self(context, node)?;
+        let written = context.write(&args.write, request(target))?;
         // By id from here on: the name may go with the node, or be another's. Of a change that was made long ago, and is asked
         // about again, nobody knows it.
         let id = if written.id == ObjectId(0) { node.clone() } else { written.id.to_string() };
         rows.push(json!({ "id": id, "version": written.revision }));
-        if !session.out.json {
-            session.out.line(&id)?;
+        if !context.out.json {
+            context.out.line(&id)?;
         }
-        if args.wait { wait_for_role(session, &id) } else { Ok(()) }
+        if args.wait { wait_for_role(context, &id) } else { Ok(()) }
     };
     let done = args.nodes.iter().enumerate().try_for_each(|(place, node)| {
         each(node).map_err(|failure| {
@@ -203,16 +203,16 @@ fn each_node(session: &mut Session, args: &NodesArgs, verb: &str, request: impl 
                 .while_attempting(|| format!("cannot {verb} node {}", clean(node)))
         })
     });
-    if session.out.json && !rows.is_empty() {
+    if context.out.json && !rows.is_empty() {
         // What was done is said, also when the next of them failed.
         let said = if args.nodes.len() == 1 { rows.remove(0) } else { Value::Array(rows) };
-        session.out.document(&said)?;
+        context.out.document(&said)?;
     }
     if done.is_err() {
-        session.out.flush()?;
+        context.out.flush()?;
     }
     done?;
-    let after = managers(session, args).filter(|after| before != Some(*after));
+    let after = managers(context, args).filter(|after| before != Some(*after));
     if let Some(why) = after.and_then(even_managers) {
         tell(&format!("hint: {why}"));
     }
@@ -221,28 +221,28 @@ fn each_node(session: &mut Session, args: &NodesArgs, verb: &str, request: impl 
 
 /// How many managers there are, learners too: they are about to vote. `None` if nobody reads it, or if it cannot be told:
 /// nothing fails because of that. Without --wait others may be on their way, and to find them would take all nodes.
-fn managers(session: &mut Session, args: &NodesArgs) -> Option<usize> {
-    let is_told = args.wait && !session.out.json;
-    is_told.then(|| member_reports(session).ok()).flatten().map(|members| members.len())
+fn managers(context: &mut CommandContext, args: &NodesArgs) -> Option<usize> {
+    let is_told = args.wait && !context.out.json;
+    is_told.then(|| member_reports(context).ok()).flatten().map(|members| members.len())
 }
 
 /// Waits until a node is what was asked of it, or gone.
-fn wait_for_role(session: &mut Session, id: &str) -> Result<(), Failure> {
-    let deadline = monotonic() + session.timeout;
+fn wait_for_role(context: &mut CommandContext, id: &str) -> Result<(), Failure> {
+    let deadline = monotonic() + context.timeout;
     loop {
         let left = deadline.since(monotonic());
-        let answer = session.client.query(QueryKind::Inspect(Kind::Node, id.to_owned()), false, left.max(WAIT_PAUSE));
+        let answer = context.client.query(QueryKind::Inspect(Kind::Node, id.to_owned()), false, left.max(WAIT_PAUSE));
         let phase = match answer {
             Ok(Answer::Object(object)) => match &*object {
                 Object::Node(node) => {
-                    objects::phase(node, &member_reports(session).map_err(|failure| untold(id, failure))?)
+                    objects::phase(node, &member_reports(context).map_err(|failure| untold(id, failure))?)
                 }
                 _ => return Err(unexpected()),
             },
             Ok(_) => return Err(unexpected()),
             Err(ClientError::Refused(status)) if status.code == Code::NotFound => return Ok(()),
             // This manager was one of those that were to become workers, and it tells of no node any more.
-            Err(ClientError::Refused(_)) if is_worker(session, id) => return Ok(()),
+            Err(ClientError::Refused(_)) if is_worker(context, id) => return Ok(()),
             Err(error) => return Err(untold(id, error.into())),
         };
         if phase.is_empty() {
@@ -268,8 +268,8 @@ fn untold(id: &str, failure: Failure) -> Failure {
 }
 
 /// Whether the node that answers is this one, and a worker.
-fn is_worker(session: &mut Session, id: &str) -> bool {
-    match session.client.query(QueryKind::Status, true, session.timeout) {
+fn is_worker(context: &mut CommandContext, id: &str) -> bool {
+    match context.client.query(QueryKind::Status, true, context.timeout) {
         Ok(Answer::Status(status)) => status.role == RaftState::Worker && status.node_id.to_string() == id,
         _ => false,
     }
@@ -278,19 +278,19 @@ fn is_worker(session: &mut Session, id: &str) -> bool {
 /// Between two looks at something that converges.
 const WAIT_PAUSE: Duration = Duration::from_millis(100);
 
-pub fn member_reports(session: &mut Session) -> Result<Vec<MemberReport>, Failure> {
-    match session.query(QueryKind::Members)? {
+pub fn member_reports(context: &mut CommandContext) -> Result<Vec<MemberReport>, Failure> {
+    match context.query(QueryKind::Members)? {
         Answer::Members(members) => Ok(members),
         _ => Err(unexpected()),
     }
 }
 
 /// Below a table for people: how many managers may fail.
-fn show_tolerance(session: &mut Session, members: &[MemberReport]) -> Result<(), Failure> {
+fn show_tolerance(context: &mut CommandContext, members: &[MemberReport]) -> Result<(), Failure> {
     let voters = members.iter().filter(|member| member.role == MemberRole::Voter).count();
-    if !session.out.json && voters > 0 {
+    if !context.out.json && voters > 0 {
         let more = even_managers(voters).map(|why| format!("; {why}")).unwrap_or_default();
-        session.out.line(&format!("\n{}{more}", tolerance(voters)))?;
+        context.out.line(&format!("\n{}{more}", tolerance(voters)))?;
     }
     Ok(())
 }

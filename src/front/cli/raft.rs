@@ -6,66 +6,66 @@ use serde_json::{Value, json};
 
 use super::args::{LeaveArgs, RaftCommand};
 use super::bundle;
+use super::context::{CommandContext, unexpected};
 use super::exit::{DONE, Ended, Failure};
 use super::output::{seconds, table, tell, word};
-use super::session::{Session, unexpected};
 use crate::sys::time::monotonic;
 use crate::types::MemberRole;
 use crate::types::api::{Admin, Answer, Call, QueryKind, RaftReport};
 
 /// `skep raft`.
-pub fn raft(session: &mut Session, command: &RaftCommand) -> Ended {
+pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
     match command {
         RaftCommand::Status { events } => {
-            let Answer::Raft(report) = session.query(QueryKind::Raft)? else { return Err(unexpected()) };
+            let Answer::Raft(report) = context.query(QueryKind::Raft)? else { return Err(unexpected()) };
             let (mut document, mut text) = (json!(report), raft_text(&report));
             if *events {
-                let answer = session.client.call(Call::Diagnose, &(), session.timeout)?;
+                let answer = context.client.call(Call::Diagnose, &(), context.timeout)?;
                 let Answer::Diagnosis(diagnosis) = answer else { return Err(unexpected()) };
                 document["events"] = json!(diagnosis.events);
                 text.push_str(&format!("\n{}", bundle::events(&diagnosis.events)));
             }
-            match session.out.json {
-                true => session.out.document(&document)?,
-                false => session.out.text(&text)?,
+            match context.out.json {
+                true => context.out.document(&document)?,
+                false => context.out.text(&text)?,
             };
             DONE
         }
         RaftCommand::RotateKey => {
-            session.admin(&Admin::RotateDataKey).map_err(|error| {
+            context.admin(&Admin::RotateDataKey).map_err(|error| {
                 Failure::of_order(error, "it may have begun; to give the command again does no harm")
                     .while_attempting(|| "cannot replace the data key".to_owned())
             })?;
-            match session.out.json {
-                true => session.out.document(&json!({ "begun": true }))?,
-                false => session.out.line("begun: what is written from now on is sealed with a new key")?,
+            match context.out.json {
+                true => context.out.document(&json!({ "begun": true }))?,
+                false => context.out.line("begun: what is written from now on is sealed with a new key")?,
             };
             DONE
         }
         RaftCommand::Transfer { to } => {
             let request = Admin::Transfer { to: to.clone() };
-            let answer = session.admin(&request).map_err(|error| {
+            let answer = context.admin(&request).map_err(|error| {
                 Failure::of_order(error, "leadership may have moved: `skep status` shows who leads")
                     .while_attempting(|| "cannot hand leadership over".to_owned())
             })?;
             let Answer::Leader(leader) = answer else { return Err(unexpected()) };
-            match session.out.json {
-                true => session.out.document(&json!({ "leader": leader }))?,
-                false => session.out.line(&leader.to_string())?,
+            match context.out.json {
+                true => context.out.document(&json!({ "leader": leader }))?,
+                false => context.out.line(&leader.to_string())?,
             };
             DONE
         }
         RaftCommand::Snapshot => {
-            let answer = session.admin(&Admin::Snapshot).map_err(|error| {
+            let answer = context.admin(&Admin::Snapshot).map_err(|error| {
                 Failure::of_order(error, "it may have been written: `skep raft status` shows the newest snapshot")
                     .while_attempting(|| "cannot write a snapshot".to_owned())
             })?;
             let Answer::SnapshotWritten { position, bytes } = answer else { return Err(unexpected()) };
-            match session.out.json {
+            match context.out.json {
                 true => {
-                    session.out.document(&json!({ "index": position.index, "term": position.term, "bytes": bytes }))?
+                    context.out.document(&json!({ "index": position.index, "term": position.term, "bytes": bytes }))?
                 }
-                false => session
+                false => context
                     .out
                     .line(&format!("snapshot at index {}, term {}: {bytes} bytes", position.index, position.term))?,
             };
@@ -123,30 +123,30 @@ fn raft_text(report: &RaftReport) -> String {
 
 /// Whoever moves the directory away next must find that nobody writes to it any more. The node removes its socket last; only why it
 /// ended is written after it.
-fn wait_until_ended(session: &Session) {
-    let until = monotonic() + session.timeout;
-    while session.socket.exists() && monotonic() < until {
+fn wait_until_ended(context: &CommandContext) {
+    let until = monotonic() + context.timeout;
+    while context.socket.exists() && monotonic() < until {
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 /// `skep leave`.
-pub fn leave(session: &mut Session, args: &LeaveArgs) -> Ended {
-    let node = session.client.hello().node_id;
+pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
+    let node = context.client.hello().node_id;
     let attempted = || format!("cannot take node {node} out of the swarm");
-    match session.admin(&Admin::Leave { force: args.force }) {
-        Ok(Answer::Done) => wait_until_ended(session),
+    match context.admin(&Admin::Leave { force: args.force }) {
+        Ok(Answer::Done) => wait_until_ended(context),
         Ok(_) => return Err(unexpected()),
         Err(error) => {
             let hint = "it may have left: see `skep members` on another manager";
             return Err(Failure::of_order(error, hint).while_attempting(attempted));
         }
     }
-    match session.out.json {
-        true => session.out.document(&json!({ "node_id": node }))?,
-        false => session.out.line(&format!("node {node} left the swarm"))?,
+    match context.out.json {
+        true => context.out.document(&json!({ "node_id": node }))?,
+        false => context.out.line(&format!("node {node} left the swarm"))?,
     };
-    if args.force && !session.out.json {
+    if args.force && !context.out.json {
         tell("hint: if it still stands in `skep members` on another manager, it counts towards the majority there");
     }
     DONE

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::address;
 use super::args::{Common, RecoverArgs};
+use super::context::data_dir;
 use super::exit::{Ended, Exit};
 use super::output::{Output, clean};
 use super::question;
 use super::run::STOPPED_FILE;
-use super::session::data_dir;
 use super::unlock;
 use crate::node::recover::{Basis, Found, Recovered, Recovery};
 use crate::types::MemberRole;

@@ -11,11 +11,11 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
 use super::args::{Common, RunArgs};
+use super::context::data_dir;
 use super::daemon::{Daemon, Options, Stopped};
 use super::exit::{Ended, Exit, Failure};
 use super::notify::Notify;
 use super::output::{clean, warn};
-use super::session::data_dir;
 use super::text::TextFile;
 use super::{address, advertise, logger, unlock};
 use crate::pki::JoinToken;
@@ -335,7 +335,7 @@ fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensitive
 
 fn read_token(path: &Path) -> Result<String, Failure> {
     // A token has 85 characters; a file that is much longer is another file.
-    let data = Sensitive(super::session::read_data(path, 4096)?);
+    let data = Sensitive(super::context::read_data(path, 4096)?);
     TextFile::decode(String::new(), &data.0).map(|file| file.value().as_str().to_owned()).map_err(|_| {
         Failure::usage(format!("{} holds no join token", path.display()))
             .with_hint("print one with `skep token show` on a manager")

@@ -3,29 +3,29 @@
 use serde_json::{Value, json};
 
 use super::args::WriteArgs;
+use super::context::CommandContext;
 use super::exit::{DONE, Ended, Failure};
 use super::output::{clean, tree};
-use super::session::Session;
 use crate::types::api::Write;
 
 /// Prints the document that `read` returns for each name. Prints nothing if one of them fails.
 pub fn show(
-    session: &mut Session,
+    context: &mut CommandContext,
     names: &[String],
-    read: impl Fn(&mut Session, &str) -> Result<Value, Failure>,
+    read: impl Fn(&mut CommandContext, &str) -> Result<Value, Failure>,
 ) -> Ended {
-    let documents = names.iter().map(|name| read(session, name)).collect::<Result<Vec<_>, _>>()?;
-    match session.out.json {
-        true => session.out.document(&one_or_array(documents, names))?,
-        false => session.out.text(&documents.iter().map(tree).collect::<Vec<_>>().join("\n"))?,
+    let documents = names.iter().map(|name| read(context, name)).collect::<Result<Vec<_>, _>>()?;
+    match context.out.json {
+        true => context.out.document(&one_or_array(documents, names))?,
+        false => context.out.text(&documents.iter().map(tree).collect::<Vec<_>>().join("\n"))?,
     };
-    session.out.flush()?;
+    context.out.flush()?;
     DONE
 }
 
 /// Sends `request` for each name in turn and prints the ids. Stops at the first failure. `action` is like `remove secret`.
 pub fn write(
-    session: &mut Session,
+    context: &mut CommandContext,
     names: &[String],
     args: &WriteArgs,
     action: &str,
@@ -36,16 +36,16 @@ pub fn write(
     }
     let mut rows = Vec::new();
     let done = names.iter().enumerate().try_for_each(|(place, name)| {
-        let written = session.write(args, request(name.clone())).map_err(|failure| {
+        let written = context.write(args, request(name.clone())).map_err(|failure| {
             at_name(failure, names, place).while_attempting(|| format!("cannot {action} {}", clean(name)))
         })?;
         rows.push(json!({ "id": written.id, "version": written.revision }));
-        if session.out.json { Ok(()) } else { session.out.line(&written.id.to_string()).map(drop) }
+        if context.out.json { Ok(()) } else { context.out.line(&written.id.to_string()).map(drop) }
     });
-    if session.out.json && !rows.is_empty() {
-        session.out.document(&one_or_array(rows, names))?;
+    if context.out.json && !rows.is_empty() {
+        context.out.document(&one_or_array(rows, names))?;
     }
-    session.out.flush()?;
+    context.out.flush()?;
     done.and(DONE)
 }
 

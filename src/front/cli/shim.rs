@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use clap::Args;
 
 use super::args::{Common, RunArgs};
+use super::context::data_dir;
 use super::exit::{Ended, Exit, Failure};
-use super::session::data_dir;
 use super::{daemon, logger, run};
 use crate::node;
 use crate::shim::{self, ProcessExecutor, ServeOptions};

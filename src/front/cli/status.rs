@@ -2,20 +2,20 @@
 
 use serde_json::{Value, json};
 
+use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit};
 use super::output::{clean, micros, seconds, table, word};
-use super::session::{Session, unexpected};
 use crate::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
 
 /// `skep status`.
-pub fn status(session: &mut Session) -> Ended {
-    let Answer::Status(report) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
-    if session.out.json {
+pub fn status(context: &mut CommandContext) -> Ended {
+    let Answer::Status(report) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
+    if context.out.json {
         let mut document = json!(report);
         document["tolerates_now"] = json!(tolerates_now(report.voters, report.reachable));
-        session.out.document(&document)?;
+        context.out.document(&document)?;
     } else {
-        session.out.text(&status_text(&report))?;
+        context.out.text(&status_text(&report))?;
     }
     Ok(status_exit(&report.state))
 }

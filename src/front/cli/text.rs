@@ -6,8 +6,8 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
+use super::context::read_data;
 use super::exit::Failure;
-use super::session::read_data;
 use crate::types::Code;
 
 /// The contents of a text file.

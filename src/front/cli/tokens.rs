@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::args::TokenCommand;
 use super::commands::{ids, inspect, list, milliseconds, pairs};
+use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
-use super::session::{Session, unexpected};
 use super::{objects, several};
 use crate::pki::JoinToken;
 use crate::sys::entropy::OsEntropy;
@@ -18,10 +18,10 @@ use crate::types::object::{Kind, Sensitive};
 use crate::types::{Code, Object, ObjectId, Role, Timestamp};
 
 /// Carries the command out.
-pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
+pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
     match command {
         TokenCommand::Show { role } => {
-            show(session, role.map(Role::from))?;
+            show(context, role.map(Role::from))?;
         }
         TokenCommand::Rotate { role, write: args } => {
             let role = role.map(Role::from);
@@ -38,7 +38,7 @@ pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
                     None => format!("cannot rotate the {} token", role.name()),
                 };
                 let written =
-                    make(session).and_then(|token| session.write(args, Write::RotateToken { role: *role, token }));
+                    make(context).and_then(|token| context.write(args, Write::RotateToken { role: *role, token }));
                 written.map_err(|failure| {
                     let alone = format!("`skep token rotate --role {}`", role.name());
                     let mut failure = failure.while_attempting(attempted).of_part(&alone);
@@ -49,18 +49,18 @@ pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
                 })?;
             }
             // What the swarm has now: another may have rotated at the same time, or an earlier attempt made it.
-            show(session, role).map_err(|failure| {
+            show(context, role).map_err(|failure| {
                 let done = "what was to be replaced is replaced, but cannot show the new tokens";
                 failure.while_attempting(|| done.to_owned()).with_hint("print them later: `skep token show`")
             })?;
         }
         TokenCommand::Create { role, label, ttl, uses, write: args } => {
             let role = Role::from(*role);
-            let token = make(session)?;
+            let token = make(context)?;
             let text = text(&token)?;
             let write =
                 Write::CreateToken { role, labels: pairs(label), ttl_ms: ttl.map(milliseconds), uses: *uses, token };
-            let written = session
+            let written = context
                 .write(args, write)
                 .map_err(|failure| failure.while_attempting(|| format!("cannot create a {} token", role.name())))?;
             if text.parse().map(|token: JoinToken| token.object_id()) != Ok(written.id) {
@@ -81,17 +81,17 @@ pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
                 };
                 return Err(Failure::refused(Code::FailedPrecondition, message).with_hint(hint));
             }
-            match session.out.json {
-                true => session
+            match context.out.json {
+                true => context
                     .out
                     .document(&json!({ "id": written.id, "role": role, "token": text, "version": written.revision }))?,
-                false => session.out.line(&text)?,
+                false => context.out.line(&text)?,
             };
         }
         TokenCommand::Ls(args) => {
-            let objects = list(session, Kind::Token, args)?;
-            if args.quiet && !session.out.json {
-                return ids(session, objects.iter().map(Object::id));
+            let objects = list(context, Kind::Token, args)?;
+            if args.quiet && !context.out.json {
+                return ids(context, objects.iter().map(Object::id));
             }
             let now = Timestamp(wall_ms());
             let rows: Vec<Value> = objects
@@ -102,11 +102,11 @@ pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
                     row
                 })
                 .collect();
-            session.out.rows(objects::columns(Kind::Token), &rows)?;
+            context.out.rows(objects::columns(Kind::Token), &rows)?;
         }
-        TokenCommand::Inspect(names) => return inspect(session, Kind::Token, &names.objects),
+        TokenCommand::Inspect(names) => return inspect(context, Kind::Token, &names.objects),
         TokenCommand::Rm { objects, write } => {
-            return several::write(session, &objects.objects, write, "remove token", |token| Write::RemoveToken {
+            return several::write(context, &objects.objects, write, "remove token", |token| Write::RemoveToken {
                 token,
             });
         }
@@ -117,9 +117,9 @@ pub fn token(session: &mut Session, command: &TokenCommand) -> Ended {
 const BOTH: [Role; 2] = [Role::Manager, Role::Worker];
 
 /// A new token for the swarm's root.
-fn make(session: &mut Session) -> Result<Sensitive, Failure> {
-    let id = session.client.hello().cluster_id.to_string();
-    let Answer::Object(object) = session.query(QueryKind::Inspect(Kind::Cluster, id))? else {
+fn make(context: &mut CommandContext) -> Result<Sensitive, Failure> {
+    let id = context.client.hello().cluster_id.to_string();
+    let Answer::Object(object) = context.query(QueryKind::Inspect(Kind::Cluster, id))? else {
         return Err(unexpected());
     };
     let Object::Cluster(cluster) = *object else { return Err(unexpected()) };
@@ -132,17 +132,17 @@ fn text(token: &Sensitive) -> Result<String, Failure> {
 }
 
 /// Prints the token for a role, or both.
-fn show(session: &mut Session, role: Option<Role>) -> Result<(), Failure> {
-    let mut ask = |role: Role| match session.query(QueryKind::Token(role))? {
+fn show(context: &mut CommandContext, role: Option<Role>) -> Result<(), Failure> {
+    let mut ask = |role: Role| match context.query(QueryKind::Token(role))? {
         Answer::Token(token) => text(&token),
         _ => Err(unexpected()),
     };
     match role {
         Some(role) => {
             let token = ask(role)?;
-            match session.out.json {
-                true => session.out.document(&json!({ "role": role, "token": token }))?,
-                false => session.out.line(&token)?,
+            match context.out.json {
+                true => context.out.document(&json!({ "role": role, "token": token }))?,
+                false => context.out.line(&token)?,
             };
         }
         None => {
@@ -150,7 +150,7 @@ fn show(session: &mut Session, role: Option<Role>) -> Result<(), Failure> {
                 .into_iter()
                 .map(|role| Ok(json!({ "role": role, "token": ask(role)? })))
                 .collect::<Result<Vec<_>, Failure>>()?;
-            session.out.rows(&[("ROLE", "role"), ("TOKEN", "token")], &rows)?;
+            context.out.rows(&[("ROLE", "role"), ("TOKEN", "token")], &rows)?;
         }
     }
     Ok(())

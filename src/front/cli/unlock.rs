@@ -10,9 +10,9 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::args::{UnlockArgs, UnlockKeyCommand, WriteArgs};
+use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
 use super::output::tell_first;
-use super::session::{Session, unexpected};
 use super::text::TextFile;
 use crate::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
 use crate::sys::entropy::OsEntropy;
@@ -147,17 +147,17 @@ fn parse(text: &[u8], shown: &str) -> Result<UnlockKey, Failure> {
 }
 
 /// `skep unlock`: `key` was read before the manager was asked anything.
-pub fn unlock(session: &mut Session, key: &UnlockKey) -> Ended {
+pub fn unlock(context: &mut CommandContext, key: &UnlockKey) -> Ended {
     let request = UnlockRequest { key: Sensitive(key.expose().to_vec()) };
     let attempted = || "cannot unlock this manager".to_owned();
-    match session.client.call(Call::Unlock, &request, session.timeout) {
+    match context.client.call(Call::Unlock, &request, context.timeout) {
         Ok(Answer::Done) => {}
         Ok(_) => return Err(unexpected()),
         Err(error) => return Err(Failure::from(error).while_attempting(attempted)),
     }
-    match session.out.json {
-        true => session.out.document(&json!({ "unlocked": true }))?,
-        false => session.out.line("unlocked: the manager starts; `skep status` shows how far it is")?,
+    match context.out.json {
+        true => context.out.document(&json!({ "unlocked": true }))?,
+        false => context.out.line("unlocked: the manager starts; `skep status` shows how far it is")?,
     };
     Ok(Exit::Done)
 }
@@ -179,29 +179,29 @@ pub fn generate() -> Sensitive {
 }
 
 /// `skep unlock-key`.
-pub fn key(session: &mut Session, command: &UnlockKeyCommand) -> Ended {
+pub fn key(context: &mut CommandContext, command: &UnlockKeyCommand) -> Ended {
     match command {
-        UnlockKeyCommand::Show => show(session),
-        UnlockKeyCommand::Rotate { write } => rotate(session, write),
+        UnlockKeyCommand::Show => show(context),
+        UnlockKeyCommand::Rotate { write } => rotate(context, write),
     }
 }
 
-fn rotate(session: &mut Session, args: &WriteArgs) -> Ended {
+fn rotate(context: &mut CommandContext, args: &WriteArgs) -> Ended {
     let attempted = || "cannot replace the unlock key".to_owned();
     // Before the change: after it nobody can show the key, even if the answer is lost. A command that is given again has said
     // so the first time, and the key may be the new one by now.
     if args.change_id.is_none()
-        && let Some(text) = parting(session).map_err(|failure| failure.while_attempting(attempted))?
+        && let Some(text) = parting(context).map_err(|failure| failure.while_attempting(attempted))?
     {
-        tell_first(session.out.json, &text);
+        tell_first(context.out.json, &text);
     }
     let key = generate();
-    session
+    context
         .write(args, Write::RotateUnlockKey { key: key.clone() })
         .map_err(|failure| in_doubt(failure, args, &key, ""))
         .map_err(|failure| failure.while_attempting(attempted))?;
     // Not the key that was sent: a command that was given again has made another, and the first one counts.
-    show(session).map_err(|failure| perhaps(failure, args, &key, ""))
+    show(context).map_err(|failure| perhaps(failure, args, &key, ""))
 }
 
 /// [`perhaps`], when nobody knows whether the change was made.
@@ -219,25 +219,25 @@ pub fn perhaps(failure: Failure, args: &WriteArgs, key: &Sensitive, unless: &str
 }
 
 /// Prints the unlock key that is in force.
-pub fn show(session: &mut Session) -> Ended {
-    let (key, version) = current(session, session.stale)
+pub fn show(context: &mut CommandContext) -> Ended {
+    let (key, version) = current(context, context.stale)
         .map_err(|failure| failure.while_attempting(|| "cannot show the unlock key".to_owned()))?;
     let Some(key) = key else {
         return Err(Failure::refused(Code::FailedPrecondition, "managers do not lock: there is no unlock key")
             .with_hint("`skep cluster update --autolock` makes them lock"));
     };
     let text = key.to_text();
-    match session.out.json {
-        true => session.out.document(&json!({ "unlock_key": text.as_str(), "version": version }))?,
-        false => session.out.line(&text)?,
+    match context.out.json {
+        true => context.out.document(&json!({ "unlock_key": text.as_str(), "version": version }))?,
+        false => context.out.line(&text)?,
     };
     Ok(Exit::Done)
 }
 
 /// What to say before managers stop to lock, or lock with another key, if they do lock: one that is down keeps its keys sealed
 /// until it has started again.
-pub fn parting(session: &mut Session) -> Result<Option<String>, Failure> {
-    let (key, _) = current(session, false)?;
+pub fn parting(context: &mut CommandContext) -> Result<Option<String>, Failure> {
+    let (key, _) = current(context, false)?;
     Ok(key.map(|key| {
         format!(
             "the unlock key until now is {}; no manager can show it after this change, and it opens those that are down \
@@ -247,8 +247,8 @@ pub fn parting(session: &mut Session) -> Result<Option<String>, Failure> {
     }))
 }
 
-fn current(session: &mut Session, stale: bool) -> Result<(Option<UnlockKey>, Revision), Failure> {
-    let answer = session.client.query(QueryKind::UnlockKey, stale, session.timeout)?;
+fn current(context: &mut CommandContext, stale: bool) -> Result<(Option<UnlockKey>, Revision), Failure> {
+    let answer = context.client.query(QueryKind::UnlockKey, stale, context.timeout)?;
     let Answer::UnlockKey { key, version } = answer else { return Err(unexpected()) };
     let key = key.map(|key| UnlockKey::from_bytes(&key.0).ok_or_else(unexpected)).transpose()?;
     Ok((key, version))
@@ -293,11 +293,11 @@ mod tests {
         let line = ["skep", "cluster", "update", "--autolock", "--timeout", "30s", "--socket", &socket];
         let cli = Cli::try_parse_from(line).unwrap();
         let Command::Cluster(lock) = &cli.command else { panic!("{cli:?}") };
-        let mut session = Session::open(&cli.common, Output::new(Box::new(io::sink()), false)).unwrap();
-        assert_eq!(parting(&mut session).unwrap(), None);
-        commands::cluster(&mut session, lock).unwrap();
-        let key = current(&mut session, false).unwrap().0.unwrap();
-        let said = parting(&mut session).unwrap().unwrap();
+        let mut context = CommandContext::open(&cli.common, Output::new(Box::new(io::sink()), false)).unwrap();
+        assert_eq!(parting(&mut context).unwrap(), None);
+        commands::cluster(&mut context, lock).unwrap();
+        let key = current(&mut context, false).unwrap().0.unwrap();
+        let said = parting(&mut context).unwrap().unwrap();
         assert!(said.contains(key.to_text().as_str()) && said.contains("until all have started again"), "{said}");
         node.stop(std::time::Duration::from_secs(5));
     }

@@ -6,37 +6,37 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 
 use super::args::WatchArgs;
+use super::context::{CommandContext, unexpected};
 use super::exit::{DONE, Ended, Failure};
 use super::objects;
 use super::output::{Written, clean};
 use super::service::rows;
-use super::session::{Session, unexpected};
 use crate::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
 use crate::types::{Code, Object, Revision};
 
 /// `skep watch`.
-pub fn watch(session: &mut Session, args: &WatchArgs) -> Ended {
+pub fn watch(context: &mut CommandContext, args: &WatchArgs) -> Ended {
     if let Some(from) = args.from {
-        check_reached(session, from)?;
+        check_reached(context, from)?;
     }
     let request = WatchRequest {
-        from: args.from.map(|revision| (session.client.hello().lineage, revision)),
+        from: args.from.map(|revision| (context.client.hello().lineage, revision)),
         skip_snapshot: true,
         kinds: args.kind.clone(),
         filter: Filter::default(),
-        include_old: session.out.json,
+        include_old: context.out.json,
     };
-    let watch = session.client.watch(request, session.timeout)?;
+    let watch = context.client.watch(request, context.timeout)?;
     for item in watch {
         let item = item?;
         // A mark shows nothing, and so would never learn that the terminal or the pipe is gone.
         if matches!(item, WatchItem::Mark { .. }) && !is_read(&std::io::stdout()) {
             return DONE;
         }
-        if let Written::Closed = show_watch_item(session, item)? {
+        if let Written::Closed = show_watch_item(context, item)? {
             return DONE;
         }
-        if let Written::Closed = session.out.flush()? {
+        if let Written::Closed = context.out.flush()? {
             return DONE;
         }
     }
@@ -53,12 +53,12 @@ pub(super) fn is_read(out: &impl AsFd) -> bool {
 
 /// A watch that begins ahead of its manager waits until that gets there. From a revision that nobody has reached it would wait
 /// without a word, and pass over what comes before.
-fn check_reached(session: &mut Session, from: Revision) -> Result<(), Failure> {
+fn check_reached(context: &mut CommandContext, from: Revision) -> Result<(), Failure> {
     // Without a majority nobody knows how far the swarm is.
-    if session.stale || from <= session.client.hello().revision || session.query(QueryKind::RootCa).is_err() {
+    if context.stale || from <= context.client.hello().revision || context.query(QueryKind::RootCa).is_err() {
         return Ok(());
     }
-    let Answer::Status(status) = session.query(QueryKind::Status)? else { return Err(unexpected()) };
+    let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
     if from <= status.revision {
         return Ok(());
     }
@@ -76,14 +76,14 @@ fn describe(object: &Object) -> String {
     }
 }
 
-fn show_watch_item(session: &mut Session, item: WatchItem) -> Result<Written, Failure> {
+fn show_watch_item(context: &mut CommandContext, item: WatchItem) -> Result<Written, Failure> {
     match item {
         WatchItem::Snapshot { .. } => Ok(Written::Yes),
-        WatchItem::Begin { revision, .. } | WatchItem::Mark { revision } => match session.out.json {
-            true => session.out.record(&json!({ "revision": revision, "mark": true })),
+        WatchItem::Begin { revision, .. } | WatchItem::Mark { revision } => match context.out.json {
+            true => context.out.record(&json!({ "revision": revision, "mark": true })),
             false => Ok(Written::Yes),
         },
-        WatchItem::Change { revision, events } if session.out.json => {
+        WatchItem::Change { revision, events } if context.out.json => {
             let events: Vec<Value> = events
                 .iter()
                 .map(|event| {
@@ -98,7 +98,7 @@ fn show_watch_item(session: &mut Session, item: WatchItem) -> Result<Written, Fa
                     shown
                 })
                 .collect();
-            session.out.record(&json!({ "revision": revision, "events": events }))
+            context.out.record(&json!({ "revision": revision, "events": events }))
         }
         WatchItem::Change { revision, events } => {
             for event in &events {
@@ -108,7 +108,7 @@ fn show_watch_item(session: &mut Session, item: WatchItem) -> Result<Written, Fa
                     Action::Remove => "remove",
                 };
                 let (kind, id, name) = (event.object.kind(), event.object.id(), clean(&describe(&event.object)));
-                if let Written::Closed = session.out.line(&format!("{revision} {action} {kind} {id} {name}"))? {
+                if let Written::Closed = context.out.line(&format!("{revision} {action} {kind} {id} {name}"))? {
                     return Ok(Written::Closed);
                 }
             }

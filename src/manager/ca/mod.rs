@@ -66,14 +66,14 @@ use crate::types::object::{
 };
 use crate::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
 
-mod gate;
+mod gc;
 mod issue;
-mod janitor;
+mod rate_limiter;
 pub mod rotation;
 
-pub use gate::Gate;
+pub use gc::{Janitor, Skew};
 pub use issue::{Clock, Decision, Permit, Wish, in_words, issue, may_come_back, subject};
-pub use janitor::{Janitor, Skew};
+pub use rate_limiter::Gate;
 
 /// What the first manager begins with.
 #[derive(Clone, Debug)]

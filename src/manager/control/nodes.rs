@@ -10,7 +10,7 @@ use crate::types::error::{Code, Status};
 use crate::types::object::{Availability, MembershipState, Node, NodeState};
 use crate::types::{Expect, Kind, Member, MemberRole, NodeId, Object, Operation, Role};
 
-use super::write::No;
+use super::write::Reject;
 use super::{refusal, validate};
 
 /// What a person asks of a node; `None` leaves it.
@@ -26,17 +26,19 @@ pub(super) fn update(
     stored: &Stored,
     wanted: &Wanted<'_>,
     reachable: &[NodeId],
-) -> Result<Vec<Operation>, No> {
+) -> Result<Vec<Operation>, Reject> {
     let Wanted { role, availability, set, remove } = *wanted;
     if role.is_none() && availability.is_none() && set.is_empty() && remove.is_empty() {
         let status = Status::new(Code::InvalidArgument, "nothing is named, so nothing would change");
-        return Err(No::Never(status.with_hint("`skep node update --help` lists what can be changed")));
+        return Err(Reject::Invalid(status.with_hint("`skep node update --help` lists what can be changed")));
     }
     let mut node = of(stored)?.clone();
     let name = refusal::name(state, Kind::Node, node.id.into());
     if node.spec.membership == MembershipState::Leaving {
         let status = Status::new(Code::FailedPrecondition, format!("node {name} is being removed"));
-        return Err(No::Now(status.with_hint(format!("`skep node inspect {name}` shows how far that is"))));
+        return Err(Reject::Precondition(
+            status.with_hint(format!("`skep node inspect {name}` shows how far that is")),
+        ));
     }
     let mut operations = Vec::new();
     if role == Some(Role::Worker) && node.spec.desired_role == Role::Manager {
@@ -45,19 +47,26 @@ pub(super) fn update(
     let is_outdated = node.description.feature_level().is_some_and(|level| level < state.feature_level());
     if role == Some(Role::Manager) && node.spec.desired_role == Role::Worker && is_outdated {
         let message = format!("node {name} runs an older skep, which cannot read this swarm's log");
-        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint("upgrade it, then promote it")));
+        return Err(Reject::Precondition(
+            Status::new(Code::FailedPrecondition, message).with_hint("upgrade it, then promote it"),
+        ));
     }
     node.spec.desired_role = role.unwrap_or(node.spec.desired_role);
     node.spec.availability = availability.unwrap_or(node.spec.availability);
     let labels = &mut node.spec.annotations.labels;
     remove.iter().for_each(|key| drop(labels.remove(key)));
     labels.extend(set.iter().map(|(key, value)| (key.clone(), value.clone())));
-    validate::attributes([&*labels]).map_err(No::Now)?;
+    validate::attributes([&*labels]).map_err(Reject::Precondition)?;
     operations.push(Operation::Update(Object::Node(Box::new(node))));
     Ok(operations)
 }
 
-pub(super) fn remove(state: &State, stored: &Stored, force: bool, reachable: &[NodeId]) -> Result<Vec<Operation>, No> {
+pub(super) fn remove(
+    state: &State,
+    stored: &Stored,
+    force: bool,
+    reachable: &[NodeId],
+) -> Result<Vec<Operation>, Reject> {
     let node = of(stored)?;
     let name = refusal::name(state, Kind::Node, node.id.into());
     let is_member = state.member_of(node.id).is_some();
@@ -68,12 +77,12 @@ pub(super) fn remove(state: &State, stored: &Stored, force: bool, reachable: &[N
         );
         let hint =
             format!("`skep node demote {name}`, or `skep node rm --force {name}` does both, also when it is down");
-        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
+        return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     if !force && node.status.state == NodeState::Ready {
         let message = format!("node {name} is not down and can't be removed");
         let hint = format!("stop it first, or remove it as it is: `skep node rm --force {name}`");
-        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
+        return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     if !is_member {
         // Of this version: what is revoked is the certificate that this object knows of.
@@ -96,7 +105,7 @@ pub(super) fn remove(state: &State, stored: &Stored, force: bool, reachable: &[N
 
 /// Whether the swarm can do without a manager, and what must still be so when the change is applied: that somebody who
 /// stays was not asked to go meanwhile.
-fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> Result<Option<Operation>, No> {
+fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> Result<Option<Operation>, Reject> {
     let Some(Member { role: MemberRole::Voter, .. }) = state.member_of(node.id) else { return Ok(None) };
     let others = || state.members().values().filter(|m| m.role == MemberRole::Voter && m.node_id != node.id);
     let stays = |member: &Member| {
@@ -110,7 +119,7 @@ fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> R
         let message = format!("attempting to {attempted} the last manager of the swarm");
         let hint =
             "promote another node first: `skep node promote NODE`, and wait until `skep members` shows it as a voter";
-        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
+        return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     };
     let (left, up) = (others().count(), others().filter(|member| reachable.contains(&member.node_id)).count());
     let needed = left / 2 + 1;
@@ -120,15 +129,15 @@ fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> R
              can be reached, and {needed} are needed)"
         );
         let hint = "start the managers that are down first, or remove one of those instead: `skep members` shows which";
-        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
+        return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     let expect = Expect::Version(meta.version);
     Ok(Some(Operation::Require { kind: Kind::Node, id: witness.into(), expect }))
 }
 
-fn of(stored: &Stored) -> Result<&Node, No> {
+fn of(stored: &Stored) -> Result<&Node, Reject> {
     match &stored.object {
         Object::Node(node) => Ok(node),
-        _ => Err(No::Never(Status::new(Code::Internal, "a node was looked up, and something else was found"))),
+        _ => Err(Reject::Invalid(Status::new(Code::Internal, "a node was looked up, and something else was found"))),
     }
 }

@@ -20,7 +20,7 @@ use crate::types::object::{
 };
 use crate::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timestamp};
 
-use super::write::{No, resolve};
+use super::write::{Reject, resolve};
 use super::{Context, refusal, report};
 
 /// The cluster object with the rotation in it that this asks for.
@@ -31,26 +31,29 @@ pub(super) fn rotate(
     resume: bool,
     change: ChangeId,
     now_ms: u64,
-) -> Result<Cluster, No> {
+) -> Result<Cluster, Reject> {
     let successor = successor(root)?;
-    let mut cluster = state.cluster().ok_or_else(|| No::Now(not_yet()))?.clone();
+    let mut cluster = state.cluster().ok_or_else(|| Reject::Precondition(not_yet()))?.clone();
     let skip = nodes(state, skip)?;
     if resume {
         // The last one may have ended a moment ago, perhaps because the very node came back: another one would cut it off.
         let message = "the root certificate is not being replaced, so no node is waited for";
         let hint = "see `skep ca show`; `skep ca rotate` begins, and once it is under way `--skip` leaves a node out";
-        let none = || No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint));
+        let none = || Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint));
         let rotation = cluster.root_ca.rotation.as_mut().ok_or_else(none)?;
         rotation.skip.extend(skip);
         check_majority(state, &rotation.skip)?;
         return Ok(cluster);
     }
-    let current = pki::root_facts(&cluster.root_ca.certificate).map_err(|error| No::Now(broken(&error)))?;
+    let current =
+        pki::root_facts(&cluster.root_ca.certificate).map_err(|error| Reject::Precondition(broken(&error)))?;
     if current.iter().any(|current| current.pem == successor.facts.pem) {
         // The present root: a rotation ends where it began, and a key that was lost is there again.
         if !skip.is_empty() {
             let message = "the present root certificate needs no rotation, so there is nobody to skip";
-            return Err(No::Now(Status::new(Code::InvalidArgument, message).with_hint("leave out --skip")));
+            return Err(Reject::Precondition(
+                Status::new(Code::InvalidArgument, message).with_hint("leave out --skip"),
+            ));
         }
         cluster.root_ca.rotation = None;
         cluster.root_ca.key = successor.key;
@@ -58,7 +61,7 @@ pub(super) fn rotate(
     }
     successor.check_lifetime(now_ms)?;
     if current.iter().any(|current| current.issuer == successor.facts.issuer) {
-        return Err(No::Now(identical_key("the present root certificate")));
+        return Err(Reject::Precondition(identical_key("the present root certificate")));
     }
     if let Some(rotation) = &mut cluster.root_ca.rotation {
         if rotation.certificate == successor.facts.pem {
@@ -68,7 +71,7 @@ pub(super) fn rotate(
             return Ok(cluster);
         }
         if rotation.issuer == successor.facts.issuer {
-            return Err(No::Now(identical_key("the target of the rotation under way")));
+            return Err(Reject::Precondition(identical_key("the target of the rotation under way")));
         }
     }
     check_majority(state, &skip)?;
@@ -156,10 +159,10 @@ impl Successor {
 }
 
 /// The new root signed by the present one, after a rehearsal: certificates that nodes refuse would be found out too late.
-fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_ms: u64) -> Result<String, No> {
+fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_ms: u64) -> Result<String, Reject> {
     let root_ca = &cluster.root_ca;
     let key = std::str::from_utf8(&root_ca.key.0).unwrap_or_default();
-    let current = RootCa::load(&root_ca.certificate, key).map_err(|error| No::Now(broken(&error)))?;
+    let current = RootCa::load(&root_ca.certificate, key).map_err(|error| Reject::Precondition(broken(&error)))?;
     let entropy = &mut Derived { change, blocks: 0 };
     let next = load(&successor.facts.pem, &successor.key)?;
     let cross_signed = match current.cross_sign(&next, entropy) {
@@ -168,22 +171,24 @@ fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_
             let message = "the present root certificate may sign nodes only, not the root that is to follow it (path \
                            length 0)";
             let hint = "begin a new swarm with `skep run` on an empty data directory, and let the nodes join it";
-            return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
+            return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
         }
-        Err(error) => return Err(No::Now(error.into())),
+        Err(error) => return Err(Reject::Precondition(error.into())),
     };
     let rehearsed = next.succeeding(cross_signed.clone());
-    rehearsed.rehearse(&root_ca.certificate, cluster.id, now_ms, entropy).map_err(|error| No::Now(error.into()))?;
+    rehearsed
+        .rehearse(&root_ca.certificate, cluster.id, now_ms, entropy)
+        .map_err(|error| Reject::Precondition(error.into()))?;
     Ok(cross_signed)
 }
 
-fn nodes(state: &State, references: &[String]) -> Result<BTreeSet<NodeId>, No> {
+fn nodes(state: &State, references: &[String]) -> Result<BTreeSet<NodeId>, Reject> {
     let node = |reference: &String| Ok(NodeId(resolve(state, Kind::Node, reference)?.object.id().0));
     references.iter().map(node).collect()
 }
 
 /// Skipped nodes are cut off when the rotation ends. If those left over are no majority then, the swarm stops with it.
-fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), No> {
+fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> {
     let voters = voters(state);
     let (lost, all) = (skip.intersection(&voters).count(), voters.len());
     if leaves_majority(all, lost) {
@@ -193,11 +198,13 @@ fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), No> {
     let message = format!(
         "skipping {lost} of {all} managers that vote would leave {left}, and {majority} are needed: the swarm would stop"
     );
-    Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint("start those managers again, and skip fewer")))
+    Err(Reject::Precondition(
+        Status::new(Code::FailedPrecondition, message).with_hint("start those managers again, and skip fewer"),
+    ))
 }
 
 /// Refuses while an older build takes part: as a manager it could not sign, and as a worker it could not report its new issuer.
-fn check_versions(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), No> {
+fn check_versions(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> {
     let is_outdated = |node: &&Node| {
         let is_exempt =
             state.member_of(node.id).is_some() || skip.contains(&node.id) || node.certificate.certificate.is_empty();
@@ -213,7 +220,7 @@ fn check_versions(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), No> {
     };
     let message = format!("{who} may run an older skep, which cannot use a root with this kind of key or subject");
     let hint = "upgrade every node first, or give an ed25519 or P-256 root whose subject repeats no attribute";
-    Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint(hint)))
+    Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)))
 }
 
 fn checked_tokens(tokens: &JoinTokens, root_pem: &str) -> Result<JoinTokens, Status> {

@@ -1,7 +1,7 @@
 //! Join tokens, and letting nodes in that a person must let in.
 
 use super::refusal;
-use super::write::No;
+use super::write::Reject;
 use crate::pki::JoinToken;
 use crate::store::State;
 use crate::types::error::{Code, Status};
@@ -14,24 +14,26 @@ pub(super) const APPROVED_MS: u64 = 24 * 3_600_000;
 const MAX_TTL_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
 /// The token that the caller made, if it is one for the swarm's root: another would admit nobody.
-pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, No> {
+pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, Reject> {
     let text = std::str::from_utf8(&given.0).unwrap_or_default();
     let token: JoinToken = text.parse().map_err(|error: crate::pki::TokenError| {
         Status::new(Code::InvalidArgument, error.to_string()).with_hint(error.hint())
     })?;
     let Some(cluster) = state.cluster() else {
         let status = Status::new(Code::FailedPrecondition, "the swarm has no root certificate yet");
-        return Err(No::Now(status.with_hint("`skep status` shows how far this manager is")));
+        return Err(Reject::Precondition(status.with_hint("`skep status` shows how far this manager is")));
     };
     if token.digest() != cluster.root_ca.digest {
         let message = "the token was made for another root certificate than the swarm has";
-        return Err(No::Now(Status::new(Code::FailedPrecondition, message).with_hint("run the command again")));
+        return Err(Reject::Precondition(
+            Status::new(Code::FailedPrecondition, message).with_hint("run the command again"),
+        ));
     }
     Ok(token)
 }
 
 /// The same as text, as the cluster object keeps it.
-pub(super) fn text(state: &State, given: &Sensitive) -> Result<String, No> {
+pub(super) fn text(state: &State, given: &Sensitive) -> Result<String, Reject> {
     parse(state, given).map(|token| token.to_string())
 }
 
@@ -48,9 +50,9 @@ pub(super) fn conditions(ttl_ms: Option<u64>, uses: Option<u32>) -> Result<(), S
 }
 
 /// Its id derives from its secret, so that there is one object for it.
-pub(super) fn create(state: &State, made: &JoinToken, token: Token) -> Result<Vec<Operation>, No> {
+pub(super) fn create(state: &State, made: &JoinToken, token: Token) -> Result<Vec<Operation>, Reject> {
     if state.get(Kind::Token, made.object_id()).is_some() {
-        return Err(No::Now(refusal::already_exists(Kind::Token, &token.id.to_string(), token.id)));
+        return Err(Reject::Precondition(refusal::already_exists(Kind::Token, &token.id.to_string(), token.id)));
     }
     Ok(vec![Operation::Create(Object::Token(Box::new(token)))])
 }

@@ -28,11 +28,11 @@ pub enum Decision {
 }
 
 /// Why there is no change to propose.
-pub(super) enum No {
+pub(super) enum Reject {
     /// Whatever the state says.
-    Never(Status),
+    Invalid(Status),
     /// As the state is now.
-    Now(Status),
+    Precondition(Status),
 }
 
 /// The id of a write's attempt: the caller's own for the first, derived from it for the others.
@@ -75,8 +75,8 @@ pub fn decide_write(
         Ok(operations) => {
             Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
         }
-        Err(No::Never(status)) => Step::Refuse(status),
-        Err(No::Now(status)) => Step::RefuseIfConfirmed(status),
+        Err(Reject::Invalid(status)) => Step::Refuse(status),
+        Err(Reject::Precondition(status)) => Step::RefuseIfConfirmed(status),
     })
 }
 
@@ -95,7 +95,12 @@ pub(super) fn ended(store: &Store, request: &WriteRequest, outcome: &Outcome) ->
     }
 }
 
-fn operations(state: &State, request: &WriteRequest, now_ms: u64, reachable: &[NodeId]) -> Result<Vec<Operation>, No> {
+fn operations(
+    state: &State,
+    request: &WriteRequest,
+    now_ms: u64,
+    reachable: &[NodeId],
+) -> Result<Vec<Operation>, Reject> {
     match &request.write {
         Write::CreateConfig { name, labels, data } => {
             validate::data_name(Kind::Config, name)?;
@@ -126,12 +131,13 @@ fn operations(state: &State, request: &WriteRequest, now_ms: u64, reachable: &[N
             validate::free_name(Kind::Resource, name)?;
             if kind.is_empty() {
                 let status = Status::new(Code::InvalidArgument, "Resource must belong to an Extension");
-                return Err(No::Never(status.with_hint("name one: `--kind EXTENSION`")));
+                return Err(Reject::Invalid(status.with_hint("name one: `--kind EXTENSION`")));
             }
             validate::payload(payload)?;
             validate::attributes([labels, indices])?;
-            let extension =
-                state.by_name(Kind::Extension, kind).ok_or_else(|| No::Now(refusal::not_registered(kind)))?;
+            let extension = state
+                .by_name(Kind::Extension, kind)
+                .ok_or_else(|| Reject::Precondition(refusal::not_registered(kind)))?;
             let registered = extension.object.name().unwrap_or(kind);
             let require =
                 Operation::Require { kind: Kind::Extension, id: extension.object.id(), expect: Expect::Present };
@@ -142,7 +148,7 @@ fn operations(state: &State, request: &WriteRequest, now_ms: u64, reachable: &[N
         Write::UpdateLabels { kind, object, set, remove, .. } => {
             if !matches!(kind, Kind::Config | Kind::Secret) {
                 let message = format!("a {kind} cannot be changed by its labels alone");
-                return Err(No::Never(Status::new(Code::InvalidArgument, message)));
+                return Err(Reject::Invalid(Status::new(Code::InvalidArgument, message)));
             }
             update(state, request, *kind, object, |object| {
                 let labels = match object {
@@ -165,7 +171,7 @@ fn operations(state: &State, request: &WriteRequest, now_ms: u64, reachable: &[N
             // Not as [`update`] does it: a copy of the old payload is a wait for memory in each of the writes that come most.
             let payload = payload.as_ref().map(|payload| &*payload.0);
             let resource = resource.changed(payload, labels.as_ref(), indices.as_ref());
-            validate::attributes([resource.labels(), resource.indices()]).map_err(No::Now)?;
+            validate::attributes([resource.labels(), resource.indices()]).map_err(Reject::Precondition)?;
             Ok(vec![Operation::Update(Object::Resource(resource))])
         }
         Write::UpdateNode { node, role, availability, set, remove, .. } => {
@@ -191,7 +197,7 @@ fn operations(state: &State, request: &WriteRequest, now_ms: u64, reachable: &[N
             let numbers = [snapshot_bytes, keep_bytes, node_certificate_expiry_ms, expired_grace_ms];
             if numbers.iter().all(|number| number.is_none()) && approve_joins.is_none() && autolock.is_none() {
                 let status = Status::new(Code::InvalidArgument, "no setting is named, so nothing would change");
-                return Err(No::Never(status.with_hint("`skep cluster update --help` lists the settings")));
+                return Err(Reject::Invalid(status.with_hint("`skep cluster update --help` lists the settings")));
             }
             snapshot_bytes.map_or(Ok(()), |bytes| validate::log_bytes("--snapshot-bytes", bytes))?;
             keep_bytes.map_or(Ok(()), |bytes| validate::log_bytes("--keep-bytes", bytes))?;
@@ -292,7 +298,7 @@ fn create(
     request: &WriteRequest,
     mut object: Object,
     require: Option<Operation>,
-) -> Result<Vec<Operation>, No> {
+) -> Result<Vec<Operation>, Reject> {
     let kind = object.kind();
     let id = object_id(request.change, kind);
     match &mut object {
@@ -304,7 +310,7 @@ fn create(
     }
     let name = object.name().unwrap_or_default();
     if let Some(holder) = state.by_name(kind, name) {
-        return Err(No::Now(refusal::already_exists(kind, name, holder.object.id())));
+        return Err(Reject::Precondition(refusal::already_exists(kind, name, holder.object.id())));
     }
     Ok(require.into_iter().chain([Operation::Create(object)]).collect())
 }
@@ -315,19 +321,19 @@ fn update(
     kind: Kind,
     reference: &str,
     change: impl FnOnce(&mut Object) -> Result<(), Status>,
-) -> Result<Vec<Operation>, No> {
+) -> Result<Vec<Operation>, Reject> {
     let stored = resolve(state, kind, reference)?;
     expect_version(&stored, reference, if_version(&request.write))?;
     let mut object = stored.object.clone();
     // Drawn from the object as it is: with other labels there the limit might hold.
-    change(&mut object).map_err(No::Now)?;
+    change(&mut object).map_err(Reject::Precondition)?;
     Ok(vec![Operation::Update(object)])
 }
 
-fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revision>) -> Result<Vec<Operation>, No> {
+fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revision>) -> Result<Vec<Operation>, Reject> {
     if !matches!(kind, Kind::Config | Kind::Secret | Kind::Extension | Kind::Resource) {
         let message = format!("a {kind} cannot be removed this way");
-        return Err(No::Never(Status::new(Code::InvalidArgument, message)));
+        return Err(Reject::Invalid(Status::new(Code::InvalidArgument, message)));
     }
     let stored = resolve(state, kind, reference)?;
     expect_version(&stored, reference, if_version)?;
@@ -336,7 +342,12 @@ fn remove(state: &State, kind: Kind, reference: &str, if_version: Option<Revisio
     if let Some((by, any_of)) = users(&stored.object) {
         let names = user_names(state, by, &any_of);
         if !names.is_empty() {
-            return Err(No::Now(refusal::in_use(kind, stored.object.name().unwrap_or(reference), by, &names)));
+            return Err(Reject::Precondition(refusal::in_use(
+                kind,
+                stored.object.name().unwrap_or(reference),
+                by,
+                &names,
+            )));
         }
         operations.push(Operation::RequireNone { kind: by, any_of });
     }
@@ -363,14 +374,14 @@ fn user_names(state: &State, by: Kind, any_of: &[Selector]) -> Vec<String> {
 }
 
 /// The object that is to be changed.
-pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std::sync::Arc<Stored>, No> {
-    let unresolved = |error| No::Now(refusal::unresolved(state, kind, reference, &error));
+pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std::sync::Arc<Stored>, Reject> {
+    let unresolved = |error| Reject::Precondition(refusal::unresolved(state, kind, reference, &error));
     let stored = state.resolve(kind, reference).map_err(unresolved)?;
     // A short name of something that is gone is easily the beginning of another's id.
     if reference.len() < SHORTEST_ID && !stored.object.has_name(reference) {
         let status = refusal::not_found(kind, reference);
         let hint = format!("to change {kind} {}, type {SHORTEST_ID} characters of its id at least", stored.object.id());
-        return Err(No::Now(status.with_hint(hint)));
+        return Err(Reject::Precondition(status.with_hint(hint)));
     }
     // A node chooses its host name, and could choose the beginning of another's id.
     if kind == Kind::Node && reference.len() >= SHORTEST_ID && stored.object.has_name(reference) {
@@ -385,20 +396,20 @@ pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std:
 /// The beginning of an id that is enough to change something by.
 const SHORTEST_ID: usize = 6;
 
-pub(super) fn expect_version(stored: &Stored, reference: &str, expected: Option<Revision>) -> Result<(), No> {
+pub(super) fn expect_version(stored: &Stored, reference: &str, expected: Option<Revision>) -> Result<(), Reject> {
     let found = stored.object.meta().version;
     match expected {
         Some(expected) if expected != found => {
             let kind = stored.object.kind();
-            Err(No::Now(refusal::out_of_sequence(kind, reference, Some(expected), Some(found))))
+            Err(Reject::Precondition(refusal::out_of_sequence(kind, reference, Some(expected), Some(found))))
         }
         _ => Ok(()),
     }
 }
 
-pub(super) fn cluster_id(state: &State) -> Result<ObjectId, No> {
+pub(super) fn cluster_id(state: &State) -> Result<ObjectId, Reject> {
     state.cluster().map(|cluster| cluster.id.into()).ok_or_else(|| {
-        No::Now(
+        Reject::Precondition(
             Status::new(Code::FailedPrecondition, "the swarm's settings are not there yet")
                 .with_hint("`skep status` shows how far this manager is"),
         )
@@ -475,8 +486,8 @@ const fn if_version(write: &Write) -> Option<Revision> {
     }
 }
 
-impl From<Status> for No {
+impl From<Status> for Reject {
     fn from(status: Status) -> Self {
-        Self::Never(status)
+        Self::Invalid(status)
     }
 }

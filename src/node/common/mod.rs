@@ -3,9 +3,9 @@
 mod config;
 pub mod description;
 pub mod error;
-pub mod lobby;
 mod options;
 pub mod sockets;
+pub mod startup_server;
 pub mod stop;
 pub mod task_host;
 

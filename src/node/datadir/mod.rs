@@ -14,8 +14,8 @@
 //! `node.json` is written before anything else of a new node and again when it has become a member: a start that a crash
 //! cut off is begun again, and a directory whose log is there but whose `node.json` is not is never taken for a new one.
 
-pub mod found;
-pub mod keeper;
+pub mod bootstrap;
+pub mod credential_store;
 pub mod keys;
 pub mod managers;
 pub mod open;

@@ -15,8 +15,8 @@ use crate::codec::envelope;
 use crate::control;
 use crate::net::handler::Incoming;
 use crate::node::common::description::describe;
-use crate::node::common::lobby::{Lobby, Porter};
 use crate::node::common::sockets::Sockets;
+use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::{Config, StartError, StartFailure};
 use crate::node::datadir::keys::{self, WRONG_KEY_HINT};
 use crate::node::datadir::{DataDir, NodeFile};
@@ -79,13 +79,13 @@ pub(super) fn unlock(
         let what = "cannot wait for the unlock key";
         StartError::new(StartFailure::Internal, what, error, "")
     };
-    let lobby = Lobby::open(&unix, of_group, http.as_ref(), waiting.clone()).map_err(internal)?;
+    let startup_server = StartupServer::open(&unix, of_group, http.as_ref(), waiting.clone()).map_err(internal)?;
     log::warn!(target: LOG_TARGET,
         "the keys of this manager are locked: it waits for `skep unlock`, and does nothing else; its control socket is {}",
         path.display()
     );
     let key = waiting.wait(while_waiting);
-    drop(lobby);
+    drop(startup_server);
     log::info!(target: LOG_TARGET, "unlocked");
     let listen = addr.map(|addr| addr.and_then(TcpListener::bind)).transpose().map_err(|error| {
         let what = format!("cannot listen on {} again", config.listen);
@@ -141,7 +141,7 @@ impl Waiting {
     }
 }
 
-impl Porter for Arc<Waiting> {
+impl StartupHandler for Arc<Waiting> {
     fn identity(&self) -> (NodeId, ClusterId) {
         (self.node_id, self.cluster_id)
     }

@@ -1,13 +1,13 @@
 //! The life of a node: start, change of role, stop.
 //!
 //! `start` leads from a data directory to a running manager or `worker`. It waits in `locked` while the unlock key is
-//! missing. From then on, the thread in `supervisor` follows the node's role.
+//! missing. From then on, the thread in `role_loop` follows the node's role.
 
 mod locked;
+mod role_loop;
 mod start;
-mod supervisor;
 mod worker;
 
 pub use locked::is_locked;
+pub(super) use role_loop::{ActiveRole, Shared};
 pub(super) use start::start;
-pub(super) use supervisor::{Engine, Shared};

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::locked;
-use super::supervisor::{self, Engine, Shared};
+use super::role_loop::{self, ActiveRole, Shared};
 use super::worker::Worker;
 use crate::agent::Own;
 use crate::node::common::description::describe;
 use crate::node::common::error::internal;
-use crate::node::common::lobby::{Joiner, Lobby, Progress};
 use crate::node::common::sockets::{self, Sockets};
+use crate::node::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::node::common::task_host::TaskHost;
 use crate::node::common::{Config, Options, StartError, StartFailure};
-use crate::node::context::House;
-use crate::node::datadir::found;
+use crate::node::context::NodeContext;
+use crate::node::datadir::bootstrap;
 use crate::node::datadir::keys::unseal;
 use crate::node::datadir::managers;
 use crate::node::datadir::open::{Opened, has_log, make_room, node_keys, read_keys, reopen, segment_bytes};
@@ -91,7 +91,8 @@ pub fn start(
         Phase::Founding => {
             let description = describe(config.name.as_deref());
             let bytes = segment_bytes(file.profile);
-            let (keys, wal, recovery) = found::found(&dir, &mut file, description, &sockets.advertise, bytes)?;
+            let (keys, wal, recovery) =
+                bootstrap::create_swarm(&dir, &mut file, description, &sockets.advertise, bytes)?;
             dir.write(&file)?;
             log::info!(target: LOG_TARGET, "made a new swarm");
             Opened { keys, log: Some((wal, recovery)) }
@@ -131,7 +132,7 @@ pub fn start(
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
     let tasks = TaskHost::start(&config, options, &own, &metrics).map_err(internal)?;
-    let house = House {
+    let context = NodeContext {
         config,
         tasks,
         dir: Arc::new(dir),
@@ -141,24 +142,24 @@ pub fn start(
         keys: opened.keys.clone(),
         progress,
         clock_unset,
-        hindrance: Arc::default(),
+        blocked_reason: Arc::default(),
     };
     // A member without a log was taken out of the group: it asks what it is now.
     let takes_part = opened.log.is_some() || file.phase == Phase::Joining;
-    let engine = match listen {
+    let active_role = match listen {
         Some(listen) if takes_part => {
-            let advertise = house.sockets.advertise.clone();
+            let advertise = context.sockets.advertise.clone();
             let addr = file.join.clone().into_iter().collect::<Vec<_>>();
-            let manager = Starter::new(&house, file.clone(), listen, advertise, opened)?.run(&addr)?;
-            file = house.dir.read()?.unwrap_or(file);
-            Engine::Manager(Arc::new(manager))
+            let manager = Starter::new(&context, file.clone(), listen, advertise, opened)?.run(&addr)?;
+            file = context.dir.read()?.unwrap_or(file);
+            ActiveRole::Manager(Arc::new(manager))
         }
         _ => {
-            sweep(&house.dir, &file);
-            Engine::Worker(Arc::new(Worker::start(&house, &file, file.phase == Phase::Member)?))
+            sweep(&context.dir, &file);
+            ActiveRole::Worker(Arc::new(Worker::start(&context, &file, file.phase == Phase::Member)?))
         }
     };
-    supervisor::begin(house, file, engine).map_err(internal)
+    role_loop::begin(context, file, active_role).map_err(internal)
 }
 
 /// Why a member must not take part again: it has forgotten what it may have acknowledged.
@@ -273,7 +274,7 @@ fn join_begin(
                 progress: progress.clone(),
             };
             let Sockets { unix, of_group, http, .. } = sockets;
-            let _lobby = Lobby::open(unix, *of_group, http.as_ref(), joiner).map_err(internal)?;
+            let _startup_server = StartupServer::open(unix, *of_group, http.as_ref(), joiner).map_err(internal)?;
             join::certificate(dir, file, &addr, config.token.as_ref(), description, progress, while_waiting)?
         }
     };

@@ -18,11 +18,11 @@ use crate::net::routes;
 use crate::node::common::StartError;
 use crate::node::common::description::hello_without_place;
 use crate::node::common::error::internal;
-use crate::node::common::lobby::{Lobby, Porter};
+use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::stop::StopCell;
 use crate::node::common::task_host::{Source, TaskHost};
-use crate::node::context::House;
-use crate::node::datadir::keeper::Keeper;
+use crate::node::context::NodeContext;
+use crate::node::datadir::credential_store::CredentialStore;
 use crate::node::datadir::keys::{KeyStore, unseal};
 use crate::node::datadir::managers::{all_remembered, remember, remembered_lineage};
 use crate::node::datadir::{DataDir, NodeFile, Phase};
@@ -58,7 +58,7 @@ pub struct Worker {
 
 #[derive(Debug)]
 struct Running {
-    lobby: Lobby,
+    startup_server: StartupServer,
     /// Dropped, it ends the agent.
     stop: Sender<()>,
     agent: Thread,
@@ -67,56 +67,57 @@ struct Running {
 impl Worker {
     /// Begins. With `in_doubt` the node was taken out of the Raft group, and whether it is a worker now is what it asks
     /// first.
-    pub fn start(house: &House, file: &NodeFile, in_doubt: bool) -> Result<Self, StartError> {
+    pub fn start(context: &NodeContext, file: &NodeFile, in_doubt: bool) -> Result<Self, StartError> {
         let end = Arc::new(StopCell::default());
         let link = Link::default();
-        let description = house.tasks.describe();
-        let identity = house.own.identity();
-        let attendant = Attendant {
+        let description = context.tasks.describe();
+        let identity = context.own.identity();
+        let handler = WorkerHandler {
             node_id: identity.node_id,
             cluster_id: identity.cluster_id,
             hostname: description.hostname.clone(),
-            own: house.own.clone(),
+            own: context.own.clone(),
             link: link.clone(),
             in_doubt: Arc::new(Mutex::new(in_doubt)),
-            hindrance: house.hindrance.clone(),
+            blocked_reason: context.blocked_reason.clone(),
         };
         let follower = Follower {
             end: end.clone(),
-            in_doubt: attendant.in_doubt.clone(),
-            dir: house.dir.clone(),
-            keys: house.keys.store.clone(),
+            in_doubt: handler.in_doubt.clone(),
+            dir: context.dir.clone(),
+            keys: context.keys.store.clone(),
             file: file.clone(),
-            tasks: house.tasks.clone(),
+            tasks: context.tasks.clone(),
         };
-        let sockets = &house.sockets;
-        let lobby = Lobby::open(&sockets.unix, sockets.of_group, sockets.http.as_ref(), attendant).map_err(internal)?;
+        let sockets = &context.sockets;
+        let startup_server =
+            StartupServer::open(&sockets.unix, sockets.of_group, sockets.http.as_ref(), handler).map_err(internal)?;
         let (stop, stopped) = bounded(1, Gauge::default());
-        let remembering = house.dir.clone();
-        let given = house.config.peers.iter().cloned().chain(file.join.clone()).collect();
+        let remembering = context.dir.clone();
+        let given = context.config.peers.iter().cloned().chain(file.join.clone()).collect();
         let hello = hello_without_place(&identity, file.boot, OsEntropy.next_u64(), "");
-        house.tasks.follow(Source::Session { link: link.clone(), hello: Box::new(hello.clone()) });
+        context.tasks.follow(Source::Session { link: link.clone(), hello: Box::new(hello.clone()) });
         let outside = Outside::new(Parts {
-            own: house.own.clone(),
+            own: context.own.clone(),
             description: description.clone(),
-            known: all_remembered(&house.dir),
+            known: all_remembered(&context.dir),
             given,
             hello,
-            lineage: file.lineage.or_else(|| remembered_lineage(&house.dir)),
+            lineage: file.lineage.or_else(|| remembered_lineage(&context.dir)),
             stop: stopped,
             link,
             remember: Box::new(move |managers, lineage| remember(&remembering, managers, lineage)),
         });
         let agent = run::spawn(Agent {
-            own: house.own.clone(),
+            own: context.own.clone(),
             swarm: outside,
-            keep: Box::new(Keeper::new(house.dir.clone(), house.keys.store.clone())),
+            keep: Box::new(CredentialStore::new(context.dir.clone(), context.keys.store.clone())),
             follow: Box::new(follower),
             description,
-            advertise: listen_host(&house.config.listen),
+            advertise: listen_host(&context.config.listen),
         })
         .map_err(internal)?;
-        Ok(Self { end, running: Mutex::new(Some(Running { lobby, stop, agent })) })
+        Ok(Self { end, running: Mutex::new(Some(Running { startup_server, stop, agent })) })
     }
 
     /// Blocks until it is one no longer.
@@ -127,12 +128,12 @@ impl Worker {
     /// Stops its threads.
     pub fn stop(&self, deadline: Duration) {
         let running = self.running.lock().expect("no code panics while it holds this lock").take();
-        if let Some(Running { lobby, stop, agent }) = running {
+        if let Some(Running { startup_server, stop, agent }) = running {
             drop(stop);
             if !agent.join(deadline) {
                 log::warn!(target: LOG_TARGET, "thread agent did not stop in time");
             }
-            drop(lobby);
+            drop(startup_server);
         }
         self.end.stop(WorkerEnd::Asked);
     }
@@ -206,17 +207,17 @@ impl Follower {
 }
 
 /// Answers on a worker's control socket.
-struct Attendant {
+struct WorkerHandler {
     node_id: NodeId,
     cluster_id: ClusterId,
     hostname: String,
     own: Own,
     link: Link,
     in_doubt: Arc<Mutex<bool>>,
-    hindrance: Arc<Mutex<String>>,
+    blocked_reason: Arc<Mutex<String>>,
 }
 
-impl Attendant {
+impl WorkerHandler {
     fn status(&self) -> StatusReport {
         let link = self.link.state();
         let mut status = control::joining_status(self.node_id, self.cluster_id, &self.hostname, "");
@@ -229,12 +230,12 @@ impl Attendant {
             let words = "this node was taken out of the group of managers, and asks whether it is a worker now";
             status.warnings.push(words.to_owned());
         }
-        let hindrance = self.hindrance.lock().expect("no code panics while it holds this lock");
+        let blocked_reason = self.blocked_reason.lock().expect("no code panics while it holds this lock");
         // Once it is to be a worker again nothing is in its way.
-        if !hindrance.is_empty() && self.own.identity().role == Role::Manager {
-            status.warnings.push(hindrance.clone());
+        if !blocked_reason.is_empty() && self.own.identity().role == Role::Manager {
+            status.warnings.push(blocked_reason.clone());
         }
-        drop(hindrance);
+        drop(blocked_reason);
         if !link.trouble.is_empty() {
             status.warnings.push(format!("no session with a manager: {}", link.trouble));
         }
@@ -246,7 +247,7 @@ impl Attendant {
     }
 }
 
-impl Porter for Attendant {
+impl StartupHandler for WorkerHandler {
     fn identity(&self) -> (NodeId, ClusterId) {
         (self.node_id, self.cluster_id)
     }
@@ -287,7 +288,7 @@ impl Porter for Attendant {
     }
 }
 
-impl Attendant {
+impl WorkerHandler {
     /// The order to leave: given to a manager it would take that one out.
     fn cannot_leave(&self) -> Status {
         let place =

@@ -5,15 +5,15 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use super::event_sink::{Completion, EventSink};
 use super::greeting::Greetings;
 use super::handler::{Active, Identity, NodeHandler, Parts};
-use super::inside::{Inside, newest_ms};
-use super::locksmith::Needed;
-use super::outlet::{Completion, Post};
+use super::key_manager::Needed;
+use super::local_swarm::{LocalSwarm, newest_ms};
 use super::pace::{Pace, Writing};
 use super::workloads::Workloads;
 use super::{Manager, Running};
-use super::{controllers, leader, locksmith, queries, snapshots, space};
+use super::{controllers, key_manager, leader, queries, snapshots, space};
 use crate::agent::run::{self as agent_run, Agent, Follow};
 use crate::ca::rotation::Rotation;
 use crate::ca::{Janitor, Skew};
@@ -26,8 +26,8 @@ use crate::node::common::sockets::Sockets;
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::node::common::task_host::{Source, TaskHost};
 use crate::node::common::{StartError, StartFailure};
-use crate::node::context::House;
-use crate::node::datadir::keeper::Keeper;
+use crate::node::context::NodeContext;
+use crate::node::datadir::credential_store::CredentialStore;
 use crate::node::datadir::open::{Opened, lineage, open_log, segment_bytes};
 use crate::node::datadir::{NodeFile, Phase};
 use crate::node::datadir::{keys, managers};
@@ -64,7 +64,7 @@ const UNCALLED_MS: u64 = 5000;
 
 /// Puts the threads of a manager together.
 pub struct Starter<'a> {
-    house: &'a House,
+    context: &'a NodeContext,
     file: NodeFile,
     opened: Opened,
     identity: Identity,
@@ -82,42 +82,42 @@ pub struct Starter<'a> {
 impl<'a> Starter<'a> {
     /// Makes the queues between the threads.
     pub fn new(
-        house: &'a House,
+        context: &'a NodeContext,
         file: NodeFile,
         listen: std::net::TcpListener,
         advertise: String,
         opened: Opened,
     ) -> Result<Self, StartError> {
-        let metrics = house.metrics.clone();
+        let metrics = context.metrics.clone();
         let stop = Arc::new(StopCell::default());
         let watched = Arc::new(AtomicBool::new(false));
-        let certificate = house.own.identity();
+        let certificate = context.own.identity();
         let mut entropy = OsEntropy;
         let identity = Identity {
             node_id: certificate.node_id,
             cluster_id: certificate.cluster_id,
-            hostname: describe(house.config.name.as_deref()).hostname,
-            data_dir: house.config.data_dir.display().to_string(),
+            hostname: describe(context.config.name.as_deref()).hostname,
+            data_dir: context.config.data_dir.display().to_string(),
             advertise,
             boot: file.boot,
             nonce: entropy.next_u64(),
         };
         let (raft, raft_inbox) = raft_run::queues(empty_report(), &metrics);
-        let credentials = house.own.credentials().map_err(|error| {
+        let credentials = context.own.credentials().map_err(|error| {
             StartError::new(StartFailure::Damaged, "cannot use the node's certificate", &error, error.hint())
         })?;
         let (net, net_inbox) = net::channel(NET_QUEUE, &metrics).map_err(internal)?;
         let parts = Parts {
             identity: identity.clone(),
             raft: raft.clone(),
-            greetings: Greetings::load(&house.dir.path().join("peers.json"))?,
+            greetings: Greetings::load(&context.dir.path().join("peers.json"))?,
             metrics: metrics.clone(),
             stop: stop.clone(),
             watched: watched.clone(),
-            progress: house.progress.clone(),
-            own: house.own.clone(),
+            progress: context.progress.clone(),
+            own: context.own.clone(),
         };
-        let Sockets { unix, of_group, http, .. } = &house.sockets;
+        let Sockets { unix, of_group, http, .. } = &context.sockets;
         let addr = listen.local_addr().map_err(internal)?;
         let net_config = net::Config {
             listen: Some(listen),
@@ -133,7 +133,7 @@ impl<'a> Starter<'a> {
         };
         let net_parts = Some((net_config, NodeHandler::new(parts), net_inbox));
         Ok(Self {
-            house,
+            context,
             file,
             opened,
             identity,
@@ -166,7 +166,7 @@ impl<'a> Starter<'a> {
             Some(log) => log,
             None => self.join(managers)?,
         };
-        let dir = self.house.dir.clone();
+        let dir = self.context.dir.clone();
         let lineage = lineage(&dir, &self.file)?;
         let raft_id = self.file.raft_id.ok_or_else(|| internal("node.json names no raft id"))?;
         let snapshots =
@@ -180,7 +180,7 @@ impl<'a> Starter<'a> {
         })?;
         let scrubbed = store.clone();
         let kept = store.clone();
-        if self.house.clock_unset {
+        if self.context.clock_unset {
             set_floor(newest_ms(&store));
         }
 
@@ -214,7 +214,7 @@ impl<'a> Starter<'a> {
         let signing = skew.clone();
         let levels = PeerLevels::default();
         let shown = levels.clone();
-        let services: leader::Services = Box::new(move |term| {
+        let services: leader::LoopFactory = Box::new(move |term| {
             vec![
                 Box::new(Presence::new(attended.clone())) as Box<dyn Service>,
                 Box::new(Janitor::new(Box::new(OsEntropy), signing.clone())) as Box<dyn Service>,
@@ -233,7 +233,7 @@ impl<'a> Starter<'a> {
         let (queries, queries_thread) =
             queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
         let workloads = Workloads::new(levels, statuses, controllers.clone());
-        let outlet: Arc<dyn Outlet> = Arc::new(Post {
+        let outlet: Arc<dyn Outlet> = Arc::new(EventSink {
             net: self.net.clone(),
             snapshots: snapshot_jobs.clone(),
             leader,
@@ -243,7 +243,7 @@ impl<'a> Starter<'a> {
             stop: self.stop.clone(),
             watched: self.watched.clone(),
         });
-        let surroundings = locksmith::Surroundings {
+        let environment = key_manager::Environment {
             keys: self.opened.keys.store.clone(),
             store: store.clone(),
             disk: Arc::new(RealDisk),
@@ -252,7 +252,7 @@ impl<'a> Starter<'a> {
             raft: self.raft.clone(),
             snapshots: snapshot_jobs.clone(),
         };
-        let (locksmith, locksmith_thread) = locksmith::spawn(surroundings, &self.metrics).map_err(internal)?;
+        let (key_manager, key_manager_thread) = key_manager::spawn(environment, &self.metrics).map_err(internal)?;
         let (wal_queue, wal_inbox) = bounded(WORK_QUEUE, self.metrics.queue("wal"));
         let mut on_durable = raft_run::on_durable(self.raft.clone(), outlet.clone());
         // The directory stays locked for as long as its log may be written, also when a stop does not wait for that.
@@ -292,7 +292,7 @@ impl<'a> Starter<'a> {
             store,
             transfer,
             jobs: snapshot_jobs,
-            locksmith: locksmith.clone(),
+            key_manager: key_manager.clone(),
             advertise: self.identity.advertise.clone(),
             attendance: attendance.clone(),
             skew,
@@ -321,7 +321,7 @@ impl<'a> Starter<'a> {
             back.internal(raft_run::Input::Event(raft::Event::Rotten { what: rot.to_string() }));
         })
         .map_err(internal)?;
-        let mut addrs = self.house.config.peers.clone();
+        let mut addrs = self.context.config.peers.clone();
         let mut uncalled = None;
         if kept.view(|state| state.members().is_empty()) {
             // Those who have let it in call it where it was. If it is somewhere else now, or was taken out again before its first
@@ -341,13 +341,13 @@ impl<'a> Starter<'a> {
             wal_thread,
             apply_thread,
             space_thread,
-            locksmith_thread,
+            key_manager_thread,
             scrub_thread,
             leader_thread,
             controllers_thread,
             queries_thread,
         ];
-        self.house.tasks.follow(Source::Local(self.house.sockets.path.clone()));
+        self.context.tasks.follow(Source::Local(self.context.sockets.path.clone()));
         // These two end when the last sender to them goes with the threads above.
         drop((snapshot_thread, transfer_thread));
         Ok(Manager {
@@ -361,7 +361,7 @@ impl<'a> Starter<'a> {
             net: self.net,
             pulse,
             seen: Default::default(),
-            running: Mutex::new(Some(Running { threads, scrub, space, locksmith, agent })),
+            running: Mutex::new(Some(Running { threads, scrub, space, key_manager, agent })),
             store: kept,
         })
     }
@@ -375,10 +375,10 @@ impl<'a> Starter<'a> {
         attendance: Attendance,
     ) -> Result<(Sender<()>, Thread), StartError> {
         let (stop, stopped) = bounded(1, Gauge::default());
-        let remembering = self.house.dir.clone();
-        let dir = self.house.dir.clone();
-        let inside = Inside {
-            own: self.house.own.clone(),
+        let remembering = self.context.dir.clone();
+        let dir = self.context.dir.clone();
+        let local_swarm = LocalSwarm {
+            own: self.context.own.clone(),
             node_id: self.identity.node_id,
             store: store.clone(),
             raft: self.raft.clone(),
@@ -390,22 +390,22 @@ impl<'a> Starter<'a> {
             told: None,
             leader: None,
             remember: Box::new(move |managers, lineage| managers::remember(&remembering, managers, lineage)),
-            remembered: (managers::remembered(&self.house.dir), monotonic()),
+            remembered: (managers::remembered(&self.context.dir), monotonic()),
             // Until then the log that it had as a manager before may be the last one there is.
             has_state: Some(Box::new(move || dir.forget_retired())),
-            given: self.house.config.peers.iter().cloned().chain(self.file.join.clone()).collect(),
-            clock_unset: self.house.clock_unset,
+            given: self.context.config.peers.iter().cloned().chain(self.file.join.clone()).collect(),
+            clock_unset: self.context.clock_unset,
             keys: self.opened.keys.store.clone(),
             wanted: false,
             attendance,
             vouched_at: None,
         };
         let thread = agent_run::spawn(Agent {
-            own: self.house.own.clone(),
-            swarm: inside,
-            keep: Box::new(Keeper::new(self.house.dir.clone(), self.house.keys.store.clone())),
-            follow: Box::new(Demotion { stop: self.stop.clone(), tasks: self.house.tasks.clone() }),
-            description: self.house.tasks.describe(),
+            own: self.context.own.clone(),
+            swarm: local_swarm,
+            keep: Box::new(CredentialStore::new(self.context.dir.clone(), self.context.keys.store.clone())),
+            follow: Box::new(Demotion { stop: self.stop.clone(), tasks: self.context.tasks.clone() }),
+            description: self.context.tasks.describe(),
             advertise: self.identity.advertise.clone(),
         })
         .map_err(internal)?;
@@ -417,23 +417,24 @@ impl<'a> Starter<'a> {
     fn lock_early(&self, managers: &[String], hello: &Hello) -> Result<(), StartError> {
         let keys = &self.opened.keys;
         let Some(lock) = join::lock(managers, keys, hello) else { return Ok(()) };
-        let disk = self.house.dir.disk();
-        let needed = locksmith::needed_in(disk.as_ref(), self.house.dir.path(), &keys.store).unwrap_or_else(|error| {
-            log::warn!(target: LOG_TARGET, "all former data keys are kept: {error}");
-            Needed { unknown: true, ..Needed::default() }
-        });
+        let disk = self.context.dir.disk();
+        let needed =
+            key_manager::needed_in(disk.as_ref(), self.context.dir.path(), &keys.store).unwrap_or_else(|error| {
+                log::warn!(target: LOG_TARGET, "all former data keys are kept: {error}");
+                Needed { unknown: true, ..Needed::default() }
+            });
         let locked = keys.store.change(|file| {
             file.follow(lock);
             // Each attempt to join leaves one.
             if !needed.unknown {
-                locksmith::forget(file, &needed.live.union(&needed.aside).copied().collect());
+                key_manager::forget(file, &needed.live.union(&needed.aside).copied().collect());
             }
             // The one before stays for now: an earlier attempt may have begun a log with it.
             file.data_keys.insert(0, DataKey::generate(&mut OsEntropy));
             file.rotate = false;
         });
         locked.map_err(|error| {
-            let what = format!("cannot write {}", self.house.dir.path().join(keys::KEY_FILE).display());
+            let what = format!("cannot write {}", self.context.dir.path().join(keys::KEY_FILE).display());
             StartError::new(StartFailure::Internal, what, error, "")
         })
     }
@@ -457,7 +458,7 @@ impl<'a> Starter<'a> {
             return Ok(());
         }
         let hello = self.member_hello(raft_id, lineage);
-        let own = self.house.own.clone();
+        let own = self.context.own.clone();
         let (net, stop, raft) = (self.net.clone(), self.stop.clone(), self.raft.clone());
         let found = move |node, addr| {
             // A hint that is lost for want of room is no loss: the members' list has an address too.
@@ -491,7 +492,7 @@ impl<'a> Starter<'a> {
     /// The hello of a node without a place.
     fn hello(&self) -> Hello {
         let Identity { boot, nonce, advertise, .. } = &self.identity;
-        hello_without_place(&self.house.own.identity(), *boot, *nonce, advertise)
+        hello_without_place(&self.context.own.identity(), *boot, *nonce, advertise)
     }
 
     /// Listens, answering health checks only, and asks for a place: the leader calls back before it agrees.
@@ -502,9 +503,9 @@ impl<'a> Starter<'a> {
         let hello = self.hello();
         let advertise = &self.identity.advertise;
         // A worker that is promoted knows managers, and works on between its attempts.
-        let is_first = managers::remembered(&self.house.dir).is_empty();
-        let history = managers::remembered_lineage(&self.house.dir);
-        let (keys, progress) = (&self.opened.keys, &self.house.progress);
+        let is_first = managers::remembered(&self.context.dir).is_empty();
+        let history = managers::remembered_lineage(&self.context.dir);
+        let (keys, progress) = (&self.opened.keys, &self.context.progress);
         let answer = join::place(managers, keys, &hello, advertise, is_first, history, progress)?;
         let JoinAnswer { raft_id, advertise, lineage, profile, .. } = answer;
         log::info!(target: LOG_TARGET, "joined the swarm as member {raft_id} at {advertise}");
@@ -515,8 +516,8 @@ impl<'a> Starter<'a> {
         self.file.phase = Phase::Member;
         self.file.left = false;
         self.lock_early(managers, &hello)?;
-        let log = open_log(&self.house.dir, &self.opened.keys, profile, lineage)?;
-        self.house.dir.write(&self.file)?;
+        let log = open_log(&self.context.dir, &self.opened.keys, profile, lineage)?;
+        self.context.dir.write(&self.file)?;
         Ok(log)
     }
 }

@@ -462,16 +462,16 @@ mod tests {
 
     #[test]
     fn a_member_of_another_history_takes_no_part_and_only_a_former_one_is_over() {
-        let outlived = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
-        check(&hello(1, ERA - 1, Some(2)), "former history of this swarm", Some(outlived));
+        let stale_lineage = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
+        check(&hello(1, ERA - 1, Some(2)), "former history of this swarm", Some(stale_lineage));
         check(&hello(3, ERA + 7, Some(2)), "another history of this swarm", None);
         check(&hello(3, 2 * ERA, Some(2)), "another history of this swarm", None);
         check(&hello(2, ERA, Some(3)), "", None);
         // One of a still later history has joined that, and has received nothing yet.
         check(&hello(3, 0, Some(9)), "another history of this swarm", None);
         let last = Position { term: Term(1), index: Index(4) };
-        let outlived = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
-        check(&Hello { last, ..hello(1, 0, Some(2)) }, "former history of this swarm", Some(outlived));
+        let stale_lineage = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
+        check(&Hello { last, ..hello(1, 0, Some(2)) }, "former history of this swarm", Some(stale_lineage));
         // A newcomer has no history yet.
         check(&hello(0, 0, None), "", None);
     }

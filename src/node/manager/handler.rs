@@ -9,14 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::addresses::Addresses;
+use super::event_sink::{Ask, Completion};
 use super::greeting::{Greeting, Greetings, Verdict, demotion, same_history, taken_out};
+use super::key_manager;
 use super::leader::Notices;
-use super::locksmith;
-use super::outlet::{Ask, Completion};
-use super::outlived::{Outlived, Reaction};
 use super::queries;
-use super::service::Services;
+use super::router::Router;
 use super::snapshots::{Job, Transfer};
+use super::stale_lineage::{Reaction, StaleLineage};
 use super::workloads::Workloads;
 use crate::agent::Own;
 use crate::ca::{self, Skew};
@@ -27,7 +27,7 @@ use crate::dispatcher::presence::Attendance;
 use crate::logbroker::LogBroker;
 use crate::net::handler::{Command, ConnectionId, Demotion, Handler, Incoming, Outbox, Reply, Shown, StreamId, Target};
 use crate::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
-use crate::node::common::lobby::{Joiner, Porter as _, Progress};
+use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::raft::run::Handle;
 use crate::raft::{self, FetchSnapshot, Order, OrderResult};
@@ -106,7 +106,7 @@ pub struct Active {
     /// Writes files.
     pub jobs: Sender<Job>,
     /// Keeps the key file.
-    pub locksmith: Sender<locksmith::Order>,
+    pub key_manager: Sender<key_manager::Order>,
     /// Where it listens, as the swarm was told.
     pub advertise: String,
     /// What the services of this leader cannot do now.
@@ -129,9 +129,9 @@ struct Membership {
     store: Arc<Store>,
     transfer: Sender<Transfer>,
     jobs: Sender<Job>,
-    locksmith: Sender<locksmith::Order>,
+    key_manager: Sender<key_manager::Order>,
     queries: Sender<queries::Query>,
-    requests: Requests<Services>,
+    requests: Requests<Router>,
 }
 
 /// The handler.
@@ -183,7 +183,7 @@ pub struct NodeHandler {
     effects: Vec<Effect>,
     backlog: VecDeque<Event>,
     /// What managers of a later history say.
-    outlived: Outlived,
+    stale_lineage: StaleLineage,
     /// This node's own requests, and where their answers go.
     asking: BTreeMap<StreamId, Sender<Result<Bytes, Status>>>,
     /// The certificate, for `status`.
@@ -264,7 +264,7 @@ impl NodeHandler {
             raft_waits: false,
             effects: Vec::new(),
             backlog: VecDeque::new(),
-            outlived: Outlived::default(),
+            stale_lineage: StaleLineage::default(),
             asking: BTreeMap::new(),
             own,
             refusals: BTreeMap::new(),
@@ -281,7 +281,7 @@ impl NodeHandler {
             store,
             transfer,
             jobs,
-            locksmith,
+            key_manager,
             advertise,
             held_up,
             attendance,
@@ -292,7 +292,7 @@ impl NodeHandler {
         self.identity.advertise = advertise;
         attendance.led(monotonic(), self.leadership.leader.is_some());
         let control = Control::new(store.clone(), self.context());
-        let services = Services::new(control, attendance).with_workloads(workloads);
+        let services = Router::new(control, attendance).with_workloads(workloads);
         let requests = Requests::new(self.identity.node_id, services, Limits::default());
         self.member = Some(Box::new(Membership {
             held_up,
@@ -302,7 +302,7 @@ impl NodeHandler {
             store,
             transfer,
             jobs,
-            locksmith,
+            key_manager,
             queries,
             requests,
         }));
@@ -337,7 +337,7 @@ impl NodeHandler {
             links: self.links.values().cloned().collect(),
             full_disks: self.low_disks.iter().filter(|(_, is)| **is == DiskLevel::Full).map(|(id, _)| *id).collect(),
             notices: self
-                .outlived
+                .stale_lineage
                 .notice(monotonic())
                 .into_iter()
                 .chain(refused)

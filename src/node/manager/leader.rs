@@ -47,7 +47,7 @@ const OUTCOMES: usize = 4096;
 const EVENTS: usize = 256;
 
 /// Makes the services of a term.
-pub type Services = Box<dyn Fn(Term) -> Vec<Box<dyn Service>> + Send>;
+pub type LoopFactory = Box<dyn Fn(Term) -> Vec<Box<dyn Service>> + Send>;
 
 /// Where others reach a thread that works for the leader. It ends when the last of these is gone.
 #[derive(Clone, Debug)]
@@ -208,7 +208,7 @@ pub fn spawn(
     node_id: NodeId,
     store: Arc<Store>,
     raft: Handle,
-    services: Services,
+    services: LoopFactory,
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, Mailbox { leadership, outcomes, armed, waiter }) = mailbox(LEADER_TOKENS, metrics.queue("leader"));
@@ -233,7 +233,7 @@ struct Leader {
     node_id: NodeId,
     store: Arc<Store>,
     raft: Handle,
-    services: Services,
+    services: LoopFactory,
     leadership: Latest<Leadership>,
     outcomes: Receiver<(u64, Ended)>,
     armed: Arc<AtomicBool>,

@@ -5,32 +5,32 @@
 //! | `assemble` | creates the queues and starts the threads |
 //! | `handler` | handles what arrives on the `net` thread |
 //! | `greeting` | checks a peer's hello |
-//! | `service`, `workloads` | route requests to `control`, `ca` and `dispatcher` |
+//! | `router`, `workloads` | route requests to `control`, `ca` and `dispatcher` |
 //! | `queries` | answers reads of services and tasks, off the `net` thread |
-//! | `outlet` | passes events from raft, log and apply to the other threads |
+//! | `event_sink` | passes events from raft, log and apply to the other threads |
 //! | `leader`, `controllers` | run the leader's loops for one term |
 //! | `snapshots`, `pace` | write, send and fetch snapshots, at a limited rate |
-//! | `locksmith` | rotates the data key and follows autolock |
-//! | `inside` | gives the manager's own agent access to the swarm |
+//! | `key_manager` | rotates the data key and follows autolock |
+//! | `local_swarm` | gives the manager's own agent access to the swarm |
 //! | `addresses` | notices members whose address has changed |
-//! | `outlived` | notices that a recovery or restore has ended this manager's history |
+//! | `stale_lineage` | notices that a recovery or restore has ended this manager's history |
 //! | `space` | monitors free disk space and the log's files |
 
 mod addresses;
 pub mod assemble;
 mod controllers;
+mod event_sink;
 pub mod greeting;
 mod handler;
-mod inside;
+mod key_manager;
 mod leader;
-mod locksmith;
-mod outlet;
-mod outlived;
+mod local_swarm;
 mod pace;
 mod queries;
-mod service;
+mod router;
 mod snapshots;
 mod space;
+mod stale_lineage;
 mod workloads;
 
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use self::outlet::Completion;
+use self::event_sink::Completion;
 use crate::net::NetHandle;
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::raft::run::Handle;
@@ -82,7 +82,7 @@ pub struct Running {
     /// Dropped, it ends the thread that watches the disk.
     pub space: Sender<()>,
     /// The same for the one that keeps the key file.
-    pub locksmith: Sender<locksmith::Order>,
+    pub key_manager: Sender<key_manager::Order>,
     /// Dropped, it ends the thread that keeps the certificate.
     pub agent: Sender<()>,
 }
@@ -144,7 +144,7 @@ impl Manager {
         }
         self.raft.stop();
         self.pulse.give_up();
-        drop((running.space, running.locksmith));
+        drop((running.space, running.key_manager));
         for thread in threads {
             let name = thread.name().to_owned();
             if !thread.join(until.since(monotonic())) {

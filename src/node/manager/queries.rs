@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::outlet::Completion;
+use super::event_sink::Completion;
 use crate::codec::envelope;
 use crate::control::workload;
 use crate::net::NetHandle;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::outlet::Completion;
+use super::event_sink::Completion;
 use super::pace::{Pace, Writing};
 use crate::net::handler::StreamId;
 use crate::net::run::NetHandle;

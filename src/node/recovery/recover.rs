@@ -397,7 +397,7 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
         let certificate = Issued { chain: keys.identity.chain_pem().to_owned(), root: root.clone() };
         return Ok(Renewed { node: None, certificate: Some(certificate), rerooted });
     }
-    crate::node::datadir::found::time("")?;
+    crate::node::datadir::bootstrap::time("")?;
     let node_id = keys.identity.identity().node_id;
     let description = match state.get(Kind::Node, node_id.into()).map(|stored| &stored.object) {
         Some(Object::Node(node)) => node.description.clone(),

@@ -102,7 +102,7 @@ fn restore_on(
         Some(Phase::Restoring) => dir.wipe_unfinished().map_err(unwritten)?,
         Some(_) => return Err(taken(path, "it holds a manager already")),
     }
-    crate::node::datadir::found::time(what(path))?;
+    crate::node::datadir::bootstrap::time(what(path))?;
     let cluster = state.cluster().ok_or_else(|| internal(&"the backup holds no swarm"))?;
     let (cluster_id, profile) = (cluster.id, cluster.spec.raft.profile);
     let root_pem = cluster.root_ca.certificate.clone();

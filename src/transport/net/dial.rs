@@ -17,7 +17,7 @@ use super::handler::{ConnectionId, Handler, Reply};
 use super::link::{Link, Socket};
 use super::meters::Class;
 use super::peers::{Effect, Failure};
-use super::run::{Bell, Net};
+use super::run::{Net, Wakeup};
 use crate::pki;
 use crate::sys::metrics::Gauge;
 use crate::sys::{queue, thread};
@@ -32,7 +32,7 @@ type Found = (String, io::Result<Vec<SocketAddr>>);
 /// Looks names up on threads of their own, one for each name while it is asked for.
 #[derive(Debug)]
 pub(super) struct Resolver {
-    bell: Arc<Bell>,
+    bell: Arc<Wakeup>,
     results: queue::Receiver<Found>,
     sender: queue::Sender<Found>,
     /// Dials that wait for a name.
@@ -42,7 +42,7 @@ pub(super) struct Resolver {
 }
 
 impl Resolver {
-    pub(super) fn new(bell: Arc<Bell>) -> Self {
+    pub(super) fn new(bell: Arc<Wakeup>) -> Self {
         let (sender, results) = queue::bounded(LOOKUPS, Gauge::default());
         Self { bell, results, sender, waiting: BTreeMap::new(), known: BTreeMap::new() }
     }

@@ -24,7 +24,7 @@
 //! Not here: what a request means ([`Service`]), who may make it ([`super::routes`]), bytes on sockets.
 //!
 //! Files: `interface` what goes in and out, `pass` from arrival to the wait, `held` the wait for a leader, `replies` what
-//! ends a wait, `turns` who changes an object next, `floods` who reads next, `end` the one answer, `streams` what has many.
+//! ends a wait, `object_queue` who changes an object next, `read_throttle` who reads next, `end` the one answer, `streams` what has many.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -44,21 +44,21 @@ use crate::types::{Change, NodeId, ObjectId, Operation};
 
 mod commands;
 mod end;
-mod floods;
 mod held;
 mod interface;
+mod object_queue;
 mod pass;
+mod read_throttle;
 mod replies;
 mod streams;
 #[cfg(test)]
 mod tests;
-mod turns;
 
 use commands::Commands;
 pub use end::is_unreachable_joiner;
 use end::{overloaded, unreachable_joiner};
-use floods::Floods;
 pub use interface::{Effect, Event, Leadership, Limits, Load, NotProposed, ProposalResult, Pull, Service, Step, Token};
+use read_throttle::ReadThrottle;
 use streams::Streams;
 
 pub use crate::raft::Order;
@@ -139,7 +139,7 @@ pub struct Requests<S: Service> {
     /// Requests under way whose callers show no certificate in force.
     strangers: usize,
     gathered: Vec<Key>,
-    floods: Floods,
+    read_throttle: ReadThrottle,
     /// Who takes long, in the order in which they can be decided; and keys of requests that are over.
     long: VecDeque<Key>,
     rounds: BTreeMap<Token, Vec<Key>>,
@@ -168,7 +168,7 @@ impl<S: Service> Requests<S> {
             held_bytes: 0,
             strangers: 0,
             gathered: Vec::new(),
-            floods: Floods::default(),
+            read_throttle: ReadThrottle::default(),
             long: VecDeque::new(),
             rounds: BTreeMap::new(),
             turns: BTreeMap::new(),
@@ -222,7 +222,7 @@ impl<S: Service> Requests<S> {
             return Some(Instant::default());
         }
         let timer = self.timers.first().map(|(at, _)| *at);
-        [timer, self.floods.deadline(), self.streams.next_deadline()].into_iter().flatten().min()
+        [timer, self.read_throttle.deadline(), self.streams.next_deadline()].into_iter().flatten().min()
     }
 
     /// Takes one event and appends what must be done, in order.
@@ -238,7 +238,7 @@ impl<S: Service> Requests<S> {
             Event::RaftResult { token, result } => self.on_raft_result(now, token, result, effects),
             Event::Leadership(leadership) => self.on_leadership(now, leadership, effects),
             Event::StoreMoved => self.streams.store_moved(),
-            Event::WrittenNearby(changes) => self.floods.written_nearby(now, changes),
+            Event::WrittenNearby(changes) => self.read_throttle.written_nearby(now, changes),
             Event::TurnEnded => self.on_turn_ended(now, effects),
         }
         #[cfg(debug_assertions)]
@@ -255,7 +255,7 @@ impl<S: Service> Requests<S> {
         }
         self.decide_long_ones(now, effects);
         let mut gathered = std::mem::take(&mut self.gathered);
-        self.floods.release(now, &mut gathered);
+        self.read_throttle.release(now, &mut gathered);
         gathered.retain(|key| self.requests.contains_key(key));
         if !gathered.is_empty() {
             let token = self.next_token;
@@ -305,7 +305,7 @@ impl<S: Service> Requests<S> {
             match &pending.phase {
                 Phase::Deciding => panic!("a request that nobody will look at again"),
                 Phase::Held(_) => held_bytes += pending.incoming.body.len(),
-                Phase::Gathered => assert!(self.gathered.contains(key) || self.floods.contains(*key)),
+                Phase::Gathered => assert!(self.gathered.contains(key) || self.read_throttle.contains(*key)),
                 Phase::Long => assert!(self.long.contains(key)),
                 Phase::Reading(token) => assert!(self.rounds[token].contains(key)),
                 Phase::Queued(object) => {

@@ -166,7 +166,7 @@ const COMMANDS_KEPT: usize = 256;
 
 /// Wakes the loop, once for many.
 #[derive(Debug)]
-pub(super) struct Bell {
+pub(super) struct Wakeup {
     waker: Waker,
     /// The loop will look at its queues before it sleeps.
     awake: AtomicBool,
@@ -174,7 +174,7 @@ pub(super) struct Bell {
     closed: AtomicBool,
 }
 
-impl Bell {
+impl Wakeup {
     pub(super) fn ring(&self) {
         // A sender queues first and swaps after that; the loop stores first and looks at its queues after that. So
         // either the sender finds the loop about to sleep, or the loop finds what was queued.
@@ -191,7 +191,7 @@ struct Ends<C> {
     urgent: Sender<(NodeId, Bytes)>,
     appends: Sender<(NodeId, Bytes)>,
     append_bytes: Arc<AtomicUsize>,
-    bell: Arc<Bell>,
+    bell: Arc<Wakeup>,
 }
 
 impl<C> Drop for Ends<C> {
@@ -267,7 +267,7 @@ pub struct NetInbox<C> {
     urgent: Receiver<(NodeId, Bytes)>,
     appends: Receiver<(NodeId, Bytes)>,
     append_bytes: Arc<AtomicUsize>,
-    bell: Arc<Bell>,
+    bell: Arc<Wakeup>,
 }
 
 /// Makes the two ends of the loop's inbox, so that threads which the loop's handler needs can be given the handle before
@@ -275,7 +275,7 @@ pub struct NetInbox<C> {
 pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C>, NetInbox<C>)> {
     let poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKER)?;
-    let bell = Arc::new(Bell { waker, awake: AtomicBool::new(false), closed: AtomicBool::new(false) });
+    let bell = Arc::new(Wakeup { waker, awake: AtomicBool::new(false), closed: AtomicBool::new(false) });
     let (completions, completions_in) = queue::bounded(capacity, metrics.queue("net_completions"));
     let (urgent, urgent_in) = queue::bounded(RAFT_QUEUE, metrics.queue("net_urgent"));
     let (appends, appends_in) = queue::bounded(RAFT_QUEUE, metrics.queue("net_appends"));

@@ -25,12 +25,12 @@ use crate::types::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
 use crate::types::{Caller, NodeId, RaftId, Role, Standing};
 
 mod end;
-mod greeting;
+mod handshake;
 mod pings;
 mod streams;
 mod trust;
 
-use greeting::{demoted, removed, unknown};
+use handshake::{demoted, removed, unknown};
 
 /// Reads of one connection in one turn; the rest waits for the next, so that nobody is kept waiting by one who sends
 /// without end.

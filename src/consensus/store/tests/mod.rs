@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use crate::types::object::{Annotations, Config};
 use crate::types::*;
 
-use super::ring::Limits;
+use super::dedup::Limits;
 use super::{EventBatch, State};
 
 /// A state with a log of its own: ids and times are counted up, so that scripts are short and repeat exactly.

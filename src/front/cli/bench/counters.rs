@@ -15,17 +15,17 @@ use crate::types::api::{Answer, Call, Diagnosis};
 
 /// One manager at one moment: ever growing numbers by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Look {
+pub struct Sample {
     node: String,
     numbers: BTreeMap<&'static str, u64>,
 }
 
-impl Look {
+impl Sample {
     /// Asks the manager behind `socket`, leader or not.
     pub fn take(socket: &Path, timeout: Duration) -> Result<Self, Failure> {
         match Client::local(socket, timeout)?.call(Call::Diagnose, &(), timeout)? {
             Answer::Diagnosis(diagnosis) => Ok(Self::of(&diagnosis)),
-            _ => Err(crate::cli::session::unexpected()),
+            _ => Err(crate::cli::context::unexpected()),
         }
     }
 
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn what_was_spent_is_shown_per_operation_and_not_across_a_restart() {
-        let look = |syncs| Look { node: "n".into(), numbers: BTreeMap::from([("syncs", syncs)]) };
+        let look = |syncs| Sample { node: "n".into(), numbers: BTreeMap::from([("syncs", syncs)]) };
         assert_eq!(look(30).per_operation(&look(10), 40).unwrap()["syncs"], 0.5);
         assert_eq!(look(3).per_operation(&look(10), 40), None);
         assert_eq!(look(30).per_operation(&look(10), 0), None);

@@ -17,9 +17,9 @@ use std::time::Duration;
 use signal_hook::consts::SIGINT;
 
 use super::args::{BenchArgs, BenchCommand, Common, WatchBenchArgs, WriteBenchArgs};
+use super::context::{data_dir, unexpected};
 use super::exit::{Exit, Failure};
 use super::output::{Output, tell};
-use super::session::{data_dir, unexpected};
 use crate::client::Client;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::types::api::{Answer, Write};
@@ -32,7 +32,7 @@ mod histogram;
 mod report;
 mod seen;
 
-use counters::Look;
+use counters::Sample;
 use histogram::Histogram;
 use report::report;
 
@@ -158,7 +158,7 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
         .and_then(|_| signal_hook::flag::register(SIGINT, stop.clone()))
         .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
     let plan = prepare(common, work, args, write, watch, stop)?;
-    let look = || plan.sockets.iter().map(|socket| Look::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
+    let look = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
     let before = look().inspect_err(|_| tell_what_is_left(&plan.extension, "it was not tried"))?;
     // A swarm that did not stand it is not asked to clean up as well.
     let measured = driver::drive(&plan).inspect_err(|_| tell_what_is_left(&plan.extension, "it was not tried"))?;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::cli::args::Common;
 use crate::cli::exit::Failure;
 use crate::cli::run::STOPPED_FILE;
-use crate::cli::{session, wal};
+use crate::cli::{context, wal};
 use crate::client::Client;
 use crate::node::{repair, retired_logs};
 use crate::pki::{self, Identity};
@@ -164,14 +164,14 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
 pub fn places(common: &Common) -> Result<(PathBuf, PathBuf), Failure> {
     match (common.socket.as_slice(), &common.data_dir) {
         ([], _) => {
-            let dir = session::data_dir(common)?;
+            let dir = context::data_dir(common)?;
             let socket = dir.join("skep.sock");
             Ok((dir, socket))
         }
         ([socket], Some(dir)) => Ok((dir.clone(), socket.clone())),
         ([socket], None) => {
             let beside = socket.parent().filter(|dir| dir.join("node.json").exists()).map(Path::to_path_buf);
-            Ok((beside.map_or_else(|| session::data_dir(common), Ok)?, socket.clone()))
+            Ok((beside.map_or_else(|| context::data_dir(common), Ok)?, socket.clone()))
         }
         _ => Err(Failure::usage("--socket is given several times; only `skep bench` takes several")),
     }
@@ -395,9 +395,9 @@ mod tests {
             is_dir_given: false,
         };
         let out = Output::new(Box::new(std::io::sink()), false);
-        let mut session = session::Session::open(&common, out).unwrap();
-        session.admin(&Admin::Snapshot).unwrap();
-        drop(session);
+        let mut context = context::CommandContext::open(&common, out).unwrap();
+        context.admin(&Admin::Snapshot).unwrap();
+        drop(context);
         node.stop(Duration::from_secs(5));
         assert_eq!(look_at(dir, false).damage, None);
         let snapshot = names(&dir.join("raft")).into_iter().rfind(|name| name.starts_with("snap-")).unwrap();

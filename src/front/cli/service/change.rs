@@ -7,9 +7,9 @@ use super::spec::Edit;
 use super::wait::{Goal, Waiter};
 use super::{CommandError, cannot};
 use crate::cli::args::WriteArgs;
+use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
 use crate::cli::output::{clean, tell, warn};
-use crate::cli::session::Session;
 use crate::client::Written;
 use crate::sys::time::monotonic;
 use crate::types::object::ServiceSpec;
@@ -17,31 +17,31 @@ use crate::types::workload::wire::WorkloadWrite;
 use crate::types::{Code, ObjectId, Revision};
 
 pub fn create(
-    session: &mut Session,
+    context: &mut CommandContext,
     spec: ServiceSpec,
     warnings: &[String],
     args: &ChangeArgs,
 ) -> Result<(), CommandError> {
-    warnings.iter().for_each(|warning| warn(session.out.json, warning));
+    warnings.iter().for_each(|warning| warn(context.out.json, warning));
     let name = spec.annotations.name.clone();
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
-    write_and_wait(session, "create service", writes, &Goal::Tasks, args)
+    write_and_wait(context, "create service", writes, &Goal::Tasks, args)
 }
 
-pub fn update(session: &mut Session, args: &UpdateArgs, edit: &Edit) -> Result<(), CommandError> {
+pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<(), CommandError> {
     let name = &args.service.service;
-    let waiter = Waiter::new(session, args.change.quiet);
-    let written = write_edit(session, args, edit).map_err(cannot("update service", name))?;
-    show(session, &[written], false)?;
+    let waiter = Waiter::new(context, args.change.quiet);
+    let written = write_edit(context, args, edit).map_err(cannot("update service", name))?;
+    show(context, &[written], false)?;
     let goal = Goal::OwnUpdate(written.revision);
-    if args.change.waits() { waiter.wait(session, &reference(name, written), &goal).map(drop) } else { Ok(()) }
+    if args.change.waits() { waiter.wait(context, &reference(name, written), &goal).map(drop) } else { Ok(()) }
 }
 
 /// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.
-fn write_edit(session: &mut Session, args: &UpdateArgs, edit: &Edit) -> Result<Written, Failure> {
-    let deadline = monotonic() + session.timeout;
+fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<Written, Failure> {
+    let deadline = monotonic() + context.timeout;
     loop {
-        let mut service = session.client.service(&args.service.service, false, session.timeout)?.service;
+        let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let warnings = edit.apply(&mut service.spec)?;
         let write = WorkloadWrite::UpdateService {
             service: service.id.to_string(),
@@ -49,51 +49,56 @@ fn write_edit(session: &mut Session, args: &UpdateArgs, edit: &Edit) -> Result<W
             if_version: args.version.if_version.or(Some(service.meta.version)),
         };
         let may_repeat = args.version.if_version.is_none() && monotonic() < deadline;
-        match session.write_workload(&args.change.write, write) {
+        match context.write_workload(&args.change.write, write) {
             Err(failure) if may_repeat && failure.code == Code::Aborted.name() => {}
             Err(failure) => return Err(failure),
             Ok(written) => {
-                warnings.iter().for_each(|warning| warn(session.out.json, warning));
+                warnings.iter().for_each(|warning| warn(context.out.json, warning));
                 return Ok(written);
             }
         }
     }
 }
 
-pub fn scale(session: &mut Session, targets: &[(String, u64)], args: &ChangeArgs) -> Result<(), CommandError> {
+pub fn scale(context: &mut CommandContext, targets: &[(String, u64)], args: &ChangeArgs) -> Result<(), CommandError> {
     let writes = targets.iter().map(|(service, replicas)| {
         (service.as_str(), WorkloadWrite::ScaleService { service: service.clone(), replicas: *replicas })
     });
-    write_and_wait(session, "scale service", writes.collect(), &Goal::Tasks, args)
+    write_and_wait(context, "scale service", writes.collect(), &Goal::Tasks, args)
 }
 
-pub fn rollback(session: &mut Session, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
+pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
     let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
-    write_and_wait(session, "roll back service", writes, &Goal::Update, args)
+    write_and_wait(context, "roll back service", writes, &Goal::Update, args)
 }
 
-pub fn rebalance(session: &mut Session, service: &str, dry_run: bool, args: &ChangeArgs) -> Result<(), CommandError> {
-    let moves = session
+pub fn rebalance(
+    context: &mut CommandContext,
+    service: &str,
+    dry_run: bool,
+    args: &ChangeArgs,
+) -> Result<(), CommandError> {
+    let moves = context
         .client
-        .plan_rebalance(service, dry_run && session.stale, session.timeout)
+        .plan_rebalance(service, dry_run && context.stale, context.timeout)
         .map_err(cannot("rebalance service", service))?;
-    if moves.is_empty() && !session.out.json && !args.quiet {
+    if moves.is_empty() && !context.out.json && !args.quiet {
         tell(&format!("{}: no task needs to move", clean(service)));
     }
     if dry_run {
         let rows: Vec<Value> = moves.iter().map(|planned| json!(planned)).collect();
-        session.out.rows(&[("TASK", "task"), ("NAME", "name"), ("FROM", "from"), ("TO", "to")], &rows)?;
-        session.out.flush()?;
+        context.out.rows(&[("TASK", "task"), ("NAME", "name"), ("FROM", "from"), ("TO", "to")], &rows)?;
+        context.out.flush()?;
         return Ok(());
     }
     let tasks = moves.iter().map(|planned| planned.task).collect();
     let writes = vec![(service, WorkloadWrite::RebalanceService { service: service.to_owned(), tasks })];
     let goal = Goal::Replaced(moves.iter().map(|planned| planned.task).collect());
-    write_and_wait(session, "rebalance service", writes, &goal, args)
+    write_and_wait(context, "rebalance service", writes, &goal, args)
 }
 
 pub fn remove(
-    session: &mut Session,
+    context: &mut CommandContext,
     services: &[String],
     if_version: Option<Revision>,
     args: &WriteArgs,
@@ -101,27 +106,27 @@ pub fn remove(
     let writes = services
         .iter()
         .map(|service| (service.as_str(), WorkloadWrite::RemoveService { service: service.clone(), if_version }));
-    write_each(session, "remove service", writes.collect(), args).map(drop)
+    write_each(context, "remove service", writes.collect(), args).map(drop)
 }
 
 fn write_and_wait(
-    session: &mut Session,
+    context: &mut CommandContext,
     action: &str,
     writes: Vec<(&str, WorkloadWrite)>,
     goal: &Goal,
     args: &ChangeArgs,
 ) -> Result<(), CommandError> {
-    let waiter = Waiter::new(session, args.quiet);
-    let services = write_each(session, action, writes, &args.write)?;
+    let waiter = Waiter::new(context, args.quiet);
+    let services = write_each(context, action, writes, &args.write)?;
     for service in services.iter().filter(|_| args.waits()) {
-        waiter.wait(session, service, goal)?;
+        waiter.wait(context, service, goal)?;
     }
     Ok(())
 }
 
 /// Writes in order up to the first failure, and prints what was written. Returns a reference to each service.
 fn write_each(
-    session: &mut Session,
+    context: &mut CommandContext,
     action: &str,
     writes: Vec<(&str, WorkloadWrite)>,
     args: &WriteArgs,
@@ -133,8 +138,8 @@ fn write_each(
     }
     let mut done = Vec::new();
     let result =
-        writes.into_iter().try_for_each(|(_, write)| session.write_workload(args, write).map(|it| done.push(it)));
-    show(session, &done, is_list)?;
+        writes.into_iter().try_for_each(|(_, write)| context.write_workload(args, write).map(|it| done.push(it)));
+    show(context, &done, is_list)?;
     if let Err(mut failure) = result {
         let (name, left) = (names[done.len()], &names[done.len() + 1..]);
         if is_list {
@@ -149,14 +154,14 @@ fn write_each(
 }
 
 /// Flushes, so that a script has the id even if the wait is interrupted.
-fn show(session: &mut Session, done: &[Written], is_list: bool) -> Result<(), Failure> {
+fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result<(), Failure> {
     let rows: Vec<Value> = done.iter().map(|it| json!({ "id": it.id, "version": it.revision })).collect();
-    if !session.out.json {
-        done.iter().try_for_each(|written| session.out.line(&written.id.to_string()).map(drop))?;
+    if !context.out.json {
+        done.iter().try_for_each(|written| context.out.line(&written.id.to_string()).map(drop))?;
     } else if let Some(first) = rows.first() {
-        session.out.document(&if is_list { json!(rows) } else { first.clone() })?;
+        context.out.document(&if is_list { json!(rows) } else { first.clone() })?;
     }
-    session.out.flush().map(drop)
+    context.out.flush().map(drop)
 }
 
 /// The id, since the name may pass to another service. The answer to a repeated old change has no id.

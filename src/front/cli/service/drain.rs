@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use super::cannot;
 use super::wait::{Waiter, is_transient};
+use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
-use crate::cli::session::Session;
 use crate::client::Client;
 use crate::types::ObjectId;
 use crate::types::object::TaskState;
 use crate::types::workload::TaskFilter;
 
 /// Waits until every task on the node has ended.
-pub fn wait(session: &mut Session, node: &str) -> Result<(), Failure> {
-    let waiter = Waiter::new(session, false);
+pub fn wait(context: &mut CommandContext, node: &str) -> Result<(), Failure> {
+    let waiter = Waiter::new(context, false);
     let (mut poll, mut progress) = (waiter.poll(), waiter.progress());
     let states = TaskState::ALL.into_iter().filter(|state| !state.is_terminal()).collect();
     let filter = TaskFilter { nodes: vec![node.to_owned()], states, ..TaskFilter::default() };
     loop {
-        let listed = session.client.tasks_as(&filter, false, poll.read_timeout(), |it| (it.name, it.task.id));
+        let listed = context.client.tasks_as(&filter, false, poll.read_timeout(), |it| (it.name, it.task.id));
         let (state, mut tasks) = match listed {
             Ok(tasks) if tasks.is_empty() => {
                 progress.finish(&format!("{node}: no task is left"), Vec::new);
@@ -33,7 +33,7 @@ pub fn wait(session: &mut Session, node: &str) -> Result<(), Failure> {
         tasks.sort();
         progress.show(&format!("{node}: {state}"), || tasks.iter().map(|(name, _)| format!("  {name}")).collect());
         if !poll.pause() {
-            let causes = tasks.iter().take(EXPLAINED_TASKS).map(|(name, id)| explain(&mut session.client, name, *id));
+            let causes = tasks.iter().take(EXPLAINED_TASKS).map(|(name, id)| explain(&mut context.client, name, *id));
             let state = [state].into_iter().chain(causes).collect::<Vec<_>>().join("; ");
             let hint = format!(
                 "the drain goes on: `skep node ps {node}` lists the tasks, and `skep task why TASK` explains one"

@@ -14,9 +14,9 @@ use time::{OffsetDateTime, UtcDateTime};
 use super::args::LogArgs;
 use super::rows::SHORT_ID;
 use super::spec::values::{self, BILLION};
+use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
 use crate::cli::output::{Output, Written, warn};
-use crate::cli::session::Session;
 use crate::cli::watch::is_read;
 use crate::client::{Client, LogEvent, LogOptions};
 use crate::sys::time::wall_ms;
@@ -24,13 +24,13 @@ use crate::types::ObjectId;
 use crate::types::workload::{LogLine, LogStream, TaskFilter};
 
 /// Prints the lines of the tasks that match.
-pub fn print(session: &mut Session, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
+pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
     let tail = args.tail.and_then(|tail| tail.0);
-    let options = LogOptions { follow: args.follow, tail, since_ns: args.since.unwrap_or(0), stale: session.stale };
-    let out = &mut session.out;
+    let options = LogOptions { follow: args.follow, tail, since_ns: args.since.unwrap_or(0), stale: context.stale };
+    let out = &mut context.out;
     let printer =
         Printer { args, stdout_is_terminal: stdout().is_terminal(), stderr_is_terminal: stderr().is_terminal() };
-    for event in session.client.logs(filter, options, session.timeout)? {
+    for event in context.client.logs(filter, options, context.timeout)? {
         let written = match event? {
             LogEvent::Line { task, name, node_name, line } => printer.print(out, task, &name, &node_name, &line)?,
             LogEvent::NodeUnavailable { node_name, reason } => {

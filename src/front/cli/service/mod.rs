@@ -19,15 +19,15 @@ pub use error::CommandError;
 pub use read::node_ps;
 
 use super::args::Common;
+use super::context::CommandContext;
 use super::exit::{Exit, Failure};
 use super::output::{Output, clean};
-use super::session::Session;
 use crate::types::workload::TaskFilter;
 
 /// `skep service`.
 pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {
     // Files are read before a manager is asked: a person who types them keeps no connection waiting.
-    let open = || Session::open(common, out);
+    let open = || CommandContext::open(common, out);
     match command {
         ServiceCommand::Create(args) => {
             let (spec, warnings) = spec::create(&args.flags).map_err(cannot("create service", &args.flags.name))?;
@@ -66,15 +66,15 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
 }
 
 /// `skep task`.
-pub fn task(session: &mut Session, command: &TaskCommand) -> Result<Exit, Failure> {
+pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit, Failure> {
     match command {
-        TaskCommand::Ls(args) => read::tasks(session, TaskFilter::default(), args)?,
-        TaskCommand::Inspect { tasks } => return super::several::show(session, tasks, read::task_document),
-        TaskCommand::Why(arg) => read::explain_task(session, &arg.task)?,
+        TaskCommand::Ls(args) => read::tasks(context, TaskFilter::default(), args)?,
+        TaskCommand::Inspect { tasks } => return super::several::show(context, tasks, read::task_document),
+        TaskCommand::Why(arg) => read::explain_task(context, &arg.task)?,
         TaskCommand::Logs { task, options } => {
-            let found = session.client.task(&task.task, session.stale, session.timeout).map_err(Failure::from);
+            let found = context.client.task(&task.task, context.stale, context.timeout).map_err(Failure::from);
             found
-                .and_then(|found| logs::print(session, logs::of_task(found.task.id), options))
+                .and_then(|found| logs::print(context, logs::of_task(found.task.id), options))
                 .map_err(cannot("read the logs of task", &task.task))?;
         }
     }

@@ -6,26 +6,26 @@ use super::args::{TaskFilterTerm, TaskListArgs};
 use super::{cannot, rows};
 use crate::cli::args::LsArgs;
 use crate::cli::commands::ids;
+use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
 use crate::cli::nodes::resolve_self;
 use crate::cli::output::{clean, tree, word};
 use crate::cli::parse;
-use crate::cli::session::Session;
 use crate::sys::time::wall_ms;
 use crate::types::workload::{Explanation, ServiceSummary, TaskFilter, TaskSummary};
 
-pub fn services(session: &mut Session, args: &LsArgs) -> Result<(), Failure> {
+pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
     let filter = parse::filters(&args.filter)?;
-    let listed = session.client.services(&filter, session.stale, session.timeout);
+    let listed = context.client.services(&filter, context.stale, context.timeout);
     let mut services = listed.map_err(cannot("list", "services"))?;
     services.sort_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
-    if args.quiet && !session.out.json {
-        ids(session, services.iter().map(|summary| summary.service.id))?;
+    if args.quiet && !context.out.json {
+        ids(context, services.iter().map(|summary| summary.service.id))?;
     } else {
-        let row = if session.out.json { rows::service } else { service_for_people };
-        session.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
+        let row = if context.out.json { rows::service } else { service_for_people };
+        context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
     }
-    session.out.flush().map(drop)
+    context.out.flush().map(drop)
 }
 
 fn service_for_people(summary: &ServiceSummary) -> Value {
@@ -39,31 +39,31 @@ fn service_for_people(summary: &ServiceSummary) -> Value {
 }
 
 /// `skep node ps`: the tasks of some nodes, by default of the one that answers.
-pub fn node_ps(session: &mut Session, nodes: &[String], args: &TaskListArgs) -> Result<(), Failure> {
+pub fn node_ps(context: &mut CommandContext, nodes: &[String], args: &TaskListArgs) -> Result<(), Failure> {
     let nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes.to_vec() };
-    tasks(session, TaskFilter { nodes, ..TaskFilter::default() }, args)
+    tasks(context, TaskFilter { nodes, ..TaskFilter::default() }, args)
 }
 
 /// Lists the tasks in `scope` that match the user's filters.
-pub fn tasks(session: &mut Session, scope: TaskFilter, args: &TaskListArgs) -> Result<(), Failure> {
+pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArgs) -> Result<(), Failure> {
     let mut filter = narrow(scope, &args.filter)?;
     for node in &mut filter.nodes {
-        *node = resolve_self(session, node)?;
+        *node = resolve_self(context, node)?;
     }
-    let (json, now_ms) = (session.out.json, wall_ms());
+    let (json, now_ms) = (context.out.json, wall_ms());
     let take = |summary: TaskSummary| {
         let row = if json { rows::task(&summary) } else { task_for_people(&summary, args.no_trunc, now_ms) };
         (rows::task_order(&summary), summary.task.id, row)
     };
-    let listed = session.client.tasks_as(&filter, session.stale, session.timeout, take);
+    let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
     let mut tasks = listed.map_err(cannot("list", "tasks"))?;
     tasks.sort_by(|a, b| a.0.cmp(&b.0));
     if args.quiet && !json {
-        ids(session, tasks.iter().map(|(_, id, _)| *id))?;
+        ids(context, tasks.iter().map(|(_, id, _)| *id))?;
     } else {
-        session.out.rows(&TASK_COLUMNS, &tasks.into_iter().map(|(.., row)| row).collect::<Vec<_>>())?;
+        context.out.rows(&TASK_COLUMNS, &tasks.into_iter().map(|(.., row)| row).collect::<Vec<_>>())?;
     }
-    session.out.flush().map(drop)
+    context.out.flush().map(drop)
 }
 
 fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Failure> {
@@ -116,8 +116,8 @@ fn age(ms: u64) -> String {
     }
 }
 
-pub fn service_document(session: &mut Session, service: &str) -> Result<Value, Failure> {
-    let read = session.client.service(service, session.stale, session.timeout);
+pub fn service_document(context: &mut CommandContext, service: &str) -> Result<Value, Failure> {
+    let read = context.client.service(service, context.stale, context.timeout);
     let summary = read.map_err(cannot("show service", service))?;
     let mut document = json!(summary.service);
     document["tasks"] = json!({
@@ -126,53 +126,53 @@ pub fn service_document(session: &mut Session, service: &str) -> Result<Value, F
         "completed": summary.completed,
         "up_to_date": summary.up_to_date,
     });
-    if let Some(fields) = document.as_object_mut().filter(|_| !session.out.json) {
+    if let Some(fields) = document.as_object_mut().filter(|_| !context.out.json) {
         // It would double the length of the page.
         fields.remove("previous_spec");
     }
     Ok(document)
 }
 
-pub fn task_document(session: &mut Session, task: &str) -> Result<Value, Failure> {
-    let summary = session.client.task(task, session.stale, session.timeout).map_err(cannot("show task", task))?;
+pub fn task_document(context: &mut CommandContext, task: &str) -> Result<Value, Failure> {
+    let summary = context.client.task(task, context.stale, context.timeout).map_err(cannot("show task", task))?;
     let mut document = json!(summary.task);
     document["name"] = summary.name.into();
     document["node_name"] = summary.node_name.into();
     Ok(document)
 }
 
-fn show_document(session: &mut Session, document: &Value) -> Result<(), Failure> {
-    match session.out.json {
-        true => session.out.document(document)?,
-        false => session.out.text(&tree(document))?,
+fn show_document(context: &mut CommandContext, document: &Value) -> Result<(), Failure> {
+    match context.out.json {
+        true => context.out.document(document)?,
+        false => context.out.text(&tree(document))?,
     };
-    session.out.flush().map(drop)
+    context.out.flush().map(drop)
 }
 
-pub fn explain_service(session: &mut Session, service: &str) -> Result<(), Failure> {
-    let read = session.client.explain_service(service, session.stale, session.timeout);
-    show_explanation(session, &read.map_err(cannot("explain service", service))?)
+pub fn explain_service(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
+    let read = context.client.explain_service(service, context.stale, context.timeout);
+    show_explanation(context, &read.map_err(cannot("explain service", service))?)
 }
 
-pub fn explain_task(session: &mut Session, task: &str) -> Result<(), Failure> {
-    let read = session.client.explain_task(task, session.stale, session.timeout);
-    show_explanation(session, &read.map_err(cannot("explain task", task))?)
+pub fn explain_task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
+    let read = context.client.explain_task(task, context.stale, context.timeout);
+    show_explanation(context, &read.map_err(cannot("explain task", task))?)
 }
 
-fn show_explanation(session: &mut Session, explanation: &Explanation) -> Result<(), Failure> {
-    if session.out.json {
-        return show_document(session, &json!(explanation));
+fn show_explanation(context: &mut CommandContext, explanation: &Explanation) -> Result<(), Failure> {
+    if context.out.json {
+        return show_document(context, &json!(explanation));
     }
-    session.out.line(&clean(&explanation.summary))?;
+    context.out.line(&clean(&explanation.summary))?;
     for reason in &explanation.reasons {
         let subject = match reason.count.saturating_sub(reason.tasks.len() as u64) {
             _ if reason.tasks.is_empty() => String::new(),
             0 => format!("{}: ", reason.tasks.join(", ")),
             more => format!("{} and {more} more: ", reason.tasks.join(", ")),
         };
-        session.out.line(&clean(&format!("  {subject}{}", reason.text)))?;
+        context.out.line(&clean(&format!("  {subject}{}", reason.text)))?;
     }
-    session.out.flush().map(drop)
+    context.out.flush().map(drop)
 }
 
 const SERVICE_COLUMNS: [(&str, &str); 7] = [

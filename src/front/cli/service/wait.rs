@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::error::{CommandError, ServiceFailure};
 use super::progress::Progress;
 use super::{cannot, logs, rows};
+use crate::cli::context::CommandContext;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::session::Session;
 use crate::client::{Client, ClientError};
 use crate::sys::time::{Instant, monotonic};
 use crate::types::object::{Service, TaskState, UpdateState};
@@ -36,25 +36,25 @@ pub struct Waiter {
 }
 
 /// `skep service wait`.
-pub fn services(session: &mut Session, services: &[String], quiet: bool) -> Result<(), CommandError> {
-    let waiter = Waiter::new(session, quiet);
+pub fn services(context: &mut CommandContext, services: &[String], quiet: bool) -> Result<(), CommandError> {
+    let waiter = Waiter::new(context, quiet);
     let mut converged = Vec::new();
     for service in services {
-        converged.push(rows::service(&waiter.wait(session, service, &Goal::Update)?));
+        converged.push(rows::service(&waiter.wait(context, service, &Goal::Update)?));
     }
-    if session.out.json {
-        session.out.document(&Value::Array(converged))?;
+    if context.out.json {
+        context.out.document(&Value::Array(converged))?;
     }
-    session.out.flush()?;
+    context.out.flush()?;
     Ok(())
 }
 
 impl Waiter {
     /// Starts the clock.
-    pub fn new(session: &Session, quiet: bool) -> Self {
-        let limit = if session.is_limited { session.timeout } else { DEFAULT_LIMIT };
+    pub fn new(context: &CommandContext, quiet: bool) -> Self {
+        let limit = if context.is_limited { context.timeout } else { DEFAULT_LIMIT };
         // With --json, standard error holds JSON objects only.
-        Self { limit, deadline: monotonic() + limit, is_quiet: quiet || session.out.json }
+        Self { limit, deadline: monotonic() + limit, is_quiet: quiet || context.out.json }
     }
 
     pub fn progress(&self) -> Progress {
@@ -62,21 +62,26 @@ impl Waiter {
     }
 
     /// Polls until the service has reached the goal, has failed, or the time is up.
-    pub fn wait(&self, session: &mut Session, service: &str, goal: &Goal) -> Result<ServiceSummary, CommandError> {
+    pub fn wait(
+        &self,
+        context: &mut CommandContext,
+        service: &str,
+        goal: &Goal,
+    ) -> Result<ServiceSummary, CommandError> {
         let (mut poll, mut progress) = (self.poll(), self.progress());
         let (mut name, mut state) = (service.to_owned(), None);
         loop {
-            match observe(&mut session.client, service, goal, poll.read_timeout()) {
+            match observe(&mut context.client, service, goal, poll.read_timeout()) {
                 Ok((summary, convergence)) => {
                     name.clone_from(&summary.service.spec.annotations.name);
                     let counts = counts(&summary, goal);
                     match convergence {
                         Convergence::Converged => {
-                            progress.finish(&format!("{name}: {counts}"), || slots(&mut session.client, &summary));
+                            progress.finish(&format!("{name}: {counts}"), || slots(&mut context.client, &summary));
                             return Ok(summary);
                         }
                         Convergence::Failed { reason, task } => {
-                            let log = task.map(|task| logs::last_lines(&session.client, task)).unwrap_or_default();
+                            let log = task.map(|task| logs::last_lines(&context.client, task)).unwrap_or_default();
                             return Err(CommandError::ServiceFailed(ServiceFailure {
                                 service: name,
                                 reason,
@@ -90,7 +95,7 @@ impl Waiter {
                             } else {
                                 format!("{counts}; {obstacle}")
                             });
-                            progress.show(&format!("{name}: {state}"), || slots(&mut session.client, &summary));
+                            progress.show(&format!("{name}: {state}"), || slots(&mut context.client, &summary));
                         }
                     }
                 }

@@ -1,10 +1,8 @@
 //! The gate and the janitor.
 
 use super::*;
-use crate::ca::gate::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
-use crate::ca::janitor::{
-    CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, RETURN_MS, SIGNED_JOIN_MS, WAITING_JOIN_MS,
-};
+use crate::ca::gc::{CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, RETURN_MS, SIGNED_JOIN_MS, WAITING_JOIN_MS};
+use crate::ca::rate_limiter::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
 use crate::term::{Effect, Ended, Event, Service};
 use crate::types::MemberChange;
 use crate::types::RaftId;

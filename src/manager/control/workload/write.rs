@@ -1,6 +1,6 @@
 //! Writes of services, and the settings and templates that only services need.
 
-use super::super::write::{No, attempt_id, cluster_id, expect_version, object_id, resolve};
+use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
 use super::validate;
 use crate::allocator::allocate_ports;
@@ -42,8 +42,8 @@ pub(crate) fn decide<W>(
         Ok(operations) => {
             Step::Propose(Change { id, after: request.after, time: Timestamp(now_ms), term: None, operations })
         }
-        Err(No::Never(status)) => Step::Refuse(status),
-        Err(No::Now(status)) => Step::RefuseIfConfirmed(status),
+        Err(Reject::Invalid(status)) => Step::Refuse(status),
+        Err(Reject::Precondition(status)) => Step::RefuseIfConfirmed(status),
     }
 }
 
@@ -88,7 +88,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
     }
 }
 
-fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Result<Vec<Operation>, No> {
+fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Result<Vec<Operation>, Reject> {
     match &request.write {
         WorkloadWrite::CreateService(spec) => create(state, object_id(request.change, Kind::Service), spec, now_ms),
         WorkloadWrite::UpdateService { service, spec, if_version } => {
@@ -98,7 +98,10 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
         }
         WorkloadWrite::ScaleService { service, replicas } => {
             let old = find(state, service, None)?;
-            let spec = ServiceSpec { mode: scaled(old.spec.mode, *replicas).map_err(No::Now)?, ..old.spec.clone() };
+            let spec = ServiceSpec {
+                mode: scaled(old.spec.mode, *replicas).map_err(Reject::Precondition)?,
+                ..old.spec.clone()
+            };
             rewrite(state, old, update::begin(state, old, spec, false, now_ms))
         }
         WorkloadWrite::RollbackService { service } => {
@@ -116,7 +119,7 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             validate_data::secret_data(&spec.data.0)?;
             check_file(Kind::Secret, &spec.annotations, spec.templating.as_ref(), &spec.data.0)?;
             if spec.driver.is_some() {
-                return Err(No::Never(Status::new(Code::InvalidArgument, "secret drivers are not supported")));
+                return Err(Reject::Invalid(Status::new(Code::InvalidArgument, "secret drivers are not supported")));
             }
             let id = object_id(request.change, Kind::Secret);
             create_named(state, Secret { id, meta: Meta::default(), spec: (**spec).clone(), internal: false }.into())
@@ -142,33 +145,37 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
     }
 }
 
-fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, No> {
+fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, Reject> {
     let spec = checked_spec(state, spec)?;
     let job_status = spec.mode.is_job().then_some(JobStatus { iteration: 0, last_execution: Some(Timestamp(now_ms)) });
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
     check_name_is_free(state, Kind::Service, &service.spec.annotations.name)?;
     check_task_limit(state, None, &service)?;
-    let mut operations = update::require_files(state, &service).map_err(No::Now)?;
-    operations.extend(allocate_ports(state, &mut service).map_err(No::Now)?);
+    let mut operations = update::require_files(state, &service).map_err(Reject::Precondition)?;
+    operations.extend(allocate_ports(state, &mut service).map_err(Reject::Precondition)?);
     operations.push(Operation::Create(service.into()));
     Ok(operations)
 }
 
-fn rewrite(state: &State, old: &Service, new: Result<(Service, Vec<Operation>), Status>) -> Result<Vec<Operation>, No> {
-    let (service, mut operations) = new.map_err(No::Now)?;
+fn rewrite(
+    state: &State,
+    old: &Service,
+    new: Result<(Service, Vec<Operation>), Status>,
+) -> Result<Vec<Operation>, Reject> {
+    let (service, mut operations) = new.map_err(Reject::Precondition)?;
     check_task_limit(state, Some(old), &service)?;
     operations.push(Operation::Update(service.into()));
     Ok(operations)
 }
 
-fn find<'a>(state: &'a State, reference: &str, if_version: Option<Revision>) -> Result<&'a Service, No> {
+fn find<'a>(state: &'a State, reference: &str, if_version: Option<Revision>) -> Result<&'a Service, Reject> {
     let stored = resolve(state, Kind::Service, reference)?;
     expect_version(&stored, reference, if_version)?;
-    state.service(stored.object.id()).ok_or_else(|| No::Now(refusal::not_found(Kind::Service, reference)))
+    state.service(stored.object.id()).ok_or_else(|| Reject::Precondition(refusal::not_found(Kind::Service, reference)))
 }
 
 /// A valid spec in which secrets and configs have their ids.
-fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, No> {
+fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
     let mut spec = spec.clone();
     // They are the allocator's, and come back with a spec that was read.
     spec.annotations.indices.clear();
@@ -182,16 +189,16 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, No> {
     }
     let mut networks = spec.networks.iter().chain(&spec.task.networks).map(|network| network.target);
     match networks.find(|id| state.get(Kind::Network, *id).is_none()) {
-        Some(id) => Err(No::Now(Status::new(Code::InvalidArgument, format!("network not found: {id}")))),
+        Some(id) => Err(Reject::Precondition(Status::new(Code::InvalidArgument, format!("network not found: {id}")))),
         None => Ok(spec),
     }
 }
 
-fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<ServiceSpec, No> {
+fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {
     let mut spec = checked_spec(state, spec)?;
     let unchangeable = |what: &str| {
         let status = Status::new(Code::InvalidArgument, format!("the {what} of a service cannot be changed"));
-        Err(No::Now(status.with_hint("create another service, and remove this one")))
+        Err(Reject::Precondition(status.with_hint("create another service, and remove this one")))
     };
     if spec.annotations.name != old.spec.annotations.name {
         return unchangeable("name");
@@ -237,7 +244,7 @@ fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Ope
 }
 
 /// A write that asks for no more tasks than before is always allowed.
-fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Result<(), No> {
+fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Result<(), Reject> {
     let desired = |service: &Service| match service.spec.mode {
         ServiceMode::Replicated { replicas } | ServiceMode::ReplicatedJob { total_completions: replicas, .. } => {
             replicas
@@ -274,7 +281,7 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
     } else {
         return Ok(());
     };
-    Err(No::Now(Status::new(Code::InvalidArgument, message).with_hint(hint)))
+    Err(Reject::Precondition(Status::new(Code::InvalidArgument, message).with_hint(hint)))
 }
 
 /// Of all desired tasks together. Each manager holds them in memory, and their history too.
@@ -297,15 +304,15 @@ fn check_file(kind: Kind, annotations: &Annotations, templating: Option<&Driver>
     }
 }
 
-fn create_named(state: &State, object: Object) -> Result<Vec<Operation>, No> {
+fn create_named(state: &State, object: Object) -> Result<Vec<Operation>, Reject> {
     check_name_is_free(state, object.kind(), object.name().unwrap_or_default())?;
     Ok(vec![Operation::Create(object)])
 }
 
-fn check_name_is_free(state: &State, kind: Kind, name: &str) -> Result<(), No> {
+fn check_name_is_free(state: &State, kind: Kind, name: &str) -> Result<(), Reject> {
     state
         .by_name(kind, name)
-        .map_or(Ok(()), |holder| Err(No::Now(refusal::already_exists(kind, name, holder.object.id()))))
+        .map_or(Ok(()), |holder| Err(Reject::Precondition(refusal::already_exists(kind, name, holder.object.id()))))
 }
 
 fn not_upgraded(state: &State, outdated: &[NodeId]) -> Status {

@@ -39,7 +39,7 @@ impl NodeHandler {
         }
         let by = peer.map_or_else(|| "a manager".to_owned(), |peer| format!("manager {peer}"));
         match Greetings::meaning(status) {
-            Some(Stopped::Outlived(why)) => self.outlived(monotonic(), peer, &by, why),
+            Some(Stopped::Outlived(why)) => self.stale_lineage(monotonic(), peer, &by, why),
             // An address may lead to one that was removed itself, and whose certificate is not over yet. Whoever was removed or
             // rolled back has no leader.
             Some(_) if peer.is_none() && self.raft.report().leaderless_ms < DOUBTED_MS => {
@@ -66,9 +66,9 @@ impl NodeHandler {
     }
 
     /// A manager of a later history turned this one away.
-    fn outlived(&mut self, now: Instant, peer: Option<NodeId>, by: &str, why: String) {
+    fn stale_lineage(&mut self, now: Instant, peer: Option<NodeId>, by: &str, why: String) {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
-        match self.outlived.told(now, peer, &why, leaderless) {
+        match self.stale_lineage.told(now, peer, &why, leaderless) {
             Reaction::Stop => {
                 log::error!(target: LOG_TARGET, "{by} turned this node away: {why}");
                 self.stop.stop(Stopped::Outlived(why));

@@ -57,10 +57,10 @@ impl NodeHandler {
         self.drive(now, Event::Request(request), out);
     }
 
-    /// Written by the locksmith's thread, because a file is synced; several orders at once are one.
+    /// Written by the key manager's thread, because a file is synced; several orders at once are one.
     fn rotate_data_key(&self, request: &Incoming, out: &mut Outbox) {
         if let Some(member) = &self.member {
-            let _ = member.locksmith.try_send(locksmith::Order::RotateDataKey);
+            let _ = member.key_manager.try_send(key_manager::Order::RotateDataKey);
             out.answer(request.stream, control::encode(&Answer::Done));
         }
     }

@@ -52,7 +52,7 @@ impl Node {
         });
         let (transfer, transfers) = bounded(4, metrics.queue("transfer"));
         let (jobs, job_inbox) = bounded(4, metrics.queue("jobs"));
-        let (locksmith, locksmith_inbox) = bounded(4, metrics.queue("locksmith"));
+        let (key_manager, key_manager_inbox) = bounded(4, metrics.queue("locksmith"));
         let state = State::bootstrap(Lineage(7), NodeId(1), addr(1));
         handler.activate(Active {
             held_up: Notices::default(),
@@ -62,7 +62,7 @@ impl Node {
             store: Arc::new(Store::new(state, 1 << 16)),
             transfer,
             jobs,
-            locksmith,
+            key_manager,
             advertise: addr(1),
             attendance: Attendance::default(),
             workloads: Default::default(),
@@ -73,7 +73,7 @@ impl Node {
             raft: inbox,
             begun: monotonic(),
             transfers,
-            _workers: Box::new((job_inbox, locksmith_inbox)),
+            _workers: Box::new((job_inbox, key_manager_inbox)),
         };
         let members = (1..=3).map(|id| Member {
             raft_id: RaftId(id),

@@ -26,7 +26,7 @@ impl<S: Service> Requests<S> {
         }
         self.strangers += of_stranger;
         if incoming.call == Call::Write {
-            self.floods.write(now, stream.connection, self.tokens.len());
+            self.read_throttle.write(now, stream.connection, self.tokens.len());
         }
         let key = self.next_key;
         self.next_key += 1;
@@ -149,8 +149,8 @@ impl<S: Service> Requests<S> {
         }
         if let Some(pending) = self.requests.get_mut(&key) {
             pending.phase = Phase::Gathered;
-            if self.floods.read(now, &pending.incoming) && !self.service.takes_long(&pending.incoming, true) {
-                self.floods.hold(now, key);
+            if self.read_throttle.read(now, &pending.incoming) && !self.service.takes_long(&pending.incoming, true) {
+                self.read_throttle.hold(now, key);
             } else {
                 self.gathered.push(key);
             }
@@ -162,7 +162,7 @@ impl<S: Service> Requests<S> {
         // A node's request changes the node's own object, which nobody else is after; and what counts how often a node
         // asks counts each time a request is decided on.
         let is_write = self.requests.get(&key).is_some_and(|pending| pending.incoming.call == Call::Write);
-        let turn = turns::changed(&change).filter(|_| is_write);
+        let turn = object_queue::changed(&change).filter(|_| is_write);
         let bytes = self.commands.encode(&Command::Change(change));
         if bytes > MAX_CHANGE_BYTES {
             let message = format!("the change takes {bytes} bytes; the limit is {MAX_CHANGE_BYTES}");

@@ -4,9 +4,9 @@
 //! both count from 1.
 #![allow(clippy::unwrap_used)]
 
-mod floods;
+mod object_queue;
+mod read_throttle;
 mod streams;
-mod turns;
 mod writes;
 
 use std::collections::VecDeque;

@@ -15,7 +15,7 @@ const FIRST: NodeId = NodeId(0xF1);
 
 /// A leader and its log.
 struct Leader {
-    services: Services,
+    services: Router,
     token: String,
 }
 
@@ -52,8 +52,7 @@ impl Leader {
             full_disks: Default::default(),
             certificate: None,
         };
-        let services =
-            Services::new(Control::new(Arc::new(Store::new(state, 1 << 16)), context), Attendance::default());
+        let services = Router::new(Control::new(Arc::new(Store::new(state, 1 << 16)), context), Attendance::default());
         let leader = Self { services, token };
         leader.write(
             1 << 100,

@@ -11,10 +11,10 @@ use super::worker::{Worker, WorkerEnd};
 use crate::executor::Detach;
 use crate::node::common::StartError;
 use crate::node::common::error::internal;
-use crate::node::common::lobby::Progress;
 use crate::node::common::sockets;
+use crate::node::common::startup_server::Progress;
 use crate::node::common::stop::{StopCell, Stopped};
-use crate::node::context::House;
+use crate::node::context::NodeContext;
 use crate::node::datadir::keys::unseal;
 use crate::node::datadir::managers;
 use crate::node::datadir::open::Opened;
@@ -30,7 +30,7 @@ const LOG_TARGET: &str = "skep::node::supervisor";
 
 /// What a node does now. Clones are the same.
 #[derive(Clone, Debug)]
-pub enum Engine {
+pub enum ActiveRole {
     /// Takes part in the Raft group.
     Manager(Arc<Manager>),
     /// Keeps a session with a manager.
@@ -51,12 +51,12 @@ pub struct Shared {
     pub stop: StopCell<Stopped>,
     asked: AtomicBool,
     progress: Progress,
-    engine: Mutex<Engine>,
+    active_role: Mutex<ActiveRole>,
 }
 
 impl Shared {
     /// What the node does now.
-    pub fn engine(&self) -> Engine {
+    pub fn active_role(&self) -> ActiveRole {
         self.lock().clone()
     }
 
@@ -66,8 +66,8 @@ impl Shared {
         self.progress.cancel();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Engine> {
-        self.engine.lock().expect("no code panics while it holds this lock")
+    fn lock(&self) -> MutexGuard<'_, ActiveRole> {
+        self.active_role.lock().expect("no code panics while it holds this lock")
     }
 
     fn is_asked(&self) -> bool {
@@ -75,12 +75,12 @@ impl Shared {
     }
 
     /// Becomes this, unless the node is to stop: then this is given back, to be stopped.
-    fn become_engine(&self, engine: Engine) -> Result<(), Engine> {
+    fn enter_role(&self, active_role: ActiveRole) -> Result<(), ActiveRole> {
         let mut slot = self.lock();
         if self.is_asked() {
-            return Err(engine);
+            return Err(active_role);
         }
-        *slot = engine;
+        *slot = active_role;
         Ok(())
     }
 }
@@ -95,28 +95,28 @@ const PROMOTION_PAUSE: Duration = Duration::from_secs(120);
 /// Threads that end with a role have so long.
 const PARTING: Duration = Duration::from_secs(2);
 
-/// Starts the `node` thread for a node that runs as `engine`.
-pub fn begin(house: House, file: NodeFile, engine: Engine) -> io::Result<(Arc<Shared>, Thread)> {
-    let http = house.sockets.http.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
+/// Starts the `node` thread for a node that runs as `active_role`.
+pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> io::Result<(Arc<Shared>, Thread)> {
+    let http = context.sockets.http.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
     let shared = Arc::new(Shared {
-        node_id: house.own.identity().node_id,
-        data_dir: house.config.data_dir.clone(),
-        socket: house.sockets.path.clone(),
+        node_id: context.own.identity().node_id,
+        data_dir: context.config.data_dir.clone(),
+        socket: context.sockets.path.clone(),
         http,
-        metrics: house.metrics.clone(),
+        metrics: context.metrics.clone(),
         stop: StopCell::default(),
         asked: AtomicBool::new(false),
-        progress: house.progress.clone(),
-        engine: Mutex::new(engine),
+        progress: context.progress.clone(),
+        active_role: Mutex::new(active_role),
     });
     let (pause, rested) = (Duration::ZERO, Instant::default());
-    let supervisor = Supervisor { house, file, shared: shared.clone(), pause, rested, unretired: false };
-    let thread = thread::spawn("node", move || supervisor.run())?;
+    let role_loop = RoleLoop { context, file, shared: shared.clone(), pause, rested, unretired: false };
+    let thread = thread::spawn("node", move || role_loop.run())?;
     Ok((shared, thread))
 }
 
-struct Supervisor {
-    house: House,
+struct RoleLoop {
+    context: NodeContext,
     file: NodeFile,
     shared: Arc<Shared>,
     /// The last pause before a change of role was tried again.
@@ -127,13 +127,13 @@ struct Supervisor {
     unretired: bool,
 }
 
-impl Supervisor {
+impl RoleLoop {
     fn run(mut self) {
         let reason = self.follow();
-        self.house.tasks.stop(if reason == Stopped::Removed { Detach::RemoveTasks } else { Detach::KeepTasks });
+        self.context.tasks.stop(if reason == Stopped::Removed { Detach::RemoveTasks } else { Detach::KeepTasks });
         // Whoever asks for the node's end next finds nobody.
-        *self.shared.lock() = Engine::Changing;
-        let _ = std::fs::remove_file(&self.house.sockets.path);
+        *self.shared.lock() = ActiveRole::Changing;
+        let _ = std::fs::remove_file(&self.context.sockets.path);
         let shared = self.shared.clone();
         // The directory is free before anybody hears of the end.
         drop(self);
@@ -143,12 +143,12 @@ impl Supervisor {
     /// From one role to the next, until the node ends.
     fn follow(&mut self) -> Stopped {
         loop {
-            let next = match self.shared.engine() {
-                Engine::Manager(manager) => match self.manage(&manager) {
+            let next = match self.shared.active_role() {
+                ActiveRole::Manager(manager) => match self.manage(&manager) {
                     Some(reason) => return reason,
                     None => self.become_worker(true),
                 },
-                Engine::Worker(worker) => match worker.wait() {
+                ActiveRole::Worker(worker) => match worker.wait() {
                     WorkerEnd::Asked => return Stopped::Asked,
                     WorkerEnd::Removed => {
                         worker.stop(PARTING);
@@ -159,20 +159,20 @@ impl Supervisor {
                         // worker: the swarm may want something else of it by now.
                         let is_early = monotonic() < self.rested;
                         self.rest();
-                        *self.shared.lock() = Engine::Changing;
+                        *self.shared.lock() = ActiveRole::Changing;
                         worker.stop(PARTING);
-                        if is_early { Ok(Engine::Changing) } else { self.become_manager() }
+                        if is_early { Ok(ActiveRole::Changing) } else { self.become_manager() }
                     }
                 },
-                Engine::Changing => self.become_worker(false),
+                ActiveRole::Changing => self.become_worker(false),
             };
             match next {
-                Ok(engine) => {
-                    if let Err(engine) = self.shared.become_engine(engine) {
-                        match engine {
-                            Engine::Manager(manager) => manager.halt(PARTING, &Stopped::Asked),
-                            Engine::Worker(worker) => worker.stop(PARTING),
-                            Engine::Changing => {}
+                Ok(active_role) => {
+                    if let Err(active_role) = self.shared.enter_role(active_role) {
+                        match active_role {
+                            ActiveRole::Manager(manager) => manager.halt(PARTING, &Stopped::Asked),
+                            ActiveRole::Worker(worker) => worker.stop(PARTING),
+                            ActiveRole::Changing => {}
                         }
                         return Stopped::Asked;
                     }
@@ -183,7 +183,7 @@ impl Supervisor {
                     self.rest();
                 }
             }
-            if self.shared.is_asked() && matches!(self.shared.engine(), Engine::Changing) {
+            if self.shared.is_asked() && matches!(self.shared.active_role(), ActiveRole::Changing) {
                 return Stopped::Asked;
             }
         }
@@ -200,7 +200,7 @@ impl Supervisor {
         if let Stopped::Fenced(why) = &reason {
             // At once: the next start must know, whatever ends this one.
             self.file.fenced = Some(why.clone());
-            if let Err(error) = self.house.dir.write(&self.file) {
+            if let Err(error) = self.context.dir.write(&self.file) {
                 log::error!(target: LOG_TARGET, "{error}");
             }
         }
@@ -210,13 +210,17 @@ impl Supervisor {
             let managers = managers::managers_of(&manager.store, self.shared.node_id);
             // One that was taken out before it had any state needs those it knew.
             if !managers.is_empty() {
-                managers::remember(&self.house.dir, &managers, Some(manager.store.view(crate::store::State::lineage)));
+                managers::remember(
+                    &self.context.dir,
+                    &managers,
+                    Some(manager.store.view(crate::store::State::lineage)),
+                );
                 // This log has the state, so that no earlier one is needed.
-                self.house.dir.forget_retired();
+                self.context.dir.forget_retired();
             }
         }
         if departed && !left {
-            *self.shared.lock() = Engine::Changing;
+            *self.shared.lock() = ActiveRole::Changing;
         }
         manager.halt(PARTING, &reason);
         if !departed {
@@ -224,11 +228,11 @@ impl Supervisor {
         }
         if left {
             self.file.left = true;
-            if let Err(error) = self.house.dir.write(&self.file) {
+            if let Err(error) = self.context.dir.write(&self.file) {
                 log::error!(target: LOG_TARGET, "{error}");
             }
         }
-        match self.house.dir.retire(wall_ms()) {
+        match self.context.dir.retire(wall_ms()) {
             Ok(aside) => log::info!(target: LOG_TARGET, "the log was moved to {}", aside.display()),
             Err(error) => {
                 log::error!(target: LOG_TARGET, "the log could not be moved aside: {error}");
@@ -239,57 +243,57 @@ impl Supervisor {
     }
 
     /// A worker, or with `in_doubt` what perhaps is one.
-    fn become_worker(&mut self, in_doubt: bool) -> Result<Engine, StartError> {
+    fn become_worker(&mut self, in_doubt: bool) -> Result<ActiveRole, StartError> {
         let in_doubt = in_doubt || self.file.phase == Phase::Member;
         if !in_doubt {
             // A log that it has begun meanwhile is opened again when it joins.
-            unseal(&self.house.keys.store, &self.house.dir, false)?;
+            unseal(&self.context.keys.store, &self.context.dir, false)?;
         }
-        Worker::start(&self.house, &self.file, in_doubt).map(|worker| Engine::Worker(Arc::new(worker)))
+        Worker::start(&self.context, &self.file, in_doubt).map(|worker| ActiveRole::Worker(Arc::new(worker)))
     }
 
     /// Joins the Raft group with the certificate that the worker was given.
-    fn become_manager(&mut self) -> Result<Engine, StartError> {
+    fn become_manager(&mut self) -> Result<ActiveRole, StartError> {
         log::info!(target: LOG_TARGET, "this node is a manager now: joining the others");
-        let managers = managers::remembered(&self.house.dir);
+        let managers = managers::remembered(&self.context.dir);
         let begun = self.join(managers.into_iter().map(|(_, addr)| addr).collect());
         if let Err(error) = &begun {
             log::error!(target: LOG_TARGET, "{}: {}; {}", error.what, error.why, error.hint);
-            self.hinder(format!("it is to be a manager, and is not let in: {}; {}", error.why, error.hint));
+            self.set_blocked_reason(format!("it is to be a manager, and is not let in: {}; {}", error.why, error.hint));
             self.file.phase = Phase::Worker;
-            self.house.dir.write(&self.file)?;
+            self.context.dir.write(&self.file)?;
             // A worker until the next attempt: what keeps it out, such as a port that is closed to the others, may last.
             self.put_off(PROMOTION_PAUSE);
-            return Ok(Engine::Changing);
+            return Ok(ActiveRole::Changing);
         }
         self.pause = Duration::ZERO;
-        self.hinder(String::new());
+        self.set_blocked_reason(String::new());
         begun
     }
 
-    fn hinder(&self, why: String) {
-        *self.house.hindrance.lock().expect("no code panics while it holds this lock") = why;
+    fn set_blocked_reason(&self, why: String) {
+        *self.context.blocked_reason.lock().expect("no code panics while it holds this lock") = why;
     }
 
-    fn join(&mut self, managers: Vec<String>) -> Result<Engine, StartError> {
+    fn join(&mut self, managers: Vec<String>) -> Result<ActiveRole, StartError> {
         if self.unretired {
             // Perhaps half of it is left, and its keys may be gone.
-            self.house.dir.retire(wall_ms()).map_err(internal)?;
+            self.context.dir.retire(wall_ms()).map_err(internal)?;
             self.unretired = false;
         }
-        let (listen, advertise) = sockets::bind_listen(&self.house.config)?;
-        self.file = self.house.dir.read()?.unwrap_or_else(|| self.file.clone());
+        let (listen, advertise) = sockets::bind_listen(&self.context.config)?;
+        self.file = self.context.dir.read()?.unwrap_or_else(|| self.file.clone());
         self.file.phase = Phase::Joining;
         // Peers take each manager of this node for a start of its own.
         self.file.boot += 1;
-        self.house.dir.write(&self.file)?;
-        let mut keys = self.house.keys.clone();
-        keys.identity = self.house.own.node();
-        keys.root_pem = self.house.own.roots();
+        self.context.dir.write(&self.file)?;
+        let mut keys = self.context.keys.clone();
+        keys.identity = self.context.own.node();
+        keys.root_pem = self.context.own.roots();
         let opened = Opened { keys, log: None };
-        let manager = Starter::new(&self.house, self.file.clone(), listen, advertise, opened)?.run(&managers)?;
-        self.file = self.house.dir.read()?.unwrap_or_else(|| self.file.clone());
-        Ok(Engine::Manager(Arc::new(manager)))
+        let manager = Starter::new(&self.context, self.file.clone(), listen, advertise, opened)?.run(&managers)?;
+        self.file = self.context.dir.read()?.unwrap_or_else(|| self.file.clone());
+        Ok(ActiveRole::Manager(Arc::new(manager)))
     }
 
     /// Begins a pause, longer each time.

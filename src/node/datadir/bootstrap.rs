@@ -38,7 +38,7 @@ pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
 }
 
 /// Makes a new swarm in an empty directory; `file` says `member` when this returns, and is not yet written so.
-pub fn found(
+pub fn create_swarm(
     dir: &DataDir,
     file: &mut NodeFile,
     description: NodeDescription,

@@ -94,7 +94,7 @@ pub enum Completion {
 
 /// The way out for the raft, log and apply threads.
 #[derive(Debug)]
-pub struct Post {
+pub struct EventSink {
     /// The net thread.
     pub net: NetHandle<Completion>,
     /// Writes snapshots.
@@ -113,7 +113,7 @@ pub struct Post {
     pub watched: Arc<AtomicBool>,
 }
 
-impl Post {
+impl EventSink {
     fn tell_watchers(&self) {
         if self.watched.load(Relaxed) {
             self.send(Completion::Moved);
@@ -128,7 +128,7 @@ impl Post {
     }
 }
 
-impl Outlet for Post {
+impl Outlet for EventSink {
     fn send(&self, to: NodeId, body: Vec<u8>, urgent: bool) -> bool {
         self.net.send_raft(to, body, urgent)
     }

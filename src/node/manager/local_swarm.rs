@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::outlet::{Ask, Completion};
+use super::event_sink::{Ask, Completion};
 use crate::agent::Own;
 use crate::agent::outside::{Remember, is_final, roots_in};
 use crate::agent::remotes::Remotes;
@@ -40,7 +40,7 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 const ATTEMPTS: usize = 3;
 
 /// What it is made of.
-pub struct Inside {
+pub struct LocalSwarm {
     pub own: Own,
     pub node_id: NodeId,
     pub store: Arc<Store>,
@@ -77,7 +77,7 @@ pub struct Inside {
 /// The managers, and the time with them, are written down so often at least.
 pub const REMEMBER: Duration = Duration::from_secs(86_400);
 
-impl Inside {
+impl LocalSwarm {
     /// What there is to tell.
     fn look(&mut self) -> News {
         let leader = self.raft.report().leader;
@@ -199,7 +199,7 @@ impl Inside {
     }
 }
 
-impl Swarm for Inside {
+impl Swarm for LocalSwarm {
     fn wait(&mut self, deadline: Instant) -> News {
         if self.is_stopping() {
             return News::Stop;

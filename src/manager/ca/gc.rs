@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use super::gate::{MAX_MANAGERS_UNDER_WAY as MAX_MANAGERS_COMING, MAX_UNDER_WAY as MAX_COMING, under_way};
+use super::rate_limiter::{MAX_MANAGERS_UNDER_WAY as MAX_MANAGERS_COMING, MAX_UNDER_WAY as MAX_COMING, under_way};
 use super::{is_complete, renewed, sign, signer};
 use crate::codec::digest128;
 use crate::pki;
@@ -13,6 +13,9 @@ use crate::sys::entropy::Entropy;
 use crate::term::{Effect, Ended, Event, Service};
 use crate::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Token};
 use crate::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Role, Timestamp};
+
+/// The released log target of this module.
+const LOG_TARGET: &str = "skep::ca::janitor";
 
 /// The leader's service beside the three calls. What it does, each time it looks:
 ///
@@ -140,7 +143,7 @@ impl Janitor {
         let since = if waits { node.meta.created_at } else { node.meta.created_at.max(node.meta.updated_at) };
         let at_ms = since.0.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
         self.remove_at(at_ms, now_ms, || {
-            log::info!("node {} asked for a certificate and was not heard of since: it is forgotten", node.id);
+            log::info!(target: LOG_TARGET, "node {} asked for a certificate and was not heard of since: it is forgotten", node.id);
             // Its certificate is somewhere, and a manager's would be taken for one that is not known here yet.
             let revoke = node.revoked_until().map(|until| Operation::Revoke { node: node.id, until });
             let remove = Operation::Remove { kind: Kind::Node, id, version: Some(node.meta.version) };
@@ -159,7 +162,7 @@ impl Janitor {
         match sign(cluster, node.id, node.role, &asked.csr, signing_ms, &mut *self.entropy) {
             Ok(signed) => Some(Certificate { reported_issuer: asked.reported_issuer.clone(), ..signed }),
             Err(why) => {
-                log::debug!("the request of node {} waits: {why}", node.id);
+                log::debug!(target: LOG_TARGET, "the request of node {} waits: {why}", node.id);
                 None
             }
         }
@@ -211,7 +214,7 @@ impl Service for Janitor {
             Event::Outcome { token, result } => {
                 let about = self.under_way.remove(&token);
                 if !matches!(result, Ended::Committed(_)) {
-                    log::debug!("a clean-up of {about:?} ended with {result:?}");
+                    log::debug!(target: LOG_TARGET, "a clean-up of {about:?} ended with {result:?}");
                     self.look_by(now_ms.saturating_add(RETRY_MS));
                 }
                 Vec::new()

@@ -17,7 +17,7 @@
 //! file, and is served after it. A log that was kept aside (`raft.before-…`) keeps its key in the key file, too, for as long
 //! as it is there; that holds up nothing.
 //!
-//! [`Locksmith`] decides; [`spawn`] gives it a thread, the store and the files.
+//! [`KeyManager`] decides; [`spawn`] gives it a thread, the store and the files.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -93,7 +93,7 @@ pub enum Step {
 
 /// Decides what the key file needs. Touches nothing.
 #[derive(Debug, Default)]
-pub struct Locksmith {
+pub struct KeyManager {
     /// When raft was asked last, and when it is asked again.
     asked: Option<(Instant, Duration)>,
     /// The last look at the files found that only logs kept aside need old keys.
@@ -102,7 +102,7 @@ pub struct Locksmith {
     contradiction: Option<Revision>,
 }
 
-impl Locksmith {
+impl KeyManager {
     /// Whether [`Self::step`] wants to know who needs the old keys.
     pub fn wants_needed(&self, now: Instant, file: &KeyFile) -> bool {
         file.data_keys.len() > 1 && self.rests_until.is_none_or(|until| now >= until || file.rotate)
@@ -147,7 +147,7 @@ impl Locksmith {
 
 /// Where the thread looks and whom it talks to.
 #[derive(Debug)]
-pub struct Surroundings {
+pub struct Environment {
     /// The key file.
     pub keys: KeyStore,
     /// What the swarm wants.
@@ -164,14 +164,14 @@ pub struct Surroundings {
     pub snapshots: Sender<Job>,
 }
 
-/// Starts the thread `locksmith`. It ends when all senders are gone.
-pub fn spawn(surroundings: Surroundings, metrics: &Metrics) -> io::Result<(Sender<Order>, Thread)> {
+/// Starts the key manager's thread, whose name in logs and metrics is `locksmith`. It ends when all senders are gone.
+pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<Order>, Thread)> {
     let (sender, inbox) = bounded(4, metrics.queue("locksmith"));
     let thread = thread::spawn("locksmith", move || {
-        let mut locksmith = Locksmith::default();
+        let mut key_manager = KeyManager::default();
         let mut told = None;
         loop {
-            match surroundings.look(&mut locksmith) {
+            match environment.look(&mut key_manager) {
                 Ok(()) => told = None,
                 Err(error) => {
                     // Once for each reason: the next look is soon.
@@ -184,7 +184,7 @@ pub fn spawn(surroundings: Surroundings, metrics: &Metrics) -> io::Result<(Sende
             }
             match inbox.recv_until(monotonic() + LOOK) {
                 Received::Item(Order::RotateDataKey) => {
-                    if let Err(error) = surroundings.keys.change(|file| file.rotate = true) {
+                    if let Err(error) = environment.keys.change(|file| file.rotate = true) {
                         log::error!(target: LOG_TARGET, "the data key cannot be replaced: the key file cannot be written: {error}");
                     }
                 }
@@ -196,18 +196,18 @@ pub fn spawn(surroundings: Surroundings, metrics: &Metrics) -> io::Result<(Sende
     Ok((sender, thread))
 }
 
-impl Surroundings {
+impl Environment {
     /// Does what is to be done, until there is nothing more for now.
-    fn look(&self, locksmith: &mut Locksmith) -> Result<(), Failed> {
+    fn look(&self, key_manager: &mut KeyManager) -> Result<(), Failed> {
         let word = self.store.view(|state| state.cluster().and_then(word));
         loop {
             let (now, file) = (monotonic(), self.keys.file());
             // A log that cannot be looked at keeps the old keys, and nobody from the lock.
-            let (needed, unseen) = match locksmith.wants_needed(now, &file).then(|| self.needed(&file)).transpose() {
+            let (needed, unseen) = match key_manager.wants_needed(now, &file).then(|| self.needed(&file)).transpose() {
                 Ok(needed) => (needed, None),
                 Err(error) => (None, Some(error)),
             };
-            match locksmith.step(now, &file, word.as_ref(), needed.as_ref()) {
+            match key_manager.step(now, &file, word.as_ref(), needed.as_ref()) {
                 Step::Rest => return unseen.map_or(Ok(()), Err),
                 Step::Follow(word) => {
                     self.keys.change(|file| file.follow(word.clone()))?;
@@ -258,7 +258,7 @@ impl Surroundings {
     }
 }
 
-/// The same for a node without a locksmith, and perhaps without a log: it is about to join.
+/// The same for a node without a key manager, and perhaps without a log: it is about to join.
 pub fn needed_in(disk: &dyn Disk, dir: &Path, keys: &KeyStore) -> Result<Needed, Failed> {
     let raft = Some(dir.join("raft")).filter(|raft| raft.is_dir());
     needed(disk, raft.as_deref(), &asides(dir)?, keys, &keys.file())
@@ -360,45 +360,46 @@ mod tests {
 
     #[test]
     fn the_swarms_word_is_followed_first_and_a_contradiction_told_once() {
-        let mut locksmith = Locksmith::default();
+        let mut key_manager = KeyManager::default();
         let mut now = file(&[1], false);
-        assert_eq!(locksmith.step(at(0), &now, None, None), Step::Rest);
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(None, 9)), None), Step::Rest);
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(Some(5), 9)), None), Step::Follow(word(Some(5), 9)));
+        assert_eq!(key_manager.step(at(0), &now, None, None), Step::Rest);
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(None, 9)), None), Step::Rest);
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(5), 9)), None), Step::Follow(word(Some(5), 9)));
         now.follow(word(Some(5), 9));
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(Some(5), 11)), None), Step::NewDataKey);
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(5), 11)), None), Step::NewDataKey);
         now.rotate = false;
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(Some(6), 9)), None), Step::Contradiction(Revision(9)));
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(Some(6), 9)), None), Step::Rest);
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(Some(6), 8)), None), Step::Rest);
-        assert_eq!(locksmith.step(at(0), &now, Some(&word(None, 10)), None), Step::Follow(word(None, 10)));
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(6), 9)), None), Step::Contradiction(Revision(9)));
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(6), 9)), None), Step::Rest);
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(6), 8)), None), Step::Rest);
+        assert_eq!(key_manager.step(at(0), &now, Some(&word(None, 10)), None), Step::Follow(word(None, 10)));
     }
 
     #[test]
     fn an_old_key_is_forgotten_when_nothing_needs_it_and_raft_is_asked_until_then() {
-        let mut locksmith = Locksmith::default();
+        let mut key_manager = KeyManager::default();
         let now = file(&[2, 1], false);
-        assert!(locksmith.wants_needed(at(0), &now));
-        let step = |locksmith: &mut Locksmith, ms, needed: &Needed| locksmith.step(at(ms), &now, None, Some(needed));
-        assert_eq!(step(&mut locksmith, 0, &needed(&[1, 2], &[])), Step::Retire);
-        assert_eq!(step(&mut locksmith, 1, &needed(&[1, 2], &[])), Step::Tidy);
-        assert_eq!(step(&mut locksmith, 10_000, &needed(&[1], &[])), Step::Retire);
-        assert_eq!(step(&mut locksmith, 20_000, &needed(&[1], &[])), Step::Tidy);
-        assert_eq!(step(&mut locksmith, 30_000, &needed(&[1], &[])), Step::Retire);
+        assert!(key_manager.wants_needed(at(0), &now));
+        let step =
+            |key_manager: &mut KeyManager, ms, needed: &Needed| key_manager.step(at(ms), &now, None, Some(needed));
+        assert_eq!(step(&mut key_manager, 0, &needed(&[1, 2], &[])), Step::Retire);
+        assert_eq!(step(&mut key_manager, 1, &needed(&[1, 2], &[])), Step::Tidy);
+        assert_eq!(step(&mut key_manager, 10_000, &needed(&[1], &[])), Step::Retire);
+        assert_eq!(step(&mut key_manager, 20_000, &needed(&[1], &[])), Step::Tidy);
+        assert_eq!(step(&mut key_manager, 30_000, &needed(&[1], &[])), Step::Retire);
         let unknown = Needed { unknown: true, ..needed(&[2], &[]) };
-        assert_eq!(step(&mut locksmith, 31_000, &unknown), Step::Rest);
-        assert_eq!(step(&mut locksmith, 31_000, &needed(&[2], &[])), Step::Forget(BTreeSet::new()));
+        assert_eq!(step(&mut key_manager, 31_000, &unknown), Step::Rest);
+        assert_eq!(step(&mut key_manager, 31_000, &needed(&[2], &[])), Step::Forget(BTreeSet::new()));
         let mut file = now.clone();
         forget(&mut file, &BTreeSet::new());
         assert_eq!(file.data_keys, [key(2)]);
-        assert!(!locksmith.wants_needed(at(0), &file));
+        assert!(!key_manager.wants_needed(at(0), &file));
     }
 
     #[test]
     fn one_key_is_replaced_at_a_time_and_a_log_kept_aside_holds_up_nothing() {
-        let mut locksmith = Locksmith::default();
+        let mut key_manager = KeyManager::default();
         let asked_again = file(&[2, 1], true);
-        let mut step = |ms, file: &KeyFile, needed: &Needed| locksmith.step(at(ms), file, None, Some(needed));
+        let mut step = |ms, file: &KeyFile, needed: &Needed| key_manager.step(at(ms), file, None, Some(needed));
         assert_eq!(step(0, &asked_again, &needed(&[1, 2], &[])), Step::Retire);
         assert_eq!(step(1, &asked_again, &needed(&[2], &[1])), Step::NewDataKey);
         let third = file(&[3, 2, 1], false);
@@ -409,8 +410,8 @@ mod tests {
         forget(&mut left, &kept);
         assert_eq!(left.data_keys, [key(3), key(1)]);
         assert_eq!(step(4, &left, &needed(&[3], &[1])), Step::Rest);
-        assert!(!locksmith.wants_needed(at(5), &left) && locksmith.wants_needed(at(70_000), &left));
-        let mut step = |ms, file: &KeyFile, needed: &Needed| locksmith.step(at(ms), file, None, Some(needed));
+        assert!(!key_manager.wants_needed(at(5), &left) && key_manager.wants_needed(at(70_000), &left));
+        let mut step = |ms, file: &KeyFile, needed: &Needed| key_manager.step(at(ms), file, None, Some(needed));
         assert_eq!(step(70_000, &left, &needed(&[3], &[])), Step::Forget(BTreeSet::new()));
     }
 
@@ -444,7 +445,7 @@ mod tests {
             let (mut wal, recovered) = Wal::open_with(shared.clone(), &raft, keys.keyring(), options, entropy, false)?;
             let mut last = recovered.last.index.0;
             acknowledged = last;
-            let mut locksmith = Locksmith::default();
+            let mut key_manager = KeyManager::default();
             for turn in 0..60 {
                 last += 1;
                 let mut entry = ::raft::eraftpb::Entry::default();
@@ -460,10 +461,10 @@ mod tests {
                 wal.write(&[persist])?;
                 acknowledged = last;
                 let file = keys.file();
-                let needed = locksmith
+                let needed = key_manager
                     .wants_needed(at(turn * 500), &file)
                     .then(|| super::needed(shared.as_ref(), Some(&raft), &[], &keys, &file));
-                match locksmith.step(at(turn * 500), &file, Some(word), needed.transpose()?.as_ref()) {
+                match key_manager.step(at(turn * 500), &file, Some(word), needed.transpose()?.as_ref()) {
                     Step::Rest if file.data_keys.len() == 1 && !file.rotate => return Ok(()),
                     Step::Rest | Step::Contradiction(_) => {}
                     Step::Follow(word) => keys.change(|file| file.follow(word))?,

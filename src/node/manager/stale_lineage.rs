@@ -21,7 +21,7 @@ const FORGOTTEN: Duration = Duration::from_secs(180);
 
 /// What a member was told of a later history.
 #[derive(Debug, Default)]
-pub struct Outlived {
+pub struct StaleLineage {
     /// Since when it has had no leader and was told so.
     since: Option<Instant>,
     /// Who said so, and when that was last logged.
@@ -41,7 +41,7 @@ pub enum Reaction {
     Stop,
 }
 
-impl Outlived {
+impl StaleLineage {
     /// `peer` says that this node's history is over, in these words; it has had no leader for `leaderless`.
     pub fn told(&mut self, now: Instant, peer: Option<NodeId>, why: &str, leaderless: Duration) -> Reaction {
         let before = self.told.replace((now, why.to_owned()));
@@ -81,54 +81,54 @@ mod tests {
     }
 
     /// Told every 30 seconds from `from` to `to`, without a leader since `leaderless`; the last reaction.
-    fn told(outlived: &mut Outlived, from: u64, to: u64, leaderless: Option<u64>) -> Reaction {
+    fn told(stale_lineage: &mut StaleLineage, from: u64, to: u64, leaderless: Option<u64>) -> Reaction {
         let mut last = Reaction::GoOn;
         for now in (from..=to).step_by(30) {
             let without = leaderless.map_or(0, |since| now - since);
-            last = outlived.told(at(now), Some(NodeId(2)), WHY, Duration::from_secs(without));
+            last = stale_lineage.told(at(now), Some(NodeId(2)), WHY, Duration::from_secs(without));
         }
         last
     }
 
     #[test]
     fn a_member_without_a_leader_stops_when_it_was_told_for_ten_minutes() {
-        let mut outlived = Outlived::default();
-        assert_eq!(told(&mut outlived, 1000, 1570, Some(900)), Reaction::GoOn);
-        assert_eq!(told(&mut outlived, 1600, 1600, Some(900)), Reaction::Stop);
+        let mut stale_lineage = StaleLineage::default();
+        assert_eq!(told(&mut stale_lineage, 1000, 1570, Some(900)), Reaction::GoOn);
+        assert_eq!(told(&mut stale_lineage, 1600, 1600, Some(900)), Reaction::Stop);
         // It had been told for long, and has had no leader for a moment.
-        let mut outlived = Outlived::default();
-        assert_ne!(told(&mut outlived, 0, 3000, None), Reaction::Stop);
-        assert_ne!(told(&mut outlived, 3030, 3600, Some(3015)), Reaction::Stop);
-        assert_eq!(told(&mut outlived, 3630, 3630, Some(3015)), Reaction::Stop);
+        let mut stale_lineage = StaleLineage::default();
+        assert_ne!(told(&mut stale_lineage, 0, 3000, None), Reaction::Stop);
+        assert_ne!(told(&mut stale_lineage, 3030, 3600, Some(3015)), Reaction::Stop);
+        assert_eq!(told(&mut stale_lineage, 3630, 3630, Some(3015)), Reaction::Stop);
     }
 
     #[test]
     fn a_leader_that_comes_back_begins_the_count_anew() {
-        let mut outlived = Outlived::default();
-        assert_ne!(told(&mut outlived, 0, 570, Some(0)), Reaction::Stop);
-        assert_ne!(told(&mut outlived, 580, 580, None), Reaction::Stop);
-        assert_ne!(told(&mut outlived, 600, 1170, Some(590)), Reaction::Stop);
-        assert_eq!(told(&mut outlived, 1200, 1200, Some(590)), Reaction::Stop);
+        let mut stale_lineage = StaleLineage::default();
+        assert_ne!(told(&mut stale_lineage, 0, 570, Some(0)), Reaction::Stop);
+        assert_ne!(told(&mut stale_lineage, 580, 580, None), Reaction::Stop);
+        assert_ne!(told(&mut stale_lineage, 600, 1170, Some(590)), Reaction::Stop);
+        assert_eq!(told(&mut stale_lineage, 1200, 1200, Some(590)), Reaction::Stop);
     }
 
     #[test]
     fn what_was_told_long_ago_does_not_stop_it_at_the_next_word() {
-        let mut outlived = Outlived::default();
-        assert_ne!(told(&mut outlived, 0, 0, None), Reaction::Stop);
-        assert_ne!(told(&mut outlived, 9000, 9570, Some(8000)), Reaction::Stop);
-        assert_eq!(told(&mut outlived, 9600, 9600, Some(8000)), Reaction::Stop);
+        let mut stale_lineage = StaleLineage::default();
+        assert_ne!(told(&mut stale_lineage, 0, 0, None), Reaction::Stop);
+        assert_ne!(told(&mut stale_lineage, 9000, 9570, Some(8000)), Reaction::Stop);
+        assert_eq!(told(&mut stale_lineage, 9600, 9600, Some(8000)), Reaction::Stop);
     }
 
     #[test]
     fn every_peer_is_news_once_a_minute_and_a_notice_until_it_is_silent() {
-        let mut outlived = Outlived::default();
-        assert_eq!(outlived.notice(at(5)), None);
-        let mut say = |now, peer| outlived.told(at(now), Some(NodeId(peer)), WHY, Duration::ZERO);
+        let mut stale_lineage = StaleLineage::default();
+        assert_eq!(stale_lineage.notice(at(5)), None);
+        let mut say = |now, peer| stale_lineage.told(at(now), Some(NodeId(peer)), WHY, Duration::ZERO);
         assert_eq!(
             [say(5, 1), say(6, 2), say(7, 1), say(64, 1), say(65, 1)].map(|it| it == Reaction::Log),
             [true, true, false, false, true]
         );
-        assert!(outlived.notice(at(244)).is_some_and(|notice| notice.contains(WHY)));
-        assert_eq!(outlived.notice(at(245)), None);
+        assert!(stale_lineage.notice(at(244)).is_some_and(|notice| notice.contains(WHY)));
+        assert_eq!(stale_lineage.notice(at(245)), None);
     }
 }

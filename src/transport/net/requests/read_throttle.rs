@@ -19,7 +19,7 @@ use crate::net::handler::ConnectionId;
 
 /// Who floods, whether writes queue, and the reads that wait for that reason.
 #[derive(Debug, Default)]
-pub(super) struct Floods {
+pub(super) struct ReadThrottle {
     /// When each connection has read last, and how often in a row.
     streaks: FxHashMap<ConnectionId, (Instant, u32)>,
     /// Since when how many writes have found a queue, or were made nearby.
@@ -37,7 +37,7 @@ pub(super) struct Floods {
     due: Option<Instant>,
 }
 
-impl Floods {
+impl ReadThrottle {
     /// A write has arrived, while so many were under way.
     pub fn write(&mut self, now: Instant, connection: ConnectionId, under_way: usize) {
         self.streaks.remove(&connection);

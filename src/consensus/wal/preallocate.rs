@@ -25,6 +25,9 @@ use crate::sys::metrics::Gauge;
 use crate::sys::queue::{self, Receiver, Sender};
 use crate::sys::thread::{self, Thread};
 
+/// The released log target of this module.
+const LOG_TARGET: &str = "skep::wal::ahead";
+
 /// The name of a segment that is not in use yet.
 pub(super) const SPARE: &str = "spare";
 /// The name of one that is being made.
@@ -39,7 +42,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// Where the next segment comes from.
 #[derive(Debug)]
-pub(super) struct Ahead {
+pub(super) struct Preallocator {
     maker: Maker,
     /// The spare of an earlier run.
     left: Option<Arc<dyn File>>,
@@ -88,7 +91,7 @@ struct Maker {
     stuck: Arc<AtomicU64>,
 }
 
-impl Ahead {
+impl Preallocator {
     /// Takes over the spare segment that an earlier run left, or removes what is left of one.
     pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, bytes: u64, threaded: bool) -> Result<Self, WalError> {
         let maker = Maker {
@@ -134,7 +137,9 @@ impl Ahead {
             worker.ordered = false;
             match worker.made.recv() {
                 Some(Ok(file)) => return Ok(file),
-                Some(Err(error)) => log::warn!("the next log segment could not be made ahead: {error}"),
+                Some(Err(error)) => {
+                    log::warn!(target: LOG_TARGET, "the next log segment could not be made ahead: {error}")
+                }
                 None => {}
             }
         }
@@ -179,7 +184,7 @@ impl Ahead {
     }
 }
 
-impl Drop for Ahead {
+impl Drop for Preallocator {
     fn drop(&mut self) {
         if let Some(worker) = &mut self.worker {
             worker.jobs = None;
@@ -238,7 +243,7 @@ impl Maker {
         };
         let is_whole = || Ok(file.len()? == self.bytes && self.is_zero(file.as_ref())?);
         if is_whole().unwrap_or_else(|error: io::Error| {
-            log::warn!("making another spare segment, this one cannot be read: {error}");
+            log::warn!(target: LOG_TARGET, "making another spare segment, this one cannot be read: {error}");
             false
         }) {
             return Ok(Some(file));
@@ -331,7 +336,7 @@ impl Maker {
     fn stay(&self, sequence: u64, doing: &str, path: &Path, error: &io::Error) {
         self.old.fetch_max(sequence, Relaxed);
         if self.stuck.swap(sequence, Relaxed) != sequence {
-            log::warn!("old log segments stay: cannot {doing} {}: {error}", path.display());
+            log::warn!(target: LOG_TARGET, "old log segments stay: cannot {doing} {}: {error}", path.display());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What a node answers before it is a manager at work: who it is, what it waits for, and little else.
 //!
 //! Without a certificate there is no place in a swarm and nothing to listen for; but a person who types `skep status` then
-//! wants to know what the node is waiting for. [`Lobby`] serves the control socket (and the probes) until the certificate
+//! wants to know what the node is waiting for. [`StartupServer`] serves the control socket (and the probes) until the certificate
 //! is there; after that the node's own handler answers in the same words until it has its place.
 
 use std::net::TcpListener;
@@ -55,7 +55,7 @@ impl Progress {
 }
 
 /// Answers for a node that has no state yet.
-pub trait Porter: Send + 'static {
+pub trait StartupHandler: Send + 'static {
     /// Who the node is; all zero while nobody knows.
     fn identity(&self) -> (NodeId, ClusterId);
     /// The answer to a request.
@@ -79,7 +79,7 @@ pub struct Joiner {
     pub progress: Progress,
 }
 
-impl Porter for Joiner {
+impl StartupHandler for Joiner {
     fn identity(&self) -> (NodeId, ClusterId) {
         (self.node_id, self.cluster_id)
     }
@@ -122,7 +122,7 @@ impl Porter for Joiner {
 
 /// Serves the control socket until it is dropped.
 #[derive(Debug)]
-pub struct Lobby {
+pub struct StartupServer {
     net: Option<NetHandle<()>>,
     thread: Option<Thread>,
 }
@@ -130,17 +130,17 @@ pub struct Lobby {
 /// Callers that are being answered may take so long to read it.
 const PARTING: Duration = Duration::from_secs(2);
 
-impl Lobby {
+impl StartupServer {
     /// Begins to serve. The listeners stay open after it, for the node itself.
     pub fn open(
         unix: &UnixListener,
         of_group: bool,
         http: Option<&TcpListener>,
-        porter: impl Porter,
+        handler: impl StartupHandler,
     ) -> std::io::Result<Self> {
         let metrics = Metrics::default();
         let (handle, inbox) = net::channel(1, &metrics)?;
-        let (node_id, cluster_id) = porter.identity();
+        let (node_id, cluster_id) = handler.identity();
         let config = net::Config {
             listen: None,
             unix: Some(unix.try_clone()?),
@@ -153,12 +153,12 @@ impl Lobby {
             seed: 0,
             metrics,
         };
-        let thread = net::spawn(config, Doorkeeper(Box::new(porter)), inbox)?;
+        let thread = net::spawn(config, Doorkeeper(Box::new(handler)), inbox)?;
         Ok(Self { net: Some(handle), thread: Some(thread) })
     }
 }
 
-impl Drop for Lobby {
+impl Drop for StartupServer {
     fn drop(&mut self) {
         // The loop ends when its last handle goes.
         self.net = None;
@@ -171,8 +171,8 @@ impl Drop for Lobby {
 }
 
 /// Answers on the net thread. There are no managers to talk to: nobody is dialled and nobody can connect but local callers.
-/// The porter is boxed so that the binary has one loop for all of them.
-struct Doorkeeper(Box<dyn Porter>);
+/// The handler is boxed so that the binary has one loop for all of them.
+struct Doorkeeper(Box<dyn StartupHandler>);
 
 impl Handler for Doorkeeper {
     type Completion = ();

@@ -15,7 +15,7 @@ use crate::types::api::{Admin, Answer, Call, QueryKind, Write};
 use crate::types::workload::wire::WorkloadWrite;
 
 /// One command's dealings with a manager.
-pub struct Session {
+pub struct CommandContext {
     pub client: Client,
     pub out: Output,
     pub stale: bool,
@@ -25,7 +25,7 @@ pub struct Session {
     pub socket: PathBuf,
 }
 
-impl Session {
+impl CommandContext {
     /// Connects to the control socket that the flags name.
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
         let socket = match common.socket.as_slice() {

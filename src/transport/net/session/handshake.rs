@@ -5,6 +5,9 @@ use rustls::pki_types::UnixTime;
 
 use super::*;
 
+/// The released log target of this module.
+const LOG_TARGET: &str = "skep::net::session::greeting";
+
 /// The link of a manager with an expired certificate is made anew after this, and then with what it has by then.
 const LENT_MS: u64 = 5000;
 
@@ -146,7 +149,7 @@ impl<H: Handler> Net<H> {
         if ids().count() > self.settings.limits.per_worker
             && let Some(oldest) = ids().min()
         {
-            log::debug!("closing the oldest connection of worker {worker}: it has too many");
+            log::debug!(target: LOG_TARGET, "closing the oldest connection of worker {worker}: it has too many");
             self.meters.evicted.add(1);
             self.close(oldest);
         }
@@ -289,7 +292,7 @@ impl<H: Handler> Net<H> {
             Err(error) => return self.malformed(id, Malformed::Body, &format!("malformed status: {error}")),
         };
         let Some(connection) = self.connections.get(id) else { return };
-        log::debug!("{} ended the connection: {status}", connection.addr);
+        log::debug!(target: LOG_TARGET, "{} ended the connection: {status}", connection.addr);
         match connection.dial.clone() {
             Some(dial) => self.refused_dial(id, &dial, &status, true),
             None => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::ring::{Limits, Ring};
+use super::dedup::{Limits, Ring};
 use super::state::{State, Stored};
 use crate::sys::faults::{Fault, planted};
 use crate::types::{Kind, Lineage, NodeId, Object, Position, Revision, Term};

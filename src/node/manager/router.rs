@@ -20,7 +20,7 @@ use crate::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Sta
 
 /// Every service of a manager.
 #[derive(Debug)]
-pub struct Services {
+pub struct Router {
     /// What the command line talks to.
     pub control: Control,
     /// Lets newcomers in, while this manager leads.
@@ -57,7 +57,7 @@ fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
     }
 }
 
-impl Services {
+impl Router {
     /// The services of a manager.
     pub fn new(control: Control, attendance: Attendance) -> Self {
         Self { control, gate: Gate::default(), attendance, workloads: Workloads::default() }
@@ -139,7 +139,7 @@ fn handed_out(state: &State, node_id: NodeId) -> Step<Feed> {
     }
 }
 
-impl Service for Services {
+impl Service for Router {
     type Stream = Feed;
     type News = News;
 
