@@ -98,6 +98,7 @@
 //! | `manager/logbroker` | passes reads of task logs to the node that has them |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `worker/executor` | the `Executor` trait: what runs tasks on a node |
+//! | `worker/overlay` | builds overlay networks in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
 //! | `worker/shim` | the parent process of tasks, which outlives the daemon; and the executor for the image `host` |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
@@ -139,6 +140,8 @@ pub mod net;
 pub mod node;
 #[path = "manager/orchestrator/mod.rs"]
 mod orchestrator;
+#[path = "worker/overlay/mod.rs"]
+mod overlay;
 #[path = "base/pki/mod.rs"]
 pub mod pki;
 #[path = "consensus/raft/mod.rs"]

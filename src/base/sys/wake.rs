@@ -1,7 +1,7 @@
 //! Wakes a thread that waits for a socket.
 
 use std::io;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,5 +32,12 @@ impl Wake {
             let _ = rustix::io::read(&*self.0, &mut [0; 8]);
         }
         polled.get(1).is_some_and(|socket| !socket.revents().is_empty())
+    }
+}
+
+/// For a thread that polls several sockets. It calls [`Wake::wait`] when this is readable.
+impl AsFd for Wake {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }

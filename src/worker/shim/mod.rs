@@ -9,6 +9,7 @@
 //! <data-dir>/shim/  lock          locked by the shim, and holds its pid
 //!                   socket        length-prefixed JSON (`protocol`)
 //!                   log           the shim's own messages, if a daemon started it
+//!                   networks      the overlay networks; the daemon sends them to networks.socket
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   tasks/ID/     record, the FIFOs stdout and stderr, log.OFFSET
@@ -34,10 +35,12 @@ use crate::types::ObjectId;
 mod cgroup;
 mod connections;
 mod directories;
+mod dns;
 mod executor;
 mod health;
 mod lock;
 mod logs;
+pub(crate) mod networks;
 mod output;
 mod ports;
 mod prepare;
@@ -91,6 +94,14 @@ impl Layout {
 
     fn routes(&self) -> PathBuf {
         self.root.join("routes")
+    }
+
+    fn networks(&self) -> PathBuf {
+        self.root.join("networks")
+    }
+
+    fn networks_socket(&self) -> PathBuf {
+        self.root.join("networks.socket")
     }
 
     fn unavailable(&self) -> PathBuf {

@@ -17,6 +17,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
 use super::lock::Lock;
+use super::networks::Networks;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
 use super::proxy::Proxy;
 use super::supervisor::Supervisor;
@@ -111,6 +112,7 @@ struct Server {
     daemon: Option<Daemon>,
     supervisor: Supervisor,
     proxy: Proxy,
+    networks: Networks,
     /// The path that this shim was started from.
     program: PathBuf,
     stays: bool,
@@ -141,6 +143,7 @@ impl Server {
             signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
         }
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
+        let networks = Networks::start(layout.clone())?;
         let waker = Waker::new(poll.registry(), PROXY)?;
         Ok(Self {
             // If waking fails, the next tick does the work.
@@ -148,6 +151,7 @@ impl Server {
             supervisor: Supervisor::recover(layout.clone(), poll.registry().try_clone()?)?,
             layout,
             poll,
+            networks,
             signals,
             is_terminated,
             listener: None,
@@ -184,6 +188,7 @@ impl Server {
             if self.is_done() {
                 self.proxy.pause();
                 self.supervisor.checkpoint();
+                self.networks.stop();
                 return Ok(());
             }
             match self.poll.poll(&mut events, Some(self.timeout())) {
@@ -194,6 +199,9 @@ impl Server {
     }
 
     fn is_done(&self) -> bool {
+        if self.networks.is_in_use() && !self.is_stopping {
+            return false;
+        }
         self.supervisor.is_idle()
             && (self.is_stopping || !(self.stays || self.daemon.is_some() || self.proxy.has_routes()))
     }
@@ -334,6 +342,7 @@ impl Server {
             (Request::Clear, _) => {
                 self.proxy.clear();
                 self.supervisor.remove_all();
+                self.networks.clear();
             }
         }
         Ok(())

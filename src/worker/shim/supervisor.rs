@@ -120,9 +120,10 @@ impl Supervisor {
         }
     }
 
-    /// Collects the children that have ended.
+    /// Collects the children that have ended. Other threads wait for the programs that they run.
     pub fn reap(&mut self) {
-        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
+        let options = WaitOptions::NOHANG | WaitOptions::from_bits_retain(libc::__WNOTHREAD.cast_unsigned());
+        while let Ok(Some((pid, status))) = rustix::process::wait(options) {
             let pid = pid.as_raw_nonzero().get();
             let exit = status.exit_status().map(Exit::Code).or(status.terminating_signal().map(Exit::Signal));
             if let Some(id) = self.context.children.remove(&pid) {

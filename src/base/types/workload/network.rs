@@ -49,6 +49,17 @@ pub struct Overlay {
     pub endpoints: Vec<OverlayEndpoint>,
 }
 
+impl Overlay {
+    /// A node's own address on it.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<Ipv4Addr> {
+        self.nodes.iter().find(|other| other.id == node).map(|node| node.address)
+    }
+
+    pub(crate) fn net(&self) -> ipnet::Ipv4Net {
+        ipnet::Ipv4Net::new(self.subnet, self.prefix_len).unwrap_or_else(|_| self.subnet.into())
+    }
+}
+
 /// A node on an overlay network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -1,0 +1,73 @@
+//! The names of a node's namespaces, links and firewall table. A link's name has at most 15 bytes.
+
+use std::path::{Path, PathBuf};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::types::{NodeId, ObjectId};
+
+/// Where `ip netns` keeps namespaces.
+pub const NAMESPACE_DIR: &str = "/var/run/netns";
+pub const BRIDGE_PREFIX: &str = "skb";
+pub const GATEWAY_PREFIX: &str = "skg";
+
+/// The names of one overlay on one node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Names {
+    node: NodeId,
+    tag: String,
+}
+
+impl Names {
+    pub fn new(node: NodeId, network: ObjectId) -> Self {
+        Self { node, tag: tag(&format!("{node}{network}")) }
+    }
+
+    /// `None` if the namespace is not one of this node's.
+    pub(super) fn of_namespace(node: NodeId, namespace: &str) -> Option<Self> {
+        let tag = namespace.strip_prefix(&format!("skep-{}-", node_tag(node)))?;
+        tag.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| Self { node, tag: tag.to_owned() })
+    }
+
+    pub fn namespace(&self) -> String {
+        format!("skep-{}-{}", node_tag(self.node), self.tag)
+    }
+
+    /// The file of the namespace.
+    pub fn path(&self) -> PathBuf {
+        Path::new(NAMESPACE_DIR).join(self.namespace())
+    }
+
+    /// The engine's bridge.
+    pub fn bridge(&self) -> String {
+        format!("{BRIDGE_PREFIX}{}", self.tag)
+    }
+
+    /// The host's end of the link between the engine's bridge and the namespace.
+    pub(super) fn patch(&self) -> String {
+        format!("skp{}", self.tag)
+    }
+
+    pub(super) fn vxlan(&self) -> String {
+        format!("skv{}", self.tag)
+    }
+}
+
+/// The engine's bridge that gives containers their default route.
+pub fn gateway_bridge(node: NodeId) -> String {
+    format!("{GATEWAY_PREFIX}{}", node_tag(node))
+}
+
+/// A short hash of a node's id.
+pub fn node_tag(node: NodeId) -> String {
+    tag(&node.to_string())
+}
+
+/// The node's table in the host's firewall, with its family.
+pub fn guard_table(node: NodeId) -> String {
+    format!("inet skep-{}", node_tag(node))
+}
+
+fn tag(text: &str) -> String {
+    format!("{:012x}", xxh3_64(text.as_bytes()) >> 16)
+}

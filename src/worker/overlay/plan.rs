@@ -1,0 +1,283 @@
+//! Decides what the kernel must hold for an overlay, and writes the scripts for `ip`, `bridge` and `nft`. No I/O.
+//!
+//! Scripts contain only numbers, addresses and generated names, never text from a user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::Hosts;
+use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, guard_table};
+use super::system::Link;
+use crate::types::workload::network::{EndpointState, Overlay};
+use crate::types::{NodeId, ObjectId};
+
+/// One overlay on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    pub names: Names,
+    pub mtu: u32,
+    /// The ready tasks behind each virtual address.
+    pub backends: BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>>,
+    vxlan_id: u32,
+    /// The node's address on the overlay.
+    address: Ipv4Addr,
+    prefix_len: u8,
+    /// The source of VXLAN packets. Unspecified if the address that the node advertises is not its own, as behind NAT.
+    source: IpAddr,
+    peers: BTreeSet<IpAddr>,
+    /// Who has each address: a node, or a task on it.
+    holders: BTreeMap<Ipv4Addr, (NodeId, Option<ObjectId>)>,
+}
+
+/// The parts of a namespace that are changed by their difference.
+#[derive(Debug, Default)]
+pub struct Contents {
+    pub addresses: BTreeSet<Ipv4Addr>,
+    pub peers: BTreeSet<IpAddr>,
+}
+
+/// Scripts that delete what the kernel has learnt about addresses. Most of their lines fail, because there is no entry.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct StaleEntries {
+    pub host_bridge: String,
+    pub inner_bridge: String,
+    pub neighbours: String,
+}
+
+impl Plan {
+    pub fn new(overlay: &Overlay, node: NodeId, hosts: &Hosts, links: &[Link]) -> Result<Self, String> {
+        let own = overlay.nodes.iter().find(|other| other.id == node).ok_or("this node has no address on it")?;
+        let advertised = hosts.get(&own.host).copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let uplink = links.iter().find(|link| link.has_address(advertised) && !advertised.is_loopback());
+        let overhead = if advertised.is_ipv4() { IPV4_OVERHEAD_BYTES } else { IPV6_OVERHEAD_BYTES };
+        let underlay_mtu = uplink.map_or(ETHERNET_MTU, |link| link.mtu.min(ETHERNET_MTU));
+        let peers = overlay.nodes.iter().filter(|other| other.id != node).filter_map(|other| hosts.get(&other.host));
+        let nodes = overlay.nodes.iter().map(|node| (node.address, (node.id, None)));
+        let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
+        Ok(Self {
+            names: Names::new(node, overlay.id),
+            mtu: overlay.mtu.unwrap_or(underlay_mtu.saturating_sub(overhead)),
+            backends: backends(overlay),
+            vxlan_id: overlay.vxlan_id,
+            address: own.address,
+            prefix_len: overlay.prefix_len,
+            source: if uplink.is_some() || advertised.is_ipv6() { advertised } else { Ipv4Addr::UNSPECIFIED.into() },
+            // A VXLAN device has one address family.
+            peers: peers
+                .copied()
+                .filter(|peer| peer.is_ipv4() == advertised.is_ipv4() && *peer != advertised)
+                .collect(),
+            holders: nodes.chain(tasks).collect(),
+        })
+    }
+
+    /// Whether the links of this plan were built to the end, with the same settings, and are on the engine's bridge.
+    pub fn is_built(&self, links: &[Link]) -> bool {
+        let (patch, bridge, settings) = (self.names.patch(), self.names.bridge(), self.settings());
+        links.iter().any(|link| link.ifname == patch && link.master == bridge && link.ifalias == settings)
+    }
+
+    /// For `ip` on the host. The VXLAN device is created there, so that its UDP socket stays there. With ARP on, the
+    /// engine's bridge would answer for the host's addresses, and cut off a container that has one of them.
+    pub fn host_links(&self) -> String {
+        let Self { names, mtu, vxlan_id, source, .. } = self;
+        let (namespace, bridge, patch, vxlan) = (names.namespace(), names.bridge(), names.patch(), names.vxlan());
+        let local = if source.is_unspecified() { String::new() } else { format!(" local {source}") };
+        format!(
+            "link set dev {bridge} arp off\n\
+             link add name {patch} mtu {mtu} master {bridge} type veth peer name patch mtu {mtu} netns {namespace}\n\
+             link set dev {patch} addrgenmode none\n\
+             link add name {vxlan} netns {namespace} mtu {mtu} type vxlan id {vxlan_id}{local} dstport {VXLAN_PORT}\n"
+        )
+    }
+
+    /// For `ip` in the namespace.
+    pub fn inner_links(&self) -> String {
+        let Self { mtu, address, prefix_len, .. } = self;
+        let (vxlan, mac) = (self.names.vxlan(), mac(*address));
+        format!(
+            "link set dev lo up\n\
+             link add name {BRIDGE} mtu {mtu} address {mac} type bridge\n\
+             address add {address}/{prefix_len} dev {BRIDGE}\n\
+             link set dev patch master {BRIDGE} up\n\
+             link set dev {vxlan} master {BRIDGE} up\n\
+             link set dev {BRIDGE} up\n"
+        )
+    }
+
+    /// For `ip` on the host, last: records that the links are complete.
+    pub fn seal(&self) -> String {
+        format!("link set dev {} alias {} up\n", self.names.patch(), self.settings())
+    }
+
+    fn settings(&self) -> String {
+        format!("skep,{},{}/{},{},{}", self.vxlan_id, self.address, self.prefix_len, self.source, self.mtu)
+    }
+
+    /// For `nft` in the namespace. Every node has every virtual address, and answers only its own containers for it.
+    pub fn arp_filter(&self) -> String {
+        let rule = format!("iifname \"{}\" arp daddr ip != {} drop", self.names.vxlan(), self.address);
+        table("bridge skep", &[Chain { name: "input", hook: "filter hook input priority 0", rules: vec![rule] }])
+    }
+
+    /// For `nft` in the namespace. The source is rewritten so that answers come back through here, also from a backend on
+    /// the caller's own bridge and from the caller itself.
+    pub fn balancer(&self) -> String {
+        let (mut prerouting, mut input) = (Vec::new(), Vec::new());
+        for (address, backends) in &self.backends {
+            if backends.is_empty() {
+                input.push(format!("ip daddr {address} meta l4proto tcp reject with tcp reset"));
+                input.push(format!("ip daddr {address} reject"));
+                continue;
+            }
+            let slots = set(backends.iter().enumerate().map(|(slot, backend)| format!("{slot} : {backend}")));
+            prerouting.push(format!("ip daddr {address} dnat to numgen inc mod {} map {slots}", backends.len()));
+        }
+        // A late packet of a connection that conntrack has forgotten must not be answered with a reset.
+        input.push(format!("iifname \"{BRIDGE}\" ip daddr != {} drop", self.address));
+        let postrouting = vec![format!("ct status dnat snat to {}", self.address)];
+        let chains = [
+            Chain { name: "prerouting", hook: "nat hook prerouting priority -100", rules: prerouting.clone() },
+            // For DNS queries that are forwarded to a service.
+            Chain { name: "output", hook: "nat hook output priority -100", rules: prerouting },
+            Chain { name: "postrouting", hook: "nat hook postrouting priority 100", rules: postrouting },
+            Chain { name: "input", hook: "filter hook input priority 0", rules: input },
+        ];
+        table("ip skep", &chains)
+    }
+
+    pub fn contents(&self) -> Contents {
+        let addresses = self.backends.keys().copied().chain([self.address]).collect();
+        Contents { addresses, peers: self.peers.clone() }
+    }
+
+    /// For `ip` in the namespace.
+    pub fn address_changes(&self, found: &Contents) -> String {
+        let line = |verb: &str, address: &Ipv4Addr| format!("address {verb} {address}/32 dev {BRIDGE}\n");
+        let wanted = self.contents().addresses;
+        let removed = found.addresses.difference(&wanted).map(|address| line("delete", address));
+        removed.chain(wanted.difference(&found.addresses).map(|address| line("add", address))).collect()
+    }
+
+    /// For `bridge` in the namespace.
+    pub fn peer_changes(&self, found: &Contents) -> String {
+        let vxlan = self.names.vxlan();
+        let line = |verb: &str, peer: &IpAddr| format!("fdb {verb} {FLOOD_MAC} dev {vxlan} dst {peer}\n");
+        let removed = found.peers.difference(&self.peers).map(|peer| line("delete", peer));
+        removed.chain(self.peers.difference(&found.peers).map(|peer| line("append", peer))).collect()
+    }
+
+    /// An address that has a new holder may keep its MAC address. Frames for it would go to its old place for minutes.
+    pub fn stale_entries(&self, before: Option<&Self>) -> StaleEntries {
+        let (patch, vxlan) = (self.names.patch(), self.names.vxlan());
+        let mut stale = StaleEntries::default();
+        for (address, holder) in &self.holders {
+            if *address == self.address || before.is_some_and(|before| before.holders.get(address) == Some(holder)) {
+                continue;
+            }
+            let mac = mac(*address);
+            stale.host_bridge += &format!("fdb delete {mac} dev {patch} master\n");
+            stale.inner_bridge += &format!(
+                "fdb delete {mac} dev {vxlan} self\n\
+                 fdb delete {mac} dev {vxlan} master\n\
+                 fdb delete {mac} dev patch master\n"
+            );
+            stale.neighbours += &format!("neighbour delete {address} dev {BRIDGE}\n");
+        }
+        stale
+    }
+
+    /// The tasks that no longer get traffic.
+    pub fn dropped_backends(&self, before: &Self) -> Vec<Ipv4Addr> {
+        let kept: BTreeSet<&Ipv4Addr> = self.backends.values().flatten().collect();
+        before.backends.values().flatten().filter(|backend| !kept.contains(backend)).copied().collect()
+    }
+}
+
+/// For `nft` on the host. VXLAN has no authentication, so each id is accepted only from the nodes on its network. Other
+/// ids are left to whoever else uses the port.
+pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String {
+    let name = guard_table(node);
+    let matches = |ids: &dyn Display| format!("udp dport {VXLAN_PORT} @th,96,24 {ids}");
+    let (mut ids, mut accepts) = (BTreeSet::new(), Vec::new());
+    for plan in plans {
+        ids.insert(plan.vxlan_id);
+        if !plan.peers.is_empty() {
+            let family = if plan.source.is_ipv4() { "ip" } else { "ip6" };
+            accepts.push(format!("{} {family} saddr {} accept", matches(&plan.vxlan_id), set(&plan.peers)));
+        }
+    }
+    if ids.is_empty() {
+        return format!("add table {name}\ndelete table {name}\n");
+    }
+    let drop = format!("{} counter drop", matches(&set(&ids)));
+    // An overlay is no way into the host. A local container may forge a peer's address.
+    let mut input = vec![format!("iifname \"{BRIDGE_PREFIX}*\" drop")];
+    input.extend([&format!("{GATEWAY_PREFIX}*"), "docker0"].map(|bridge| format!("iifname \"{bridge}\" {drop}")));
+    input.extend(accepts);
+    input.push(drop.clone());
+    let chains = [
+        Chain { name: "input", hook: "filter hook input priority -10", rules: input },
+        // A container's packet to a peer would be masqueraded, and look like this node's own.
+        Chain { name: "forward", hook: "filter hook forward priority -10", rules: vec![drop] },
+    ];
+    table(&name, &chains)
+}
+
+struct Chain {
+    name: &'static str,
+    hook: &'static str,
+    rules: Vec<String>,
+}
+
+/// Replaces the rules of a table in one transaction. The chains stay hooked, so no packet passes between old and new.
+fn table(name: &str, chains: &[Chain]) -> String {
+    let mut script = format!("add table {name}\n");
+    for chain in chains {
+        script += &format!("add chain {name} {} {{ type {}; }}\n", chain.name, chain.hook);
+        script += &format!("flush chain {name} {}\n", chain.name);
+        script.extend(chain.rules.iter().map(|rule| format!("add rule {name} {} {rule}\n", chain.name)));
+    }
+    script
+}
+
+fn set(elements: impl IntoIterator<Item: Display>) -> String {
+    format!("{{ {} }}", elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", "))
+}
+
+fn backends(overlay: &Overlay) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>> {
+    let mut ready: BTreeMap<Option<ObjectId>, BTreeSet<Ipv4Addr>> = BTreeMap::new();
+    for endpoint in overlay.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Ready) {
+        ready.entry(endpoint.service).or_default().insert(endpoint.address);
+    }
+    let services = overlay.services.iter();
+    services.filter_map(|it| Some((it.virtual_ip?, ready.remove(&Some(it.id)).unwrap_or_default()))).collect()
+}
+
+/// The MAC address that Docker before version 28 derives from an address.
+fn mac(address: Ipv4Addr) -> String {
+    let [a, b, c, d] = address.octets();
+    format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
+/// The bridge in the namespace.
+pub const BRIDGE: &str = "br0";
+/// Frames without a known destination go to every peer that is listed under this address.
+pub const FLOOD_MAC: &str = "00:00:00:00:00:00";
+/// Below `/proc/sys/net`. With `bridge-nf-call-iptables`, connections to a backend on the caller's node hang. Without
+/// `arp_announce`, a virtual address could be announced to other nodes.
+pub const NAMESPACE_SYSCTLS: [(&str, &str); 6] = [
+    ("ipv4/ip_forward", "1"),
+    ("ipv4/conf/all/send_redirects", "0"),
+    ("ipv4/conf/default/send_redirects", "0"),
+    ("ipv4/conf/all/arp_announce", "2"),
+    ("ipv6/conf/default/disable_ipv6", "1"),
+    ("bridge/bridge-nf-call-iptables", "0"),
+];
+const VXLAN_PORT: u16 = 4789;
+/// The default MTU assumes no more, because other nodes may lack this node's jumbo frames.
+const ETHERNET_MTU: u32 = 1500;
+/// The outer IP, UDP and VXLAN headers, and the inner Ethernet header.
+const IPV4_OVERHEAD_BYTES: u32 = 50;
+const IPV6_OVERHEAD_BYTES: u32 = 70;

@@ -1,0 +1,146 @@
+#![allow(clippy::unwrap_used)]
+
+use super::plan::{StaleEntries, guard};
+use super::system::{LinkAddress, explain};
+use super::*;
+use crate::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
+
+const NODE: NodeId = NodeId(1);
+
+/// Nodes 1 and 2; service 10 at .2 with a task in each state; service 11 at .3 without tasks.
+fn overlay() -> Overlay {
+    let node = |id: u8| OverlayNode {
+        id: NodeId(id.into()),
+        host: format!("192.0.2.{id}"),
+        address: [10, 0, 1, 250 + id].into(),
+    };
+    let service = |id: u128, last: u8| OverlayService {
+        id: ObjectId(id),
+        names: Vec::new(),
+        virtual_ip: Some([10, 0, 1, last].into()),
+        lists_unready: true,
+        process_hosts: Vec::new(),
+    };
+    let endpoint = |last: u8, state| OverlayEndpoint {
+        task: ObjectId(last.into()),
+        service: Some(ObjectId(10)),
+        node: NODE,
+        address: [10, 0, 1, last].into(),
+        names: Vec::new(),
+        state,
+    };
+    use EndpointState::{Ready, Starting, Stopping};
+    Overlay {
+        id: ObjectId(7),
+        name: "front".to_owned(),
+        subnet: [10, 0, 1, 0].into(),
+        prefix_len: 24,
+        vxlan_id: 4097,
+        mtu: None,
+        internal: false,
+        nodes: vec![node(1), node(2)],
+        services: vec![service(10, 2), service(11, 3)],
+        endpoints: vec![endpoint(20, Ready), endpoint(21, Starting), endpoint(22, Stopping), endpoint(23, Ready)],
+    }
+}
+
+fn plan_on(overlay: &Overlay, own_address: &str, mtu: u32) -> Plan {
+    let hosts = overlay.nodes.iter().filter_map(|node| Some((node.host.clone(), node.host.parse().ok()?))).collect();
+    let uplink = Link { mtu, addr_info: vec![LinkAddress { local: own_address.parse().ok() }], ..Link::default() };
+    Plan::new(overlay, NODE, &hosts, &[uplink]).unwrap()
+}
+
+fn plan(overlay: &Overlay) -> Plan {
+    plan_on(overlay, "192.0.2.1", 1500)
+}
+
+#[test]
+fn a_virtual_address_leads_to_ready_tasks_and_refuses_without_any() {
+    let rules = plan(&overlay()).balancer();
+    assert!(
+        rules.contains("prerouting ip daddr 10.0.1.2 dnat to numgen inc mod 2 map { 0 : 10.0.1.20, 1 : 10.0.1.23 }")
+    );
+    assert!(rules.contains("input ip daddr 10.0.1.3 reject\n"));
+    assert!(!rules.contains("10.0.1.2 reject") && !rules.contains("10.0.1.3 dnat"));
+}
+
+#[test]
+fn the_mtu_leaves_room_for_the_tunnel_unless_the_network_sets_one() {
+    let mut overlay = overlay();
+    assert_eq!([1400, 1500, 9000].map(|mtu| plan_on(&overlay, "192.0.2.1", mtu).mtu), [1350, 1450, 1450]);
+    overlay.nodes[0].host = "2001:db8::1".to_owned();
+    assert_eq!(plan_on(&overlay, "2001:db8::1", 1500).mtu, 1430);
+    overlay.mtu = Some(8950);
+    assert_eq!(plan(&overlay).mtu, 8950);
+}
+
+#[test]
+fn packets_leave_from_the_advertised_address_if_the_host_has_it() {
+    assert!(plan(&overlay()).host_links().contains("id 4097 local 192.0.2.1 dstport"));
+    assert!(plan_on(&overlay(), "172.16.0.5", 1500).host_links().contains("id 4097 dstport"));
+}
+
+#[test]
+fn each_vxlan_id_is_accepted_only_from_the_nodes_of_its_network() {
+    let mut lonely = Overlay { id: ObjectId(8), vxlan_id: 4098, ..overlay() };
+    lonely.nodes.truncate(1);
+    let script = guard(NODE, [plan(&overlay()), plan(&lonely)].iter());
+    let rules: Vec<&str> = script.lines().filter_map(|line| Some(line.split_once(" udp dport 4789 ")?.1)).collect();
+    let drop = "@th,96,24 { 4097, 4098 } counter drop";
+    assert_eq!(rules, [drop, drop, "@th,96,24 4097 ip saddr { 192.0.2.2 } accept", drop, drop]);
+    assert!(guard(NODE, [].iter()).lines().last().unwrap().starts_with("delete table inet skep-"));
+}
+
+#[test]
+fn only_differences_are_applied() {
+    let (mut overlay, before) = (overlay(), plan(&overlay()));
+    assert_eq!(before.address_changes(&before.contents()) + &before.peer_changes(&before.contents()), "");
+    assert_eq!(before.stale_entries(Some(&before)), StaleEntries::default());
+    overlay.services[1].virtual_ip = Some([10, 0, 1, 4].into());
+    overlay.nodes[1].host = "192.0.2.9".to_owned();
+    overlay.endpoints[0].state = EndpointState::Stopping;
+    let after = plan(&overlay);
+    let addresses = "address delete 10.0.1.3/32 dev br0\naddress add 10.0.1.4/32 dev br0\n";
+    assert_eq!(after.address_changes(&before.contents()), addresses);
+    let peers = after.peer_changes(&before.contents());
+    let [removed, added] = peers.lines().collect::<Vec<_>>()[..] else { panic!("{peers}") };
+    assert!(removed.starts_with("fdb delete") && removed.ends_with("dst 192.0.2.2"));
+    assert!(added.starts_with("fdb append") && added.ends_with("dst 192.0.2.9"));
+    assert_eq!(after.dropped_backends(&before), [std::net::Ipv4Addr::new(10, 0, 1, 20)]);
+}
+
+#[test]
+fn an_address_with_a_new_holder_is_unlearnt() {
+    let mut moved = overlay();
+    (moved.endpoints[0].task, moved.endpoints[0].node) = (ObjectId(99), NodeId(2));
+    let stale = plan(&moved).stale_entries(Some(&plan(&overlay())));
+    assert_eq!(stale.neighbours, "neighbour delete 10.0.1.20 dev br0\n");
+    assert!(stale.host_bridge.lines().chain(stale.inner_bridge.lines()).all(|it| it.contains("02:42:0a:00:01:14")));
+}
+
+#[test]
+fn links_are_adopted_only_if_they_are_complete_and_have_the_same_settings() {
+    let built = plan(&overlay());
+    let ifalias = built.seal().split(' ').nth(5).unwrap().to_owned();
+    let patch = Link { ifname: built.names.patch(), master: built.names.bridge(), ifalias, ..Link::default() };
+    assert!(built.is_built(std::slice::from_ref(&patch)));
+    assert!(!built.is_built(&[Link { ifalias: String::new(), ..patch.clone() }]));
+    assert!(!built.is_built(&[Link { master: String::new(), ..patch.clone() }]));
+    assert!(!plan(&Overlay { vxlan_id: 5000, ..overlay() }).is_built(&[patch]));
+}
+
+#[test]
+fn nodes_on_one_machine_have_distinct_names() {
+    let (own, other) = (Names::new(NODE, ObjectId(7)), Names::new(NodeId(2), ObjectId(7)));
+    assert!(own.bridge() != other.bridge() && own.bridge().len() <= 15 && gateway_bridge(NODE).len() <= 15);
+    assert_eq!(Names::of_namespace(NODE, &own.namespace()), Some(own));
+    assert_eq!(Names::of_namespace(NODE, &other.namespace()), None);
+}
+
+#[test]
+fn an_error_names_the_command_that_failed() {
+    let stderr = "Error: Unknown device type.\nCommand failed -:2\n";
+    assert_eq!(explain("ip", "first\nlink add x\n", stderr), "`ip link add x` failed: Unknown device type");
+    let stderr = "/dev/stdin:1:1-9: Error: Operation not supported\nadd table bridge skep\n^^^\n";
+    assert_eq!(explain("nft", "", stderr), "`nft add table bridge skep` failed: Operation not supported");
+}
