@@ -88,7 +88,7 @@
 //! | `manager/controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
-//! | `manager/allocator` | gives services their published ports |
+//! | `manager/allocator` | gives out published ports, subnets and addresses |
 //! | `manager/scheduler` | gives pending tasks to nodes |
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |

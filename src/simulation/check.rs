@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::node::SimNode;
 use super::world::World;
+use crate::allocator::networks::NODE_ADDRESS_OPTION;
 use crate::control::workload;
 use crate::store::State;
 use crate::types::object::*;
+use crate::types::workload::network::EndpointState;
 use crate::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
 use crate::types::{NodeId, Object, ObjectId, Selector};
 
@@ -58,8 +60,9 @@ impl Checker {
                 );
             }
         }
+        gives_no_address_twice(state);
         let mut wanted = BTreeMap::new();
-        for task in state.all_tasks() {
+        for task in state.all_tasks().filter(|task| task.service_id.is_some()) {
             if let Some(old) = before.task(task.id) {
                 assert!(
                     old.status.state <= task.status.state && old.desired_state <= task.desired_state,
@@ -96,7 +99,7 @@ impl Checker {
         let others = others.filter(|other| {
             other.task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.status.state != NodeState::Down)
         });
-        let overlaps = others.filter(|other| slot(&other.task) == slot(task)).count();
+        let overlaps = others.filter(|other| task.service_id.is_some() && slot(&other.task) == slot(task)).count();
         let allowed = usize::from(task.service_id.is_some_and(|id| self.may_overlap.contains(&id)));
         assert!(
             overlaps <= allowed,
@@ -150,6 +153,11 @@ impl Checker {
                 assert!(task.is_some(), "promise 8: node {} still sends traffic to {}", node.id, backend.task);
             }
         }
+        connected.iter().for_each(|node| knows_its_networks(state, node));
+        for network in state.networks().filter(|it| it.pending_delete && it.ipam.is_some()) {
+            let mut users = state.tasks(Selector::ReferencedNetwork(network.id));
+            assert!(users.any(|task| !task.status.state.is_terminal()), "promise 9: a removed network is kept");
+        }
         let limit = state.cluster().unwrap().spec.task_history_retention_limit.max(1);
         let mut ended = BTreeMap::new();
         for task in state.all_tasks() {
@@ -171,6 +179,46 @@ impl Checker {
                 );
             }
         }
+    }
+}
+
+/// The addresses of live tasks: network, address, and the address of the task's node.
+fn addresses(state: &State) -> impl Iterator<Item = (&Task, ObjectId, &String, &String)> {
+    let live = state.all_tasks().filter(|task| !task.status.state.is_terminal());
+    let attachments = live.flat_map(|task| task.networks.iter().map(move |attachment| (task, attachment)));
+    attachments.filter_map(|(task, it)| {
+        Some((task, it.network_id, it.addresses.first()?, &it.driver_options[NODE_ADDRESS_OPTION]))
+    })
+}
+
+fn gives_no_address_twice(state: &State) {
+    let (mut holders, mut of_nodes) = (BTreeMap::new(), BTreeMap::new());
+    let mut hold = |network: ObjectId, address: &String, holder: ObjectId| {
+        let first = *holders.entry((network, address.clone())).or_insert(holder);
+        assert_eq!(first, holder, "promise 3: address {address} is given out twice");
+    };
+    for service in state.services() {
+        service.endpoint.iter().flat_map(|it| &it.virtual_ips).for_each(|it| hold(it.network_id, &it.addr, service.id));
+    }
+    for (task, network, own, of_node) in addresses(state) {
+        assert!(state.network(network).is_some(), "promise 3: the network of {} was freed", task.id);
+        hold(network, own, task.id);
+        hold(network, of_node, task.node_id.unwrap().into());
+        assert_eq!(*of_nodes.entry((network, task.node_id)).or_insert(of_node), of_node, "a node has two addresses");
+    }
+}
+
+/// A node knows exactly the networks of its containers, and in each exactly the containers that have not ended.
+fn knows_its_networks(state: &State, node: &SimNode) {
+    let own: BTreeSet<ObjectId> =
+        addresses(state).filter(|(task, ..)| task.node_id == Some(node.id)).map(|(_, network, ..)| network).collect();
+    let stored = addresses(state).filter(|(_, network, ..)| own.contains(network));
+    let stored: BTreeSet<_> = stored.map(|(task, network, ..)| (network, task.id)).collect();
+    let known = node.overlays.iter().flat_map(|overlay| overlay.endpoints.iter().map(|it| (overlay.id, it.task)));
+    assert_eq!(known.collect::<BTreeSet<_>>(), stored, "node {} has outdated overlays", node.id);
+    for endpoint in node.overlays.iter().flat_map(|it| &it.endpoints).filter(|it| it.state == EndpointState::Ready) {
+        let serves = state.task(endpoint.task).is_some_and(|task| task.is_wanted() && task.is_serving());
+        assert!(serves, "promise 8: node {} still sends traffic to {}", node.id, endpoint.task);
     }
 }
 

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use super::check::{replaces_nothing, updates_have_ended};
 use super::spec::{GIB, Program, SERVE, Spec};
 use super::world::{DOWN_AFTER_MS, World};
+use crate::types::Kind;
 use crate::types::object::*;
 use crate::types::workload::Convergence;
 use crate::types::workload::wire::WorkloadWrite;
 
 const NODES: u64 = 4;
+/// The first one runs out of addresses.
+const NETWORKS: [&str; 2] = ["small", "large"];
 
 fn pick<T: Copy>(world: &mut World, choices: &[T]) -> T {
     choices[world.random.below(choices.len() as u64) as usize]
@@ -42,7 +45,9 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
     );
     spec = spec.restart(condition, pick(world, &[0, 1000]), 3).label("skep.update.deadline", "10s");
     for _ in 0..2 {
-        spec = match world.random.below(10) {
+        let network = world.state().by_name(Kind::Network, pick(world, &NETWORKS)).map(|stored| stored.object.id());
+        let network = network.filter(|id| spec.0.task.networks.iter().all(|it| it.target != *id));
+        spec = match world.random.below(13) {
             0 => spec.memory(pick(world, &[GIB, 3 * GIB])),
             1 => spec.constraint("node.labels.disk==ssd"),
             2 => spec.placement(|placement| placement.max_replicas = 1),
@@ -50,6 +55,7 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
             4 => spec.publish(PublishMode::Ingress, 0),
             5 => spec.secret("key"),
             6 => spec.label("skep.disconnect.wait", "10s"),
+            7..=10 => network.into_iter().fold(spec, |spec, network| spec.network(network).in_container()),
             _ => spec,
         };
     }
@@ -78,6 +84,12 @@ fn random_write(world: &mut World, specs: &mut BTreeMap<&'static str, Spec>) {
     }
 }
 
+/// Removes a network if no service uses it, and creates it again.
+fn renew_network(world: &mut World, name: &str) {
+    let _in_use = world.try_write(WorkloadWrite::RemoveNetwork { network: name.to_owned() });
+    let _exists = world.try_create_network(name, if name == NETWORKS[0] { "10.9.0.0/28" } else { "" }, |_| {});
+}
+
 fn random_fault(world: &mut World) {
     let number = 1 + world.random.below(NODES) as usize;
     let availability =
@@ -97,7 +109,7 @@ fn random_fault(world: &mut World) {
             victim.into_iter().for_each(|task| world.node(number).kill(task));
         }
         10 => world.run(DOWN_AFTER_MS + 1000),
-        _ => {}
+        _ => NETWORKS.into_iter().for_each(|name| renew_network(world, name)),
     }
 }
 
@@ -128,6 +140,7 @@ fn explore(seed: u64) {
     };
     world.try_write(history).unwrap();
     world.create_secret("key");
+    NETWORKS.into_iter().for_each(|name| renew_network(&mut world, name));
     world.trouble = pick(&mut world, &[0, 5, 20]);
     let mut specs = BTreeMap::new();
     for _ in 0..60 {

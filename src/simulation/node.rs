@@ -8,8 +8,9 @@ use crate::executor::Reports;
 use crate::tasks::{Effect, Machine};
 use crate::template::NodeFields;
 use crate::types::object::{PortConfig, Task, TaskState, TaskStatus};
+use crate::types::workload::network::Overlay;
 use crate::types::workload::wire::Assignment;
-use crate::types::workload::{PROCESS_EXECUTOR, Route};
+use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::types::{NodeId, ObjectId, Timestamp};
 
 pub struct SimNode {
@@ -18,6 +19,7 @@ pub struct SimNode {
     /// They outlive the daemon, as under a shim.
     pub processes: BTreeMap<ObjectId, Process>,
     pub routes: Vec<Route>,
+    pub overlays: Vec<Overlay>,
     /// Its stream of assignments, and the beginning of a record.
     pub stream: Option<(u64, Vec<u8>)>,
     /// Its stream has something to send.
@@ -43,6 +45,7 @@ impl SimNode {
             machine: machine(id),
             processes: BTreeMap::new(),
             routes: Vec::new(),
+            overlays: Vec::new(),
             stream: None,
             is_woken: false,
             cut_since_ms: None,
@@ -53,8 +56,17 @@ impl SimNode {
 
     pub fn restart_daemon(&mut self) {
         self.machine = machine(self.id);
-        let statuses = self.processes.iter().map(|(id, process)| (*id, process.status.clone())).collect();
-        self.machine.reports(0, Reports { readiness: Some(Ok(())), statuses, ..Reports::default() });
+        let all = self.processes.keys().copied().collect::<Vec<_>>();
+        self.report(&all, Some(Ok(())));
+    }
+
+    /// Each executor reports its own of these tasks.
+    fn report(&mut self, tasks: &[ObjectId], readiness: Option<Result<(), String>>) {
+        for (index, executor) in EXECUTORS.into_iter().enumerate() {
+            let own = tasks.iter().map(|id| &self.processes[id]).filter(|it| it.task.spec.executor() == executor);
+            let statuses = own.map(|process| (process.task.id, process.status.clone())).collect();
+            self.machine.reports(index, Reports { readiness: readiness.clone(), statuses, ..Reports::default() });
+        }
     }
 
     pub fn live(&self) -> impl Iterator<Item = &Process> {
@@ -84,19 +96,23 @@ impl SimNode {
 
     /// Lets time pass, and carries out what the task manager asks. Returns the tasks that it started.
     pub fn run(&mut self, now_ms: u64) -> Vec<Task> {
-        let mut statuses = BTreeMap::new();
+        let mut changed = Vec::new();
         for (id, process) in &mut self.processes {
             if let Some((_, state)) = process.next.take_if(|(at_ms, _)| *at_ms <= now_ms) {
                 process.enter(now_ms, state);
-                statuses.insert(*id, process.status.clone());
+                changed.push(*id);
             }
         }
+        self.report(&changed, None);
         self.processes.retain(|_, process| !(process.is_removed && process.status.state.is_terminal()));
-        self.machine.reports(0, Reports { statuses, ..Reports::default() });
         let mut started = Vec::new();
         for effect in self.machine.decide(now_ms) {
             match effect {
                 Effect::Start(_, launch) => {
+                    for attachment in crate::allocator::networks::overlays_of(&launch.task) {
+                        let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
+                        assert!(overlay.nodes.iter().any(|node| node.id == self.id), "the node has no address");
+                    }
                     started.push(launch.task.clone());
                     self.processes.insert(launch.task.id, Process::start(now_ms, launch.task));
                 }
@@ -106,6 +122,7 @@ impl SimNode {
                     process.stop(now_ms);
                 }),
                 Effect::Publish(routes) => self.routes = routes,
+                Effect::Networks(overlays) => self.overlays = overlays,
             }
         }
         started
@@ -152,6 +169,8 @@ impl Process {
     }
 }
 
+pub const EXECUTORS: [&str; 2] = [PROCESS_EXECUTOR, DOCKER_EXECUTOR];
+
 fn machine(id: NodeId) -> Machine {
-    Machine::new(NodeFields { id, ..NodeFields::default() }, vec![PROCESS_EXECUTOR.to_owned()])
+    Machine::new(NodeFields { id, ..NodeFields::default() }, EXECUTORS.map(str::to_owned).to_vec())
 }

@@ -36,7 +36,7 @@ pub const GIB: i64 = 1 << 30;
 
 impl Program {
     pub fn of(task: &Task) -> Self {
-        serde_json::from_str(&task.spec.container().unwrap().args[0]).unwrap()
+        task.spec.container().map_or(SERVE, |container| serde_json::from_str(&container.args[0]).unwrap())
     }
 }
 
@@ -78,6 +78,15 @@ impl Spec {
             container.healthcheck =
                 has_check.then(|| HealthConfig { test: vec!["CMD".into(), "x".into()], ..Default::default() });
         })
+    }
+
+    /// Call it after [`Self::runs`].
+    pub fn in_container(self) -> Self {
+        self.container(|container| container.image = "busybox".to_owned())
+    }
+
+    pub fn network(self, target: crate::types::ObjectId) -> Self {
+        self.with(|spec| spec.task.networks.push(NetworkAttachmentConfig { target, ..Default::default() }))
     }
 
     pub fn env(self, entry: &str) -> Self {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 
 use super::check::Checker;
-use super::node::SimNode;
+use super::node::{EXECUTORS, SimNode};
 use super::spec::{GIB, Spec};
 use crate::apply::{self, Applier};
 use crate::control::workload;
@@ -22,8 +22,8 @@ use crate::sys::time::Instant;
 use crate::term::Ended;
 use crate::types::log::Command;
 use crate::types::object::*;
+use crate::types::workload::ServiceSummary;
 use crate::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite, WorkloadWriteRequest};
-use crate::types::workload::{PROCESS_EXECUTOR, ServiceSummary};
 use crate::types::*;
 
 /// Six heartbeat periods.
@@ -93,7 +93,7 @@ impl World {
         node.status = NodeStatus { state: NodeState::Ready, message: String::new(), addr: format!("10.0.0.{number}") };
         node.description =
             NodeDescription { hostname: format!("n{number}"), memory_bytes: 4 * GIB, ..Default::default() };
-        node.description.add_executor(PROCESS_EXECUTOR, None);
+        EXECUTORS.into_iter().for_each(|executor| node.description.add_executor(executor, None));
         self.nodes.push(SimNode::new(node.id));
         self.commit(vec![Operation::Create(node.into())]);
     }
@@ -198,6 +198,26 @@ impl World {
         self.try_write(WorkloadWrite::CreateSecret(spec.into())).unwrap();
     }
 
+    /// An attachable network. An empty `subnet` is left to the swarm.
+    pub fn try_create_network(
+        &mut self,
+        name: &str,
+        subnet: &str,
+        change: impl FnOnce(&mut NetworkSpec),
+    ) -> Result<ObjectId, Status> {
+        let annotations = Annotations { name: name.to_owned(), ..Annotations::default() };
+        let configs = vec![IpamConfig { subnet: subnet.to_owned(), ..IpamConfig::default() }];
+        let ipam = Some(Ipam { configs, ..Ipam::default() });
+        let mut spec = NetworkSpec { annotations, ipam, attachable: true, ..NetworkSpec::default() };
+        change(&mut spec);
+        self.try_write(WorkloadWrite::CreateNetwork(spec.into()))?;
+        Ok(self.state().by_name(Kind::Network, name).unwrap().object.id())
+    }
+
+    pub fn create_network(&mut self, name: &str, subnet: &str) -> ObjectId {
+        self.try_create_network(name, subnet, |_| {}).unwrap()
+    }
+
     /// Returns how many tasks move.
     pub fn rebalance(&mut self, service: &str) -> Result<usize, Status> {
         let WorkloadAnswer::Moves(moves) = self.read(&WorkloadRead::PlanRebalance(service.to_owned()))? else {
@@ -283,11 +303,15 @@ impl World {
 
     /// A write of a person, or of the leader's other services.
     pub fn commit(&mut self, operations: Vec<Operation>) {
+        let outcome = self.try_commit(operations);
+        assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
+    }
+
+    pub fn try_commit(&mut self, operations: Vec<Operation>) -> Outcome {
         let (id, after, time) =
             (ChangeId(self.random.next_u128()), self.leader.store().revision(), Timestamp(self.now_ms));
         let command = apply::encode(&Command::Change(Change { id, after, time, term: None, operations }));
-        let outcome = self.apply(command.into());
-        assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
+        self.apply(command.into())
     }
 
     fn apply(&mut self, command: Bytes) -> Outcome {

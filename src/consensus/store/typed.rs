@@ -1,7 +1,7 @@
 //! Reads that return the object of a kind instead of an [`Object`].
 
 use super::State;
-use crate::types::object::{Node, Service, Task};
+use crate::types::object::{Network, Node, Service, Task};
 use crate::types::{Kind, NodeId, Object, ObjectId, Selector};
 
 impl State {
@@ -15,6 +15,15 @@ impl State {
 
     pub(crate) fn task(&self, id: ObjectId) -> Option<&Task> {
         self.get(Kind::Task, id).and_then(|stored| task(&stored.object))
+    }
+
+    /// A stored network, also one that was removed and still has tasks.
+    pub(crate) fn network(&self, id: ObjectId) -> Option<&Network> {
+        self.get(Kind::Network, id).and_then(|stored| network(&stored.object))
+    }
+
+    pub(crate) fn networks(&self) -> impl Iterator<Item = &Network> {
+        self.iter(Kind::Network).filter_map(|stored| network(&stored.object))
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
@@ -42,6 +51,10 @@ impl State {
 
 fn node(object: &Object) -> Option<&Node> {
     if let Object::Node(node) = object { Some(node) } else { None }
+}
+
+fn network(object: &Object) -> Option<&Network> {
+    if let Object::Network(network) = object { Some(network) } else { None }
 }
 
 fn service(object: &Object) -> Option<&Service> {

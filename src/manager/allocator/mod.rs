@@ -1,99 +1,25 @@
-//! Gives services their published ports.
+//! Gives out published ports, subnets, VXLAN ids and addresses.
 //!
-//! Ports are allocated in the change that writes the service, so a clash is refused at once. A service owns a port through
-//! a custom index of its annotations. The change demands that no other service has that index, which makes two concurrent
-//! claims of one port exclude each other.
+//! | file | gives | when |
+//! |---|---|---|
+//! | `ports` | a service its published ports | in the change that writes the service |
+//! | `subnets` | a network its subnet and VXLAN id | in the change that creates the network |
+//! | `addresses` | services their virtual addresses, and containers their addresses | as a controller |
 //!
-//! Two services may publish one port in host mode: the scheduler keeps their tasks on different nodes.
+//! A container gets its addresses once it has a node, together with that node's own address on each network. A task that
+//! fits nowhere therefore holds none, and a subnet cannot run out between a task and its node. The dispatcher holds a task
+//! back until it has them.
+//!
+//! Invariants: every allocation is stored in the object that holds it, and a new leader reads all of them before it gives
+//! out anything. An address is held until its task has ended. A removed network keeps its subnet and VXLAN id until the last
+//! of its tasks has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+mod addresses;
+pub mod networks;
+mod pool;
+mod ports;
+mod subnets;
 
-use crate::settings;
-use crate::store::State;
-use crate::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
-use crate::types::{Code, Kind, Operation, Selector, Status};
-
-/// Ingress ports that a spec leaves open come from here.
-const DYNAMIC_PORTS: RangeInclusive<u32> = 30_000..=32_767;
-
-/// Sets the endpoint and the port indices of `service` from its spec. Keeps the dynamic ports of its present endpoint.
-/// Returns the demands that must precede the write of the service in its change.
-pub fn allocate_ports(state: &State, service: &mut Service) -> Result<Vec<Operation>, Status> {
-    let mut ports = settings::ports(&service.spec).to_vec();
-    let mut taken: BTreeSet<(Protocol, u32)> = ports.iter().map(|port| (port.protocol, port.published_port)).collect();
-    let mut former = service.endpoint.take().map(|endpoint| dynamic_ports(&endpoint)).unwrap_or_default();
-    let is_open = |port: &&mut PortConfig| port.published_port == 0 && port.publish_mode == PublishMode::Ingress;
-    for port in ports.iter_mut().filter(is_open) {
-        let same = former.iter().position(|it| (it.protocol, it.target_port) == (port.protocol, port.target_port));
-        let kept = same.map(|at| former.remove(at).published_port);
-        port.published_port = kept.filter(|number| taken.insert((port.protocol, *number))).unwrap_or(0);
-    }
-    let mut next = BTreeMap::new();
-    for port in ports.iter_mut().filter(is_open) {
-        let is_free = |number: &u32| {
-            let selectors = rivals(&PortConfig { published_port: *number, ..port.clone() });
-            !taken.contains(&(port.protocol, *number)) && state.find_some(Kind::Service, &selectors, 1).is_empty()
-        };
-        port.published_port = next.entry(port.protocol).or_insert(DYNAMIC_PORTS).find(is_free).ok_or_else(|| {
-            Status::new(Code::FailedPrecondition, "all ports from 30000 to 32767 are published")
-                .with_hint("name a port: `--publish 8080:80`")
-        })?;
-    }
-    let (mut indices, mut any_of) = (BTreeMap::new(), Vec::new());
-    for port in ports.iter().filter(|port| port.published_port != 0) {
-        for rival in rivals(port) {
-            let holders = state.find_some(Kind::Service, std::slice::from_ref(&rival), 2);
-            if let Some(other) = holders.iter().find(|holder| holder.object.id() != service.id) {
-                let holder = other.object.name().unwrap_or_default();
-                let message = format!("port {} is already published by service {holder}", port_name(port));
-                return Err(Status::new(Code::InvalidArgument, message).with_hint("publish another port"));
-            }
-            // The service's own index would fail the demand.
-            any_of.extend(holders.is_empty().then_some(rival));
-        }
-        indices.insert(index_name(port), mode_name(port.publish_mode).to_owned());
-    }
-    service.spec.annotations.indices = indices;
-    service.endpoint = service.spec.endpoint.clone().map(|spec| Endpoint { spec, ports, virtual_ips: Vec::new() });
-    Ok((!any_of.is_empty()).then_some(Operation::RequireNone { kind: Kind::Service, any_of }).into_iter().collect())
-}
-
-/// A published port as people write it: `80/tcp`.
-pub fn port_name(port: &PortConfig) -> String {
-    let protocol = match port.protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
-        Protocol::Sctp => "sctp",
-    };
-    format!("{}/{protocol}", port.published_port)
-}
-
-/// The ports of an endpoint that its spec left open. Both lists have the same order.
-fn dynamic_ports(endpoint: &Endpoint) -> Vec<PortConfig> {
-    let pairs = endpoint.spec.ports.iter().zip(&endpoint.ports);
-    pairs
-        .filter(|(asked, given)| asked.published_port != given.published_port)
-        .map(|(_, given)| given.clone())
-        .collect()
-}
-
-/// Selects the services whose ports clash with this one.
-fn rivals(port: &PortConfig) -> Vec<Selector> {
-    let modes: &[PublishMode] = match port.publish_mode {
-        PublishMode::Ingress => &[PublishMode::Ingress, PublishMode::Host],
-        PublishMode::Host => &[PublishMode::Ingress],
-    };
-    modes.iter().map(|mode| Selector::Custom { index: index_name(port), value: mode_name(*mode).to_owned() }).collect()
-}
-
-fn index_name(port: &PortConfig) -> String {
-    format!("port:{}", port_name(port))
-}
-
-const fn mode_name(mode: PublishMode) -> &'static str {
-    match mode {
-        PublishMode::Ingress => "ingress",
-        PublishMode::Host => "host",
-    }
-}
+pub use addresses::Allocator;
+pub use ports::{allocate_ports, port_name};
+pub use subnets::allocate_subnet;

@@ -11,14 +11,14 @@
 //! - A change whose outcome is unknown is proposed again under the same id until the outcome is known.
 //! - Its changes carry the term, so a deposed leader writes nothing.
 //!
-//! Not here: the thread and the clock (`node::manager::controllers`), and the controllers (`scheduler`, `orchestrator`).
+//! Not here: the thread and the clock (`node::manager::controllers`), and the controllers (`allocator`, `scheduler`, `orchestrator`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::codec::envelope;
 use crate::store::{Event, State};
 use crate::types::api::Action;
-use crate::types::object::{Node, Service, Task};
+use crate::types::object::{Network, Node, Service, Task};
 use crate::types::workload::change::{TaskEdit, TaskOperation};
 use crate::types::{Object, ObjectId, Operation};
 
@@ -50,6 +50,7 @@ pub enum Changed<'a> {
     Task { old: Option<&'a Task>, new: Option<&'a Task> },
     Service { old: Option<&'a Service>, new: Option<&'a Service> },
     Node { old: Option<&'a Node>, new: Option<&'a Node> },
+    Network { old: Option<&'a Network>, new: Option<&'a Network> },
     Cluster,
 }
 
@@ -70,6 +71,7 @@ impl<'a> Changed<'a> {
             Object::Task(_) => both!(Task),
             Object::Service(_) => both!(Service),
             Object::Node(_) => both!(Node),
+            Object::Network(_) => both!(Network),
             Object::Cluster(_) => Self::Cluster,
             _ => return None,
         })

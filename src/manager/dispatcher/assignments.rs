@@ -1,4 +1,4 @@
-//! Streams each node its tasks, their secrets and configs, and the routes of published ports.
+//! Streams each node its tasks, their secrets, configs and networks, and the routes of published ports.
 //!
 //! Any manager serves a stream from its own store, after a linearizable read. Store events only mark what is dirty for each
 //! stream. The records are made from the present state when the receiver has credit, so a slow node costs one set of ids
@@ -9,12 +9,15 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
+use super::overlays::Overlays;
 use super::routes::routes_of;
+use crate::allocator::networks::{lacks_addresses, overlays_of};
 use crate::codec::envelope;
 use crate::controller::Changed;
 use crate::store::{Cursor, State, Store};
 use crate::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
 use crate::types::workload::Route;
+use crate::types::workload::network::Overlay;
 use crate::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
 use crate::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
 
@@ -28,6 +31,7 @@ pub struct Assignments<K> {
     by_node: BTreeMap<NodeId, Vec<K>>,
     /// The routes of each service that has any, as the streams send them.
     routes: BTreeMap<ObjectId, Arc<Vec<Route>>>,
+    overlays: Overlays,
     /// Streams that have become worth a pull.
     woken: BTreeSet<K>,
 }
@@ -40,6 +44,9 @@ struct Stream {
     dirty_routes: BTreeSet<ObjectId>,
     /// For each secret or config that the node holds, how many tasks need it.
     files: BTreeMap<ObjectId, usize>,
+    /// For each network of the node's containers, how many of them have not ended, and what was sent last.
+    overlays: BTreeMap<ObjectId, (usize, Option<Arc<Overlay>>)>,
+    dirty_overlays: BTreeSet<ObjectId>,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
     /// Records that wait for credit.
@@ -50,6 +57,7 @@ struct Stream {
 struct Sent {
     progress: (TaskState, TaskState, Timestamp),
     files: Vec<ObjectId>,
+    networks: Vec<ObjectId>,
 }
 
 impl<K> Default for Assignments<K> {
@@ -59,6 +67,7 @@ impl<K> Default for Assignments<K> {
             streams: BTreeMap::new(),
             by_node: BTreeMap::new(),
             routes: BTreeMap::new(),
+            overlays: Overlays::default(),
             woken: BTreeSet::new(),
         }
     }
@@ -83,6 +92,8 @@ impl<K: Copy + Ord> Assignments<K> {
             dirty_tasks: state.tasks(Selector::Node(node.into())).map(|task| task.id).collect(),
             dirty_routes: self.routes.keys().copied().collect(),
             files: BTreeMap::new(),
+            overlays: BTreeMap::new(),
+            dirty_overlays: BTreeSet::new(),
             heartbeat_ms: None,
             is_synced: false,
             outbox: BytesMut::new(),
@@ -106,13 +117,15 @@ impl<K: Copy + Ord> Assignments<K> {
     /// Marks what the store's new events have made dirty.
     pub fn route_events(&mut self, store: &Store) {
         let Some(mut cursor) = self.cursor.filter(|cursor| cursor.seen() != store.revision()) else { return };
-        let mut services = BTreeSet::new();
+        let (mut services, mut networks) = (BTreeSet::new(), BTreeSet::new());
         loop {
             match store.poll(&mut cursor, EVENT_BATCHES) {
                 Ok(batches) if batches.is_empty() => break,
                 Ok(batches) => {
-                    let changes = batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of);
-                    changes.for_each(|change| self.route(change, &mut services));
+                    for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
+                        self.route(change, &mut services);
+                        self.overlays.concerned(change, &mut networks);
+                    }
                 }
                 Err(_) => return self.mark_everything(store),
             }
@@ -120,6 +133,9 @@ impl<K: Copy + Ord> Assignments<K> {
         self.cursor = Some(cursor);
         if !services.is_empty() {
             self.refresh_routes(&store.snapshot(), services);
+        }
+        if !networks.is_empty() {
+            self.mark_overlays(&store.snapshot(), networks);
         }
     }
 
@@ -142,7 +158,7 @@ impl<K: Copy + Ord> Assignments<K> {
     /// The next bytes of a stream, at most `room`; `None` if there is nothing to send.
     pub fn pull(&mut self, key: K, state: &State, room: usize) -> Option<Bytes> {
         let stream = self.streams.get_mut(&key)?;
-        stream.fill(state, &self.routes);
+        stream.fill(state, &self.routes, &mut self.overlays);
         let part = stream.outbox.split_to(stream.outbox.len().min(room).min(PART_BYTES)).freeze();
         if stream.outbox.is_empty() {
             // Thousands of idle streams keep no buffer.
@@ -170,6 +186,7 @@ impl<K: Copy + Ord> Assignments<K> {
             }
             Changed::Node { old: Some(old), new: Some(new) } if old.status == new.status => {}
             Changed::Node { old, .. } => services.extend(old.iter().flat_map(|_| self.routes.keys())),
+            Changed::Network { .. } => {}
             Changed::Cluster => self.woken.extend(self.streams.keys()),
         }
     }
@@ -183,10 +200,19 @@ impl<K: Copy + Ord> Assignments<K> {
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
             self.woken.insert(*key);
         }
+        self.mark_overlays(&state, self.overlays.ids().collect());
         self.refresh_routes(
             &state,
             state.services().map(|service| service.id).chain(self.routes.keys().copied()).collect(),
         );
+    }
+
+    fn mark_overlays(&mut self, state: &State, mut networks: BTreeSet<ObjectId>) {
+        self.overlays.invalidate(state, &mut networks);
+        for (key, stream) in self.streams.iter_mut().filter(|_| !networks.is_empty()) {
+            stream.dirty_overlays.extend(stream.overlays.keys().filter(|id| networks.contains(id)));
+            self.woken.extend((!stream.dirty_overlays.is_empty()).then_some(*key));
+        }
     }
 
     fn refresh_routes(&mut self, state: &State, services: BTreeSet<ObjectId>) {
@@ -206,8 +232,9 @@ impl<K: Copy + Ord> Assignments<K> {
 }
 
 impl Stream {
-    /// Makes records until there is a part's worth. Routes come first: a node drops a backend before anything stops it.
-    fn fill(&mut self, state: &State, routes: &BTreeMap<ObjectId, Arc<Vec<Route>>>) {
+    /// Makes records until there is a part's worth. Routes and overlays come first: a node drops a backend before
+    /// anything stops it.
+    fn fill(&mut self, state: &State, routes: &BTreeMap<ObjectId, Arc<Vec<Route>>>, overlays: &mut Overlays) {
         let period_ms = super::presence::heartbeat(state).as_millis() as u64;
         if self.heartbeat_ms.replace(period_ms) != Some(period_ms) {
             self.push(&Assignment::HeartbeatPeriod { period_ms });
@@ -216,6 +243,8 @@ impl Stream {
             if let Some(service) = self.dirty_routes.pop_first() {
                 let routes = routes.get(&service).map(|routes| routes.to_vec()).unwrap_or_default();
                 self.push(&Assignment::Routes { service, routes });
+            } else if let Some(id) = self.dirty_overlays.pop_first() {
+                self.sync_overlay(id, overlays.get(state, id));
             } else if let Some(id) = self.dirty_tasks.pop_first() {
                 self.sync_task(state, id);
             } else {
@@ -227,9 +256,40 @@ impl Stream {
         }
     }
 
+    fn sync_overlay(&mut self, id: ObjectId, overlay: Option<Arc<Overlay>>) {
+        let (Some((_, sent)), Some(overlay)) = (self.overlays.get_mut(&id), overlay) else { return };
+        if sent.replace(overlay.clone()).is_none_or(|before| !Arc::ptr_eq(&before, &overlay)) {
+            self.push(&Assignment::Overlay(Box::new((*overlay).clone())));
+        }
+    }
+
+    /// Counts a task on its networks, in place of those that it was on.
+    fn replace_networks(&mut self, before: &[ObjectId], now: &[ObjectId]) {
+        for id in now {
+            let (count, _) = self.overlays.entry(*id).or_default();
+            *count += 1;
+            self.dirty_overlays.extend((*count == 1).then_some(id));
+        }
+        for id in before {
+            match self.overlays.get_mut(id) {
+                Some((count, _)) if *count > 1 => *count -= 1,
+                _ => {
+                    self.overlays.remove(id);
+                    self.push(&Assignment::OverlayReleased(*id));
+                }
+            }
+        }
+    }
+
     fn sync_task(&mut self, state: &State, id: ObjectId) {
         let before = self.sent.remove(&id);
-        let Some(task) = state.task(id).filter(|task| task.status.state >= TaskState::Assigned) else {
+        let is_held_back = |task: &Task| task.is_wanted() && !task.status.state.is_terminal() && lacks_addresses(task);
+        let task = state.task(id).filter(|task| task.status.state >= TaskState::Assigned && !is_held_back(task));
+        let is_connected = |task: &&Task| !task.status.state.is_terminal() && !lacks_addresses(task);
+        let networks: Vec<ObjectId> =
+            task.filter(is_connected).into_iter().flat_map(overlays_of).map(|it| it.network_id).collect();
+        self.replace_networks(before.as_ref().map_or(&[], |before| &before.networks), &networks);
+        let Some(task) = task else {
             if let Some(before) = before {
                 self.push(&Assignment::TaskRemoved(id));
                 self.release(before.files);
@@ -250,7 +310,7 @@ impl Stream {
         if !may_start {
             self.release(std::mem::take(&mut files));
         }
-        self.sent.insert(id, Sent { progress, files });
+        self.sent.insert(id, Sent { progress, files, networks });
     }
 
     /// Sends those that the node does not hold yet. One that was removed is left out, and the node rejects the task.
@@ -287,8 +347,9 @@ impl Stream {
 
     fn push(&mut self, record: &Assignment) {
         let bytes = envelope::encode_v2(record);
-        self.outbox
-            .put_u32_le(u32::try_from(bytes.len()).expect("a record holds one object, or the routes of one service"));
+        self.outbox.put_u32_le(
+            u32::try_from(bytes.len()).expect("a record holds one object, the routes of one service, or one overlay"),
+        );
         self.outbox.put_slice(&bytes);
     }
 }

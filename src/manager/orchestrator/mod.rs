@@ -21,6 +21,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::allocator::Allocator;
 use crate::controller::{Batch, Changed, Controller, Dirty};
 use crate::scheduler::Scheduler;
 use crate::store::State;
@@ -49,6 +50,7 @@ pub fn controllers() -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(Orchestrator::default()),
         Box::new(Scheduler::default()),
+        Box::new(Allocator::default()),
         Box::new(enforcer::Enforcer::default()),
         Box::new(reaper::Reaper::default()),
     ]
@@ -88,7 +90,7 @@ impl Controller for Orchestrator {
                 let on_node = new.or(old).into_iter().flat_map(|node| state.tasks(Selector::Node(node.id.into())));
                 self.dirty.extend(on_node.filter_map(|task| task.service_id).chain(self.global.iter().copied()));
             }
-            Changed::Cluster => {}
+            Changed::Network { .. } | Changed::Cluster => {}
         }
     }
 

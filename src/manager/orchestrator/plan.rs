@@ -3,7 +3,10 @@
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::controller::Batch;
-use crate::types::object::{Annotations, Endpoint, Service, Task, TaskState, TaskStatus, UpdateState, UpdateStatus};
+use crate::types::object::{
+    Annotations, Endpoint, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState, TaskStatus,
+    UpdateState, UpdateStatus,
+};
 use crate::types::workload::change::TaskEdit;
 use crate::types::{Expect, Kind, Operation, Timestamp};
 
@@ -51,6 +54,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         let task = Task {
             id: self.batch.new_id(),
             spec: spec.clone(),
+            networks: spec.networks.iter().map(attachment).collect(),
             spec_version: model.map_or(service.spec_version, |model| model.spec_version),
             endpoint: model.map_or(endpoint, |model| model.endpoint.clone()),
             service_id: Some(service.id),
@@ -141,4 +145,10 @@ impl<'p, 'a> Plan<'p, 'a> {
             self.batch.push(Operation::Require { kind: Kind::Service, id, expect });
         }
     }
+}
+
+/// The allocator adds the addresses.
+fn attachment(config: &NetworkAttachmentConfig) -> NetworkAttachment {
+    let (aliases, driver_options) = (config.aliases.clone(), config.driver_options.clone());
+    NetworkAttachment { network_id: config.target, addresses: Vec::new(), aliases, driver_options }
 }

@@ -145,6 +145,9 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
         },
         _ if status.state == TaskState::Running => format!("is stopping: {}", status.error),
         _ if status.state == TaskState::Pending => return Holdup::Unplaced,
+        _ if status.state == TaskState::Assigned && !status.error.is_empty() => {
+            format!("is {}: {}", status.message, status.error)
+        }
         node => {
             let node = node.map_or("its node", |node| &node.description.hostname);
             format!("is {} on {node}: {}", status.state.name(), status.message)
@@ -179,7 +182,9 @@ fn trouble(slot: &Slot<'_>, task: &Task, holdup: Holdup) -> String {
     let last_failure = slot.entries.iter().rev().take(2).map(|entry| entry.task).find(|task| has_failed(task));
     let name = format!("{}.{}", task.service_annotations.name, task.slot_name());
     match (holdup, last_failure) {
-        (Holdup::Unplaced, _) if !task.status.error.is_empty() => format!("{name}: {}", task.status.error),
+        _ if task.status.state <= TaskState::Assigned && !task.status.error.is_empty() => {
+            format!("{name}: {}", task.status.error)
+        }
         (Holdup::Waiting(_) | Holdup::Unplaced, Some(failed)) if failed.spec_version == task.spec_version => {
             format!("{name}: {}", failed.status.error)
         }

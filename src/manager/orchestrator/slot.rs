@@ -4,6 +4,7 @@ use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
 use super::{global, restart, update};
+use crate::allocator::networks;
 use crate::scheduler::NEEDS_STOP_FIRST;
 use crate::types::object::{Task, TaskState};
 use crate::types::{Kind, Object};
@@ -71,7 +72,7 @@ fn refill(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
 }
 
 /// The task to copy when `task` is replaced for another reason than an update. While an update is unfinished, a crash or a
-/// drain must not spread the new spec, which may be broken. An old spec whose secrets were removed cannot start any more.
+/// drain must not spread the new spec, which may be broken. An old spec whose secrets or networks were removed cannot start.
 pub(super) fn model<'t>(view: &View<'_>, task: &'t Task) -> Option<&'t Task> {
     if !view.is_updating() && !view.is_paused() || view.is_current(task) {
         return None;
@@ -79,7 +80,8 @@ pub(super) fn model<'t>(view: &View<'_>, task: &'t Task) -> Option<&'t Task> {
     let object = Object::from(task.clone());
     let has_files = object.referenced_secrets().all(|id| view.state.get(Kind::Secret, id).is_some())
         && object.referenced_configs().all(|id| view.state.get(Kind::Config, id).is_some());
-    has_files.then_some(task)
+    let has_networks = object.referenced_networks().all(|id| networks::get(view.state, id).is_some());
+    (has_files && has_networks).then_some(task)
 }
 
 /// Ends the overlap of a start-first replacement when it is time.

@@ -8,7 +8,7 @@ use super::record::{Cause, Record};
 use super::restart;
 use super::slot::{self, Step};
 use super::view::{Entry, Slot, View};
-use crate::allocator::allocate_ports;
+use crate::allocator::{allocate_ports, networks};
 use crate::settings::{self, TaskTemplate, short_duration};
 use crate::store::State;
 use crate::types::object::{
@@ -202,7 +202,7 @@ pub fn begin(
 ) -> Result<(Service, Vec<Operation>), Status> {
     let mut service = Service { spec, ..old.clone() };
     let mut demands = allocate_ports(state, &mut service)?;
-    demands.extend(require_files(state, &service)?);
+    demands.extend(require_references(state, &service)?);
     let was = old.update_status.as_ref().map_or(UpdateState::Unknown, |status| status.state);
     let is_paused = matches!(was, UpdateState::Paused | UpdateState::RollbackPaused);
     let is_unfinished = is_paused || matches!(was, UpdateState::Updating | UpdateState::RollbackStarted);
@@ -247,8 +247,8 @@ pub fn roll_back(state: &State, old: &Service, now_ms: u64) -> Result<(Service, 
     Ok((service, demands))
 }
 
-/// Demands that the secrets and configs of a service exist.
-pub fn require_files(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
+/// Demands that the secrets, configs and networks of a service exist.
+pub fn require_references(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
     let container = service.spec.task.container();
     let secrets = container.iter().flat_map(|it| &it.secrets).map(|it| (Kind::Secret, it.secret_id, &it.secret_name));
     let configs = container.iter().flat_map(|it| &it.configs).map(|it| (Kind::Config, it.config_id, &it.config_name));
@@ -257,7 +257,8 @@ pub fn require_files(state: &State, service: &Service) -> Result<Vec<Operation>,
         Some(object) if object.has_name(name) => Ok(Operation::Require { kind, id, expect: Expect::Present }),
         _ => Err(missing(kind, name)),
     };
-    secrets.chain(configs).map(require).collect()
+    let networks = service.spec.task.networks.iter().filter_map(|it| networks::require(state, it.target).transpose());
+    secrets.chain(configs).map(require).chain(networks).collect()
 }
 
 fn missing(kind: Kind, name: &str) -> Status {

@@ -50,7 +50,7 @@ impl Controller for Scheduler {
         match change {
             Changed::Task { old, new } => self.task_changed(old, new),
             Changed::Node { .. } => self.retry_all = true,
-            Changed::Service { .. } | Changed::Cluster => {}
+            Changed::Service { .. } | Changed::Network { .. } | Changed::Cluster => {}
         }
     }
 

@@ -21,11 +21,19 @@ pub struct Settings {
     pub update_deadline_ms: u64,
     pub schedule: Option<Cron>,
     pub proxy_protocol: Option<u8>,
+    /// DNS lists its tasks before they are healthy.
+    pub dns_lists_unready: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { disconnect_wait_ms: 0, update_deadline_ms: 600_000, schedule: None, proxy_protocol: None }
+        Self {
+            disconnect_wait_ms: 0,
+            update_deadline_ms: 600_000,
+            schedule: None,
+            proxy_protocol: None,
+            dns_lists_unready: false,
+        }
     }
 }
 
@@ -61,6 +69,9 @@ impl Settings {
             ("skep.proxy-protocol", "v1") => self.proxy_protocol = Some(1),
             ("skep.proxy-protocol", "v2") => self.proxy_protocol = Some(2),
             ("skep.proxy-protocol", _) => return Err("it must be v1 or v2".to_owned()),
+            ("skep.dns.unready", _) => {
+                self.dns_lists_unready = value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")?;
+            }
             (SCHEDULE_LABEL, _) => {
                 let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
                 let cron = parser.parse(value).map_err(|error| format!("it must be five cron fields: {error}"))?;
@@ -76,7 +87,7 @@ impl Settings {
 pub const SCHEDULE_LABEL: &str = "skep.schedule";
 /// The labels, for hints.
 pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
-                          skep.proxy-protocol=v1|v2";
+                          skep.proxy-protocol=v1|v2, skep.dns.unready=true";
 
 fn duration_or_never(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("never") {
@@ -134,6 +145,10 @@ impl TaskTemplate {
         drop_default(&mut spec.resources);
         drop_default(&mut spec.log_driver);
         spec.networks.sort_by_key(|network| network.target);
+        for network in &mut spec.networks {
+            network.aliases.sort();
+            network.aliases.dedup();
+        }
         if let Runtime::Container(container) = &mut spec.runtime {
             if container.image.ends_with(":latest") {
                 container.image.truncate(container.image.len() - ":latest".len());

@@ -66,6 +66,11 @@ impl TaskHost {
         description
     }
 
+    /// Connects, as this node, to the manager that serves it.
+    pub fn connect(&self) -> Result<Client, Status> {
+        self.uplink.connect()
+    }
+
     pub fn follow(&self, source: Source) {
         *self.uplink.lock() = Some(source);
     }

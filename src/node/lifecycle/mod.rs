@@ -4,6 +4,7 @@
 //! missing. From then on, the thread in `role_loop` follows the node's role.
 
 mod locked;
+mod relay;
 mod role_loop;
 mod start;
 mod worker;

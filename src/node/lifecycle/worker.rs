@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::relay::AttachmentRelay;
 use crate::agent::outside::{Outside, Parts};
 use crate::agent::run::{Agent, Follow};
 use crate::agent::{Link, Own, run};
@@ -34,6 +35,7 @@ use crate::sys::thread::Thread;
 use crate::sys::time::wall_ms;
 use crate::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
 use crate::types::object::NodeDescription;
+use crate::types::workload::wire::NodeReport;
 use crate::types::{ClusterId, Code, NodeId, Role, Status};
 
 const LOG_TARGET: &str = "skep::node::worker";
@@ -80,6 +82,7 @@ impl Worker {
             link: link.clone(),
             in_doubt: Arc::new(Mutex::new(in_doubt)),
             blocked_reason: context.blocked_reason.clone(),
+            relay: AttachmentRelay::new(context.tasks.clone()),
         };
         let follower = Follower {
             end: end.clone(),
@@ -215,6 +218,7 @@ struct WorkerHandler {
     link: Link,
     in_doubt: Arc<Mutex<bool>>,
     blocked_reason: Arc<Mutex<String>>,
+    relay: AttachmentRelay,
 }
 
 impl WorkerHandler {
@@ -255,6 +259,11 @@ impl StartupHandler for WorkerHandler {
     fn answer(&self, request: &Incoming) -> Result<Bytes, Status> {
         if request.call == Call::Health {
             return Ok(control::encode(&Answer::Done));
+        }
+        if request.call == Call::Report
+            && let Ok(NodeReport::Attachment(attachment)) = envelope::decode_v2(&request.body)
+        {
+            return self.relay.answer(attachment).map(|progress| envelope::encode_v2(&progress).into());
         }
         if !routes::route(request.call).before_joining {
             let leaves = || matches!(envelope::decode(&request.body, request.body.len()), Ok(Admin::Leave { .. }));

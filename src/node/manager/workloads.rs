@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::leader::LeaderHandle;
 use crate::codec::envelope;
+use crate::control::workload::attachments;
 use crate::control::{self, Control};
 use crate::dispatcher::assignments::Assignments;
 use crate::dispatcher::presence::Attendance;
@@ -18,7 +19,7 @@ use crate::roles::level::PeerLevels;
 use crate::store::Store;
 use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::api::Call;
-use crate::types::workload::wire::{NodeCall, WorkloadQuery};
+use crate::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
 use crate::types::{Code, NodeId, ObjectId, Outcome, Status};
 
 /// An idle stream looks this often whether its manager has been without a leader for too long.
@@ -82,12 +83,17 @@ impl Workloads {
                 WorkloadQuery::Read { stale: false, .. } if !confirmed => Step::Barrier,
                 WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } => Step::Elsewhere,
             },
-            Call::Report => {
-                let (node, statuses) = (node()?, decode(request)?);
-                store.view(|state| self.statuses.accept(state, here, node, statuses))?;
-                self.controllers.iter().for_each(LeaderHandle::wake);
-                Step::Answer(Bytes::new())
-            }
+            Call::Report => match (node()?, decode(request)?) {
+                (node, NodeReport::Statuses(statuses)) => {
+                    store.view(|state| self.statuses.accept(state, here, node, statuses))?;
+                    self.controllers.iter().for_each(LeaderHandle::wake);
+                    Step::Answer(Bytes::new())
+                }
+                (_, NodeReport::Attachment(_)) if !confirmed => Step::Barrier,
+                (node, NodeReport::Attachment(attachment)) => {
+                    attachments::decide(&store.snapshot(), node, &attachment, attempt, wall_ms())
+                }
+            },
             Call::Session => {
                 attendance.heard(node()?, monotonic());
                 match decode(request)? {
@@ -108,6 +114,7 @@ impl Workloads {
     /// The answer to a write whose change ended so.
     pub fn ended<W>(store: &Store, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
         match decode(request) {
+            _ if request.call == Call::Report => attachments::ended(outcome),
             Ok(write) => store.view(|state| control::workload::ended(state, &write, object, outcome)),
             Err(status) => Step::Refuse(status),
         }

@@ -10,6 +10,7 @@ use crate::types::workload::wire::WorkloadWrite;
 mod control;
 mod failed_updates;
 mod jobs;
+mod networks;
 mod nodes;
 mod placement;
 mod restarts;

@@ -11,7 +11,7 @@ use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::codec::{envelope, request};
 use crate::sys::time::{Instant, monotonic};
 use crate::types::api::Call;
-use crate::types::workload::wire::{Assignment, NodeCall, StatusBatch};
+use crate::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
 use crate::types::{Code, Status};
 
 #[derive(Debug)]
@@ -84,8 +84,8 @@ impl AssignmentStream {
         self.reports.len() < MAX_OPEN_REPORTS
     }
 
-    pub fn report(&mut self, statuses: &StatusBatch) -> Result<(), ClientError> {
-        let stream = self.send(Call::Report, &envelope::encode_v2(statuses))?;
+    pub fn report(&mut self, statuses: StatusBatch) -> Result<(), ClientError> {
+        let stream = self.send(Call::Report, &envelope::encode_v2(&NodeReport::Statuses(statuses)))?;
         self.reports.insert(stream);
         Ok(())
     }

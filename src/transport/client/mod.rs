@@ -43,6 +43,7 @@ mod connection;
 mod error;
 mod local;
 mod logs;
+mod networks;
 mod root;
 mod services;
 mod session;

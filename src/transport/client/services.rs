@@ -191,7 +191,7 @@ impl Client {
         }
     }
 
-    fn read_workload(
+    pub(super) fn read_workload(
         &mut self,
         what: WorkloadRead,
         stale: bool,
@@ -202,7 +202,9 @@ impl Client {
     }
 }
 
-fn all_pages<T>(mut read: impl FnMut(Option<ObjectId>) -> Result<Page<T>, ClientError>) -> Result<Vec<T>, ClientError> {
+pub(super) fn all_pages<T>(
+    mut read: impl FnMut(Option<ObjectId>) -> Result<Page<T>, ClientError>,
+) -> Result<Vec<T>, ClientError> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let page = read(after)?;

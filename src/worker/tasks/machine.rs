@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::launch::{self, File};
+use crate::allocator::networks::overlays_of;
 use crate::codec::envelope;
 use crate::dispatcher::status::bounded;
 use crate::executor::{Launch, Reports};
 use crate::sys::time::Instant;
 use crate::template::NodeFields;
-use crate::types::object::{TaskState, TaskStatus};
+use crate::types::object::{Task, TaskState, TaskStatus};
 use crate::types::workload::Route;
+use crate::types::workload::network::Overlay;
 use crate::types::workload::wire::{AssignedTask, Assignment, StatusBatch};
 use crate::types::{Lineage, ObjectId, Revision, Timestamp};
 
@@ -24,6 +26,10 @@ pub struct Machine {
     files: BTreeMap<ObjectId, File>,
     routes: BTreeMap<ObjectId, Vec<Route>>,
     routes_changed: bool,
+    overlays: BTreeMap<ObjectId, Overlay>,
+    overlays_changed: bool,
+    /// Tasks that cannot start before their networks list them.
+    awaiting_overlays: BTreeSet<ObjectId>,
     /// The records of a new stream, until it says that they are complete.
     incoming: Option<Vec<Assignment>>,
     /// The last complete set; `None` before the first.
@@ -41,6 +47,8 @@ pub enum Effect {
     Remove(usize, ObjectId),
     /// To every executor.
     Publish(Vec<Route>),
+    /// To every executor.
+    Networks(Vec<Overlay>),
 }
 
 /// A manager sent a set that is older than one the node has had. The node must connect again.
@@ -93,6 +101,9 @@ impl Machine {
             files: BTreeMap::new(),
             routes: BTreeMap::new(),
             routes_changed: false,
+            overlays: BTreeMap::new(),
+            overlays_changed: false,
+            awaiting_overlays: BTreeSet::new(),
             incoming: None,
             synced: None,
             dirty: BTreeSet::new(),
@@ -134,7 +145,7 @@ impl Machine {
                 (entry.holder, entry.is_told_to_stop) = (None, false);
             }
             self.executors[executor].inventory = Some(BTreeSet::new());
-            self.routes_changed = true;
+            (self.routes_changed, self.overlays_changed) = (true, true);
         }
         for (id, status) in reports.statuses {
             let entry = self.tasks.entry(id).or_default();
@@ -151,6 +162,10 @@ impl Machine {
         }
         if std::mem::take(&mut self.routes_changed) {
             effects.push(Effect::Publish(self.routes.values().flatten().cloned().collect()));
+        }
+        if std::mem::take(&mut self.overlays_changed) {
+            effects.push(Effect::Networks(self.overlays.values().cloned().collect()));
+            self.dirty.append(&mut self.awaiting_overlays);
         }
         while let Some(id) = self.dirty.pop_first() {
             effects.extend(self.reconcile(id, now_ms));
@@ -192,7 +207,8 @@ impl Machine {
         self.synced = Some((lineage, revision));
         self.files.clear();
         self.routes.clear();
-        self.routes_changed = true;
+        self.overlays.clear();
+        (self.routes_changed, self.overlays_changed) = (true, true);
         self.unconfirmed.clear();
         for (id, entry) in &mut self.tasks {
             (entry.assigned, entry.report_at) = (None, None);
@@ -227,6 +243,11 @@ impl Machine {
                     self.routes.insert(service, routes)
                 };
             }
+            Assignment::Overlay(overlay) => {
+                self.overlays_changed = true;
+                self.overlays.insert(overlay.id, *overlay);
+            }
+            Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(&id).is_some(),
             Assignment::Synced { .. } | Assignment::HeartbeatPeriod { .. } | Assignment::ReadLogs { .. } => {}
         }
     }
@@ -258,6 +279,10 @@ impl Machine {
             _ if must_stop => (TaskState::Shutdown, String::new()),
             _ if has_started => (TaskState::Failed, "its node has lost track of it, as after a reboot".to_owned()),
             (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),
+            (Some(_), Some(task)) if !is_listed(task, &self.overlays) => {
+                self.awaiting_overlays.insert(id);
+                return None;
+            }
             (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
                 let prepared = match &self.executors[executor].readiness {
                     Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
@@ -308,6 +333,12 @@ impl Machine {
         }
         self.unconfirmed.extend(at.map(|at| (at, id)));
     }
+}
+
+/// Whether each overlay of a task has its endpoint. A task can overtake the record that says so.
+fn is_listed(task: &Task, overlays: &BTreeMap<ObjectId, Overlay>) -> bool {
+    let lists = |overlay: &Overlay| overlay.endpoints.iter().any(|endpoint| endpoint.task == task.id);
+    overlays_of(task).all(|attachment| overlays.get(&attachment.network_id).is_some_and(lists))
 }
 
 /// A status that the assignments do not show after this time is sent again.

@@ -226,6 +226,7 @@ impl Runner {
             Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
             Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
             Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
+            Effect::Networks(overlays) => self.executors.iter().for_each(|(executor, _)| executor.networks(&overlays)),
         }
     }
 
@@ -275,7 +276,7 @@ impl Runner {
         while link.stream.can_report()
             && let Some(statuses) = self.machine.take_report(now)
         {
-            link.stream.report(&statuses).map_err(ClientError::into_status)?;
+            link.stream.report(statuses).map_err(ClientError::into_status)?;
         }
         while let Some((asked_on, answer)) = self.log_answers.try_recv() {
             if asked_on == self.links {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::object::{GenericResource, Task, TaskState, TaskStatus};
+use crate::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
 use crate::types::{Change, NodeId, ObjectId, Operation, Timestamp};
 
 /// An atomic write with task operations.
@@ -40,6 +40,8 @@ pub(crate) enum TaskEdit {
     /// Replaces the labels in which the orchestrator keeps its records.
     SetLabels(BTreeMap<String, String>),
     Remove,
+    /// Gives an assigned task its addresses, before its node has seen it.
+    SetAddresses(Vec<NetworkAttachment>),
 }
 
 impl TaskChange {
@@ -99,7 +101,14 @@ impl TaskEdit {
                 task.annotations.labels = labels;
                 Some(task)
             }
-            Self::SetDesiredState(_) | Self::Assign { .. } | Self::SetLabels(_) | Self::Remove => None,
+            Self::SetAddresses(networks) if state == TaskState::Assigned => {
+                Some(Task { networks, status: entering(state, "assigned to a node"), ..task.clone() })
+            }
+            Self::SetDesiredState(_)
+            | Self::Assign { .. }
+            | Self::SetLabels(_)
+            | Self::Remove
+            | Self::SetAddresses(_) => None,
         }
     }
 }

@@ -11,12 +11,22 @@ use crate::types::{NodeId, ObjectId};
 pub const OVERLAY_DRIVER: &str = "overlay";
 /// The name and the driver of the network that means: use the node's own network.
 pub const HOST_NETWORK: &str = "host";
+/// The id of the network `host`, in every swarm.
+pub const HOST_NETWORK_ID: ObjectId = ObjectId(0x8d4e_07b9_61f3_4a2c_b85f_d2e1_903a_7c46);
+/// The label that holds the former name of a removed network.
+pub const REMOVED_NAME_LABEL: &str = "skep.removed";
 /// The entry of [`Network::driver_state`] that holds the VXLAN id.
 pub const VXLAN_ID_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// The driver option that sets a network's MTU.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
 impl Network {
+    /// Its name, or for a removed network its former name.
+    pub fn name(&self) -> &str {
+        let annotations = &self.spec.annotations;
+        annotations.labels.get(REMOVED_NAME_LABEL).filter(|_| self.pending_delete).unwrap_or(&annotations.name)
+    }
+
     /// Whether it is the network `host`.
     pub fn is_host(&self) -> bool {
         self.spec.driver.as_ref().is_some_and(|driver| driver.name == HOST_NETWORK)

@@ -5,15 +5,20 @@
 //! | `Write` | [`WorkloadWriteRequest`] | `Answer::Written`, in version 1 |
 //! | `Query` | [`WorkloadQuery`] | [`WorkloadAnswer`] |
 //! | `Session` | [`NodeCall`] | a byte stream of [`Assignment`] records, or an empty answer |
-//! | `Report` | [`StatusBatch`] | an empty answer |
+//! | `Report` | [`NodeReport`] | an empty answer, or [`AttachmentProgress`] |
 //!
 //! Variants are append-only: the encoding stores their position.
 
+use std::net::Ipv4Addr;
+
 use serde::{Deserialize, Serialize};
 
+use super::network::Overlay;
 use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::types::api::Filter;
-use crate::types::object::{ConfigSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus};
+use crate::types::object::{
+    ConfigSpec, Network, NetworkSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus,
+};
 use crate::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
 
 /// A write, to be retried with the same `change` and `after` until it has a definite answer.
@@ -60,6 +65,10 @@ pub(crate) enum WorkloadWrite {
         task_history_limit: Option<i64>,
         if_version: Option<Revision>,
     },
+    CreateNetwork(Box<NetworkSpec>),
+    RemoveNetwork {
+        network: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -87,6 +96,11 @@ pub(crate) enum WorkloadRead {
     ExplainService(String),
     ExplainTask(String),
     PlanRebalance(String),
+    Networks {
+        filter: Filter,
+        after: Option<ObjectId>,
+    },
+    Network(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -96,6 +110,7 @@ pub(crate) enum WorkloadAnswer {
     Explanation(Explanation),
     Moves(Vec<TaskMove>),
     Logs(LogPages),
+    Networks(Page<Network>),
 }
 
 /// A part of a list, in order of id.
@@ -123,6 +138,45 @@ pub(crate) enum NodeCall {
     Heartbeat,
     /// The answer to [`Assignment::ReadLogs`].
     Logs { request: u64, result: Result<LogPages, Status> },
+}
+
+/// What a node asks of the leader. It concerns that node alone.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum NodeReport {
+    Statuses(StatusBatch),
+    Attachment(AttachmentRequest),
+}
+
+/// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AttachmentRequest {
+    /// New after each answer but `Relaying`.
+    pub change: ChangeId,
+    /// A name, an id or an unambiguous id prefix.
+    pub network: String,
+    /// The engine's id of the container.
+    pub container: String,
+    pub action: AttachmentAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum AttachmentAction {
+    /// The id of the attachment's task derives from `task`.
+    Attach { task: u128, names: Vec<String>, address: Option<Ipv4Addr> },
+    /// `is_repeated`: an earlier request has found the attachment, so its absence means success.
+    Detach { is_repeated: bool },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum AttachmentProgress {
+    /// From a worker: its manager has not answered yet.
+    Relaying,
+    /// The task is under way; with what it waits for.
+    Waiting(String),
+    Done {
+        task: ObjectId,
+        revision: Revision,
+    },
 }
 
 /// The statuses of a node's own tasks. The node repeats a status until its assignments show it.
@@ -157,6 +211,10 @@ pub(crate) enum Assignment {
         request: u64,
         tasks: Vec<(ObjectId, LogPosition)>,
     },
+    /// A network of the node's containers is new to the node or has changed.
+    Overlay(Box<Overlay>),
+    /// The node has no container on this network any more.
+    OverlayReleased(ObjectId),
 }
 
 /// What the store says of a task.

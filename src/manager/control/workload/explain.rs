@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use super::read::{node_name, short_name};
-use crate::allocator::port_name;
+use crate::allocator::{networks, port_name};
 use crate::orchestrator::progress::{self, Holdup};
 use crate::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
 use crate::settings::short_duration;
@@ -33,6 +33,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
         explainer.add_holdup(task, holdup);
     }
     explainer.add_port_errors(service);
+    explainer.add_missing_virtual_ips(service);
     explainer.finish(summary)
 }
 
@@ -95,6 +96,13 @@ impl<'a> Explainer<'a> {
                     self.add(None, format!("node {} cannot serve port {port}: {error}", node.description.hostname));
                 }
             }
+        }
+    }
+
+    fn add_missing_virtual_ips(&mut self, service: &Service) {
+        for network in networks::without_virtual_ip(service).filter_map(|id| self.state.network(id)) {
+            let subnet = networks::subnet(network).unwrap_or_default();
+            self.add(None, format!("the service waits for a free address in {subnet} of network {}", network.name()));
         }
     }
 

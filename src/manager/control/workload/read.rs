@@ -2,7 +2,7 @@
 
 use super::super::redact::redact_task_spec;
 use super::super::{filter, refusal};
-use super::explain;
+use super::{explain, networks};
 use crate::orchestrator::progress;
 use crate::orchestrator::record::Record;
 use crate::scheduler::rebalance;
@@ -30,6 +30,10 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         }
         WorkloadRead::ExplainTask(reference) => {
             WorkloadAnswer::Explanation(explain::task(state, now_ms, find_task(state, reference)?))
+        }
+        WorkloadRead::Networks { filter, after } => WorkloadAnswer::Networks(networks::list(state, filter, *after)?),
+        WorkloadRead::Network(reference) => {
+            WorkloadAnswer::Networks(Page { items: vec![networks::find(state, reference)?.into_owned()], after: None })
         }
         WorkloadRead::PlanRebalance(reference) => {
             WorkloadAnswer::Moves(moves(state, now_ms, find_service(state, reference)?)?)
@@ -68,7 +72,9 @@ fn tasks(state: &State, wanted: &TaskFilter, after: Option<ObjectId>) -> Result<
     };
     Ok(page(state, Kind::Task, &selectors, after, |stored| {
         let Object::Task(task) = &stored.object else { return None };
-        let matches = any(&services, |id| task.service_id == Some(*id))
+        // The attachments of standalone containers are not listed, as in Docker.
+        let matches = task.service_id.is_some()
+            && any(&services, |id| task.service_id == Some(*id))
             && any(&nodes, |id| task.node_id == Some(NodeId::from(*id)))
             && any(&wanted.states, |state| task.status.state == *state)
             && any(&wanted.desired_states, |state| task.desired_state == *state)

@@ -24,13 +24,13 @@ const MIN_MEMORY_BYTES: i64 = 4 << 20;
 const MIN_NANO_CPUS: i64 = 1_000_000;
 const HEARTBEAT_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
 
-type Checked = Result<(), Status>;
+pub(super) type Checked = Result<(), Status>;
 
-fn demand(holds: bool, message: impl FnOnce() -> String, hint: &str) -> Checked {
+pub(super) fn demand(holds: bool, message: impl FnOnce() -> String, hint: &str) -> Checked {
     if holds { Ok(()) } else { Err(invalid(message(), hint)) }
 }
 
-fn invalid(message: String, hint: &str) -> Status {
+pub(super) fn invalid(message: String, hint: &str) -> Status {
     Status::new(Code::InvalidArgument, message).with_hint(hint)
 }
 
@@ -62,6 +62,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Checked {
     demand(restart.window_ms == 0 || restart.max_attempts <= MAX_ATTEMPTS_IN_WINDOW, message, "0 means no limit")?;
     let message = || "resource references are not supported".to_owned();
     demand(spec.task.resource_references.is_empty(), message, "use secrets and configs")?;
+    super::networks::check_attachments(&spec.task)?;
     runtime(spec)
 }
 

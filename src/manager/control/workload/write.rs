@@ -2,7 +2,7 @@
 
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
-use super::validate;
+use super::{networks, validate};
 use crate::allocator::allocate_ports;
 use crate::codec::envelope;
 use crate::net::requests::Step;
@@ -77,7 +77,8 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateSecret(_) => object_id(request.change, Kind::Secret),
         CreateConfig(_) => object_id(request.change, Kind::Config),
         UpdateCluster { .. } => cluster_id(state).unwrap_or_default(),
-        RemoveService { .. } => ObjectId(0),
+        CreateNetwork(_) => object_id(request.change, Kind::Network),
+        RemoveService { .. } | RemoveNetwork { .. } => ObjectId(0),
         UpdateService { service, .. } | ScaleService { service, .. } | RollbackService { service } => {
             let found = state.resolve(Kind::Service, service).ok();
             found.filter(|it| it.object.meta().version >= revision).map_or(ObjectId(0), |it| it.object.id())
@@ -130,6 +131,8 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             let id = object_id(request.change, Kind::Config);
             create_named(state, Config { id, meta: Meta::default(), spec: (**spec).clone() }.into())
         }
+        WorkloadWrite::CreateNetwork(spec) => networks::create(state, object_id(request.change, Kind::Network), spec),
+        WorkloadWrite::RemoveNetwork { network } => networks::remove(state, network),
         WorkloadWrite::UpdateCluster { heartbeat_period_ms, task_history_limit, if_version } => {
             heartbeat_period_ms.map_or(Ok(()), validate::heartbeat)?;
             let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
@@ -151,7 +154,7 @@ fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Resul
     let mut service = Service { id, spec, spec_version: Some(Revision(0)), job_status, ..Service::default() };
     check_name_is_free(state, Kind::Service, &service.spec.annotations.name)?;
     check_task_limit(state, None, &service)?;
-    let mut operations = update::require_files(state, &service).map_err(Reject::Precondition)?;
+    let mut operations = update::require_references(state, &service).map_err(Reject::Precondition)?;
     operations.extend(allocate_ports(state, &mut service).map_err(Reject::Precondition)?);
     operations.push(Operation::Create(service.into()));
     Ok(operations)
@@ -179,6 +182,11 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
     let mut spec = spec.clone();
     // They are the allocator's, and come back with a spec that was read.
     spec.annotations.indices.clear();
+    // The older place of the networks counts only if the newer one is empty, as in Docker.
+    let deprecated = std::mem::take(&mut spec.networks);
+    if spec.task.networks.is_empty() {
+        spec.task.networks = deprecated;
+    }
     validate::service(&spec)?;
     if let Runtime::Container(container) = &mut spec.task.runtime {
         let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_id, &it.secret_name));
@@ -187,11 +195,7 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
             *id = state.by_name(kind, name).map_or(ObjectId(0), |stored| stored.object.id());
         }
     }
-    let mut networks = spec.networks.iter().chain(&spec.task.networks).map(|network| network.target);
-    match networks.find(|id| state.get(Kind::Network, *id).is_none()) {
-        Some(id) => Err(Reject::Precondition(Status::new(Code::InvalidArgument, format!("network not found: {id}")))),
-        None => Ok(spec),
-    }
+    Ok(spec)
 }
 
 fn updated_spec(state: &State, old: &Service, spec: &ServiceSpec) -> Result<ServiceSpec, Reject> {

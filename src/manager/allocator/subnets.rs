@@ -1,0 +1,86 @@
+//! Gives a new network its subnet and its VXLAN id.
+//!
+//! A network's VXLAN id is one above the highest in use, and is kept in a custom index. The change demands that the network
+//! with the highest id still exists and that nobody has the next one. Two concurrent creations therefore exclude each other,
+//! and each sees all subnets.
+
+use std::collections::BTreeMap;
+
+use ipnet::Ipv4Net;
+
+use super::networks::{self, INGRESS_ID, INGRESS_VXLAN_ID, subnet, vxlan_id};
+use crate::store::State;
+use crate::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
+use crate::types::workload::network::{OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use crate::types::{Code, Expect, Kind, Operation, Selector, Status};
+
+/// Fills in `ipam` and `driver_state` of a network with a valid spec. Returns the demands that must precede its creation.
+pub fn allocate_subnet(state: &State, network: &mut Network) -> Result<Vec<Operation>, Status> {
+    let given = network.spec.ipam.iter().flat_map(|ipam| &ipam.configs).find_map(|config| config.subnet.parse().ok());
+    let subnet = given.map_or_else(|| next_default(state), |given| check_given(state, given))?;
+    let highest = state.networks().filter_map(|other| Some((vxlan_id(other)?, other.id))).max();
+    let next = highest.map_or(INGRESS_VXLAN_ID, |(number, _)| number) + 1;
+    if next > MAX_VXLAN_ID {
+        return Err(Status::new(Code::FailedPrecondition, "all VXLAN ids are used")
+            .with_hint("remove the newest network, and create it again"));
+    }
+    assign(network, subnet, next);
+    network.spec.annotations.indices = BTreeMap::from([(VXLAN_INDEX.to_owned(), next.to_string())]);
+    let any_of = vec![Selector::Custom { index: VXLAN_INDEX.to_owned(), value: next.to_string() }];
+    let remains = highest.map(|(_, id)| Operation::Require { kind: Kind::Network, id, expect: Expect::Present });
+    Ok(remains.into_iter().chain([Operation::RequireNone { kind: Kind::Network, any_of }]).collect())
+}
+
+/// The subnets of the swarm's default pools, in order.
+pub(super) fn default_subnets(cluster: &Cluster) -> impl Iterator<Item = Ipv4Net> {
+    let prefix_len = u8::try_from(cluster.subnet_size).unwrap_or(u8::MAX);
+    let pools = cluster.default_address_pool.iter().filter_map(|pool| pool.parse::<Ipv4Net>().ok());
+    pools.filter_map(move |pool| pool.subnets(prefix_len).ok()).flatten()
+}
+
+pub(super) fn assign(network: &mut Network, subnet: Ipv4Net, vxlan_id: u32) {
+    let asked = network.spec.ipam.iter().flat_map(|ipam| &ipam.configs).next().cloned().unwrap_or_default();
+    let mut config = IpamConfig { family: AddressFamily::Ipv4, subnet: subnet.to_string(), ..asked };
+    if config.gateway.is_empty() {
+        config.gateway = subnet.hosts().next().map(|first| first.to_string()).unwrap_or_default();
+    }
+    let driver = Driver { name: "default".to_owned(), ..Driver::default() };
+    network.ipam = Some(Ipam { driver, configs: vec![config] });
+    let mut options = network.spec.driver.as_ref().map(|driver| driver.options.clone()).unwrap_or_default();
+    options.insert(VXLAN_ID_OPTION.to_owned(), vxlan_id.to_string());
+    network.driver_state = Some(Driver { name: OVERLAY_DRIVER.to_owned(), options });
+}
+
+/// A removed network does not count, so that a stack can be deployed again at once: its nodes keep the two apart. Neither
+/// does the first `ingress`, on which nothing has an address.
+fn check_given(state: &State, given: Ipv4Net) -> Result<Ipv4Net, Status> {
+    let mut others = networks::all(state).filter(|other| other.id != INGRESS_ID);
+    match others.find_map(|other| Some((subnet(&other).filter(|own| overlap(*own, given))?, other))) {
+        None => Ok(given),
+        Some((own, other)) => {
+            let message = format!("subnet {given} overlaps {own} of network {}", other.name());
+            Err(Status::new(Code::InvalidArgument, message).with_hint("name another subnet, or leave it out"))
+        }
+    }
+}
+
+fn next_default(state: &State) -> Result<Ipv4Net, Status> {
+    let ingress = networks::get(state, INGRESS_ID);
+    let taken = Ipv4Net::aggregate(&state.networks().chain(ingress.as_deref()).filter_map(subnet).collect());
+    let is_free = |candidate: &Ipv4Net| {
+        // `taken` is sorted, and its subnets do not overlap.
+        let next = taken.partition_point(|other| other.broadcast() < candidate.network());
+        taken.get(next).is_none_or(|other| !overlap(*other, *candidate))
+    };
+    state.cluster().and_then(|cluster| default_subnets(cluster).find(is_free)).ok_or_else(|| {
+        Status::new(Code::FailedPrecondition, "the default address pool has no free subnet")
+            .with_hint("name one, such as `--subnet 172.28.0.0/24`, or remove a network")
+    })
+}
+
+fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
+    a.contains(&b) || b.contains(&a)
+}
+
+const VXLAN_INDEX: &str = "vxlan";
+const MAX_VXLAN_ID: u32 = (1 << 24) - 1;

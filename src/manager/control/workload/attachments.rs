@@ -1,0 +1,157 @@
+//! The resource API: a node attaches one of its own containers to a network, and detaches it.
+//!
+//! An attachment is a task without a service. A node repeats its request until the answer says that it is done, so each
+//! request either proposes the one change that is missing or tells how far the task is.
+
+use super::super::write::{Reject, nodes_attempt_id};
+use super::networks::{self, check_attachments, is_attachment};
+use super::validate::demand;
+use crate::allocator::networks::require;
+use crate::codec::envelope;
+use crate::net::requests::Step;
+use crate::store::State;
+use crate::types::object::{
+    NetworkAttachment, NetworkAttachmentConfig, Runtime, Task, TaskSpec, TaskState, TaskStatus,
+};
+use crate::types::workload::DOCKER_EXECUTOR;
+use crate::types::workload::capabilities::ExecutorState;
+use crate::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
+use crate::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};
+
+/// Decides on one attempt of a request of `node`, from a state that is confirmed to be current.
+pub(crate) fn decide<W>(
+    state: &State,
+    node: NodeId,
+    request: &AttachmentRequest,
+    attempt: u32,
+    now_ms: u64,
+) -> Step<W> {
+    let next = match &request.action {
+        AttachmentAction::Attach { task, names, address } => {
+            // A node cannot choose the id of an object.
+            let id = ObjectId(crate::codec::digest128(&[b"attachment", &node.0.to_le_bytes(), &task.to_le_bytes()]));
+            let addresses = address.iter().map(ToString::to_string).collect();
+            let config = NetworkAttachmentConfig { aliases: names.clone(), addresses, ..Default::default() };
+            state
+                .task(id)
+                .map_or_else(|| attach(state, node, id, request, config, now_ms), |task| progress(state, task))
+        }
+        AttachmentAction::Detach { is_repeated } => detach(state, node, request, *is_repeated),
+    };
+    match next {
+        Ok(Next::Answer(progress)) => Step::Answer(envelope::encode_v2(&progress).into()),
+        Ok(Next::Propose(operations)) => {
+            let (id, after) = (nodes_attempt_id(request.change, attempt), state.revision());
+            Step::Propose(Change { id, after, time: Timestamp(now_ms), term: None, operations })
+        }
+        Err(Reject::Invalid(status) | Reject::Precondition(status)) => Step::Refuse(status),
+    }
+}
+
+/// The answer to a request whose change ended so.
+pub(crate) fn ended<W>(outcome: &Outcome) -> Step<W> {
+    match outcome {
+        Outcome::Refused(Refusal::OutOfSequence { .. }) => Step::Rebuild,
+        // The next request sees what there is.
+        _ => Step::Answer(envelope::encode_v2(&AttachmentProgress::Waiting("it was requested".to_owned())).into()),
+    }
+}
+
+enum Next {
+    Answer(AttachmentProgress),
+    Propose(Vec<Operation>),
+}
+
+fn attach(
+    state: &State,
+    node: NodeId,
+    id: ObjectId,
+    request: &AttachmentRequest,
+    config: NetworkAttachmentConfig,
+    now_ms: u64,
+) -> Result<Next, Reject> {
+    let (network, container) = (networks::find(state, &request.network)?, &request.container);
+    let is_id = (1..=128).contains(&container.len()) && container.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    demand(is_id, || format!("container: {container:.80?} is not an id"), "give the id that the engine shows")?;
+    let refuse =
+        |code, message: String, hint: &str| Err(Reject::Precondition(Status::new(code, message).with_hint(hint)));
+    if !network.spec.attachable {
+        let message = format!("network {} is not manually attachable", network.name());
+        return refuse(Code::PermissionDenied, message, "create the network with --attachable");
+    }
+    if !state.node(node).is_some_and(|node| node.description.executor(DOCKER_EXECUTOR) == ExecutorState::Ready) {
+        let message = "this node does not run containers".to_owned();
+        return refuse(Code::FailedPrecondition, message, "`skep doctor` says what its docker executor lacks");
+    }
+    let own: Vec<&Task> = state.tasks(Selector::Node(node.into())).filter(|task| task.service_id.is_none()).collect();
+    if own.iter().any(|task| connects(task, network.id, container) && !task.status.state.is_terminal()) {
+        let message = format!("container {container:.12} is already attached to network {}", network.name());
+        return refuse(Code::AlreadyExists, message, "disconnect it first");
+    }
+    if own.len() >= MAX_NODE_ATTACHMENTS {
+        let message = format!("a node has at most {MAX_NODE_ATTACHMENTS} attachments");
+        return refuse(Code::FailedPrecondition, message, "disconnect a container, or run it as a service");
+    }
+    let attachment =
+        NetworkAttachment { network_id: network.id, aliases: config.aliases.clone(), ..Default::default() };
+    let spec = TaskSpec {
+        runtime: Runtime::Attachment { container_id: container.clone() },
+        networks: vec![NetworkAttachmentConfig { target: network.id, ..config }],
+        ..TaskSpec::default()
+    };
+    check_attachments(&spec)?;
+    let (timestamp, message) = (Timestamp(now_ms), "assigned to a node".to_owned());
+    let status = TaskStatus {
+        timestamp,
+        state: TaskState::Assigned,
+        message,
+        applied_at: Some(timestamp),
+        ..Default::default()
+    };
+    let (node_id, desired_state) = (Some(node), TaskState::Running);
+    let task = Task { id, spec, node_id, status, desired_state, networks: vec![attachment], ..Task::default() };
+    Ok(Next::Propose(require(state, network.id)?.into_iter().chain([Operation::Create(task.into())]).collect()))
+}
+
+fn progress(state: &State, task: &Task) -> Result<Next, Reject> {
+    let status = &task.status;
+    if !is_attachment(task) {
+        let why = [&status.error, &status.message].into_iter().find(|text| !text.is_empty()).map_or("", String::as_str);
+        let status = Status::new(Code::FailedPrecondition, format!("the container was not attached: {why}"));
+        return Err(Reject::Precondition(status.with_hint("remove the cause, and connect it again")));
+    }
+    Ok(Next::Answer(match status.state {
+        TaskState::Running => AttachmentProgress::Done { task: task.id, revision: state.revision() },
+        _ if status.error.is_empty() => AttachmentProgress::Waiting(status.message.clone()),
+        _ => AttachmentProgress::Waiting(status.error.clone()),
+    }))
+}
+
+fn detach(state: &State, node: NodeId, request: &AttachmentRequest, is_repeated: bool) -> Result<Next, Reject> {
+    let (network, container) = (networks::find(state, &request.network)?, &request.container);
+    let mut own = state.tasks(Selector::Node(node.into()));
+    match own.find(|task| connects(task, network.id, container) && !task.status.state.is_terminal()) {
+        Some(task) if task.is_wanted() => {
+            Ok(Next::Propose(vec![Operation::Update(Task { desired_state: TaskState::Remove, ..task.clone() }.into())]))
+        }
+        Some(_) => Ok(Next::Answer(AttachmentProgress::Waiting("it is being disconnected".to_owned()))),
+        None if is_repeated => {
+            Ok(Next::Answer(AttachmentProgress::Done { task: ObjectId(0), revision: state.revision() }))
+        }
+        None => {
+            let message =
+                format!("container {container:.12} is not attached to network {} on this node", network.name());
+            Err(Reject::Precondition(
+                Status::new(Code::NotFound, message).with_hint("run the command on the container's node"),
+            ))
+        }
+    }
+}
+
+fn connects(task: &Task, network: ObjectId, container: &str) -> bool {
+    matches!(&task.spec.runtime, Runtime::Attachment { container_id } if container_id == container)
+        && task.networks.iter().any(|attachment| attachment.network_id == network)
+}
+
+/// With those that have ended and are not deleted yet. It bounds what one node can make the managers store.
+const MAX_NODE_ATTACHMENTS: usize = 1000;

@@ -1,0 +1,134 @@
+//! What the nodes of an overlay network are told of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::allocator::networks::{self, overlays_of, parse_address};
+use crate::constraint::host;
+use crate::controller::Changed;
+use crate::settings::Settings;
+use crate::store::State;
+use crate::types::object::{Node, NodeState, Service, Task, TaskState};
+use crate::types::workload::DOCKER_EXECUTOR;
+use crate::types::workload::network::{
+    EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService,
+};
+use crate::types::{Kind, Object, ObjectId, Selector};
+
+/// The overlays that streams have sent. One is computed again only when a stream is about to send it.
+#[derive(Debug, Default)]
+pub(super) struct Overlays {
+    known: BTreeMap<ObjectId, Arc<Overlay>>,
+    outdated: BTreeSet<ObjectId>,
+}
+
+impl Overlays {
+    /// Adds to `changed` the overlays that an event may have changed.
+    pub fn concerned(&self, change: Changed<'_>, changed: &mut BTreeSet<ObjectId>) {
+        match change {
+            Changed::Task { old, new } => {
+                let placed = old.into_iter().chain(new).filter(|task| task.status.state >= TaskState::Assigned);
+                changed.extend(placed.flat_map(|task| &task.networks).map(|it| it.network_id));
+            }
+            Changed::Service { old, new } => {
+                changed.extend(old.into_iter().chain(new).flat_map(|it| &it.spec.task.networks).map(|it| it.target));
+            }
+            Changed::Network { old, new } => changed.extend(new.or(old).map(|network| network.id)),
+            Changed::Node { old: Some(old), new: Some(new) } if old.status == new.status => {}
+            Changed::Node { old: Some(_), .. } => changed.extend(self.ids()),
+            Changed::Node { old: None, .. } | Changed::Cluster => {}
+        }
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = ObjectId> {
+        self.known.keys().copied()
+    }
+
+    /// Keeps of `changed` those that a stream has asked for, and marks them as outdated.
+    pub fn invalidate(&mut self, state: &State, changed: &mut BTreeSet<ObjectId>) {
+        changed.retain(|id| self.known.contains_key(id));
+        self.outdated.extend(&*changed);
+        for id in changed.iter().filter(|id| state.network(**id).is_none()) {
+            self.known.remove(id);
+            self.outdated.remove(id);
+        }
+    }
+
+    /// The same `Arc` as before if nothing in it has changed.
+    pub fn get(&mut self, state: &State, id: ObjectId) -> Option<Arc<Overlay>> {
+        if self.outdated.remove(&id) || !self.known.contains_key(&id) {
+            let overlay = overlay(state, id)?;
+            if self.known.get(&id).is_none_or(|known| **known != overlay) {
+                self.known.insert(id, Arc::new(overlay));
+            }
+        }
+        self.known.get(&id).cloned()
+    }
+}
+
+fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
+    let network = state.network(id)?;
+    let (subnet, options) = (networks::subnet(network)?, &network.driver_state.as_ref()?.options);
+    let (mut nodes, mut endpoints) = (BTreeMap::new(), Vec::new());
+    let mut process_hosts = BTreeMap::<ObjectId, BTreeSet<String>>::new();
+    for task in state.tasks(Selector::ReferencedNetwork(id)).filter(|task| !task.status.state.is_terminal()) {
+        let Some(node) = task.node_id.and_then(|node| state.node(node)) else { continue };
+        let (state, service) = (endpoint_state(task, node), task.service_id);
+        if let Some(service) = service.filter(|_| state == EndpointState::Ready && !is_container(task)) {
+            process_hosts.entry(service).or_default().insert(host(node).to_owned());
+        }
+        let Some(attachment) = overlays_of(task).find(|it| it.network_id == id) else { continue };
+        let Some((address, of_node)) = networks::addresses(attachment) else { continue };
+        nodes.entry(node.id).or_insert_with(|| OverlayNode {
+            id: node.id,
+            host: host(node).to_owned(),
+            address: of_node,
+        });
+        let names = if service.is_some() { vec![task.full_name()] } else { attachment.aliases.clone() };
+        endpoints.push(OverlayEndpoint { task: task.id, service, node: node.id, address, names, state });
+    }
+    let services = state.find(Kind::Service, &[Selector::ReferencedNetwork(id)]).into_iter();
+    let services = services.filter_map(|stored| match &stored.object {
+        Object::Service(service) => Some(describe(service, id, process_hosts.remove(&service.id).unwrap_or_default())),
+        _ => None,
+    });
+    Some(Overlay {
+        id,
+        name: if network.pending_delete { String::new() } else { network.name().to_owned() },
+        subnet: subnet.network(),
+        prefix_len: subnet.prefix_len(),
+        vxlan_id: networks::vxlan_id(network)?,
+        mtu: options.get(MTU_OPTION).and_then(|text| text.parse().ok()),
+        internal: network.spec.internal,
+        nodes: nodes.into_values().collect(),
+        services: services.collect(),
+        endpoints,
+    })
+}
+
+fn describe(service: &Service, network: ObjectId, process_hosts: BTreeSet<String>) -> OverlayService {
+    let aliases = service.spec.task.networks.iter().filter(|it| it.target == network).flat_map(|it| &it.aliases);
+    let virtual_ip = service.endpoint.iter().flat_map(|it| &it.virtual_ips).find(|it| it.network_id == network);
+    // A virtual address cannot lead to a process, which is not on the network.
+    let has_containers = service.spec.task.executor() == DOCKER_EXECUTOR;
+    OverlayService {
+        id: service.id,
+        names: std::iter::once(&service.spec.annotations.name).chain(aliases).cloned().collect(),
+        virtual_ip: virtual_ip.filter(|_| has_containers).and_then(|it| parse_address(&it.addr)),
+        lists_unready: Settings::of(&service.spec).dns_lists_unready,
+        process_hosts: Vec::from_iter(process_hosts),
+    }
+}
+
+fn is_container(task: &Task) -> bool {
+    task.spec.executor() == DOCKER_EXECUTOR
+}
+
+fn endpoint_state(task: &Task, node: &Node) -> EndpointState {
+    match task.status.state {
+        _ if !task.is_wanted() || node.status.state == NodeState::Down => EndpointState::Stopping,
+        _ if task.is_serving() => EndpointState::Ready,
+        TaskState::Running => EndpointState::Stopping,
+        _ => EndpointState::Starting,
+    }
+}
