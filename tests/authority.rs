@@ -32,7 +32,7 @@ fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// A manager that begins a swarm, and who meets it.
-struct Swarm {
+struct Founder {
     manager: Node,
     root_pem: String,
     token: String,
@@ -40,7 +40,7 @@ struct Swarm {
     _clock: MutexGuard<'static, ()>,
 }
 
-impl Swarm {
+impl Founder {
     fn new() -> Self {
         let clock = CLOCK.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let dir = tempfile::tempdir().unwrap();
@@ -159,7 +159,7 @@ fn check_refusal<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, word
 
 #[test]
 fn who_took_a_certificate_and_never_came_is_forgotten_and_the_rest_stays() {
-    let swarm = Swarm::new();
+    let swarm = Founder::new();
     let silent = swarm.certificate(None, &key(), &swarm.token).unwrap();
     let id = silent.identity().node_id;
     assert!(swarm.knows(id) && swarm.knows(swarm.manager.node_id()));
@@ -174,7 +174,7 @@ fn who_took_a_certificate_and_never_came_is_forgotten_and_the_rest_stays() {
 
 #[test]
 fn a_certificate_that_expired_renews_within_the_grace() {
-    let swarm = Swarm::new();
+    let swarm = Founder::new();
     swarm.set(Some(HOUR), Some(HOUR));
     let first = swarm.certificate(None, &key(), &swarm.token).unwrap();
     let id = first.identity().node_id;
@@ -194,7 +194,7 @@ fn a_certificate_that_expired_renews_within_the_grace() {
 
 #[test]
 fn hostile_requests_are_refused_with_a_hint_and_leave_nothing() {
-    let swarm = Swarm::new();
+    let swarm = Founder::new();
     let good = || swarm.request(&key(), &swarm.token);
     let before = swarm.nodes();
     let own = good().csr;
@@ -241,7 +241,7 @@ fn hostile_requests_are_refused_with_a_hint_and_leave_nothing() {
 
 #[test]
 fn who_was_off_for_too_long_comes_back_once_a_person_says_so() {
-    let swarm = Swarm::new();
+    let swarm = Founder::new();
     swarm.set(Some(HOUR), Some(Duration::ZERO));
     let first = swarm.certificate(None, &key(), &swarm.token).unwrap();
     let id = first.identity().node_id;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::codec::envelope;
 use crate::net::routes;
+use crate::store::tests::swarm::Swarm;
 use crate::sys::entropy::SeededEntropy;
 use crate::types::api::{Call, IssueRequest};
 use crate::types::object::{AcceptancePolicy, Annotations, CaSettings, Profile};
@@ -15,18 +16,12 @@ const NOW_MS: u64 = 1_767_225_600_000;
 pub(super) const CLUSTER: ClusterId = ClusterId(0xC1);
 const FIRST: NodeId = NodeId(0xF1);
 
-/// A swarm's store, to which the test applies changes in order.
-struct Swarm {
-    state: State,
-    changes: u128,
-}
-
 impl Swarm {
     /// Without anything.
     fn empty() -> Self {
         let mut state = State::bootstrap(Lineage(1), FIRST, "10.0.0.1:4242");
         state.advance(Position { term: Term(2), index: Index(2) });
-        Self { state, changes: 1 << 100 }
+        Self::with(state, NOW_MS)
     }
 
     /// A swarm of one manager.
@@ -39,12 +34,10 @@ impl Swarm {
         let founding = found(CLUSTER, FIRST, description("m1"), CaSettings::VALIDITY, now_ms, entropy).unwrap();
         let mut swarm = Self::empty();
         let objects = [Object::from(cluster(founding.root_ca)), founding.node.into()];
-        swarm.write(objects.map(Operation::Create).to_vec(), now_ms);
+        swarm.now_ms = now_ms;
+        swarm.write(objects.map(Operation::Create).to_vec());
+        swarm.now_ms = NOW_MS;
         (swarm, founding.identity)
-    }
-
-    fn cluster(&self) -> &Cluster {
-        self.state.cluster().unwrap()
     }
 
     fn tokens(&self) -> JoinTokens {
@@ -58,39 +51,11 @@ impl Swarm {
         }
     }
 
-    fn node(&self, id: NodeId) -> Node {
-        node_of(&self.state, id).unwrap().clone()
-    }
-
     fn chain_of(&self, node: NodeId) -> (String, Role) {
         match status(&self.state, node).unwrap() {
             Answer::Certificate { node_id, chain, role } if node_id == node => (chain, role),
             other => panic!("{other:?}"),
         }
-    }
-
-    /// Applies operations that must be taken, as somebody else's change.
-    fn write(&mut self, operations: Vec<Operation>, now_ms: u64) {
-        self.changes += 1;
-        let (id, after) = (ChangeId(self.changes), self.state.revision());
-        let outcome = self.apply(&Change { id, after, time: Timestamp(now_ms), term: None, operations });
-        assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
-    }
-
-    fn apply(&mut self, change: &Change) -> Outcome {
-        self.state.apply_change(change.clone(), Term(2)).0
-    }
-
-    fn set_cluster(&mut self, set: impl FnOnce(&mut Cluster)) {
-        let mut cluster = self.cluster().clone();
-        set(&mut cluster);
-        self.write(vec![Operation::Update(cluster.into())], NOW_MS);
-    }
-
-    fn set_node(&mut self, id: NodeId, set: impl FnOnce(&mut Node)) {
-        let mut node = self.node(id);
-        set(&mut node);
-        self.write(vec![Operation::Update(node.into())], NOW_MS);
     }
 
     /// The root key is gone, or back.
@@ -121,7 +86,7 @@ impl Swarm {
                     Some(Wish::Renewal(node)) => assert!(node == node_id && node_of(&self.state, node).is_some()),
                     None => panic!("it was not asked whether this is permitted"),
                 }
-                match self.apply(&change) {
+                match self.commit(&change) {
                     Outcome::Committed(_) => Ok(node_id),
                     Outcome::Refused(refused) => Err(in_words(&refused)),
                     other => panic!("{other:?}"),
@@ -149,7 +114,7 @@ impl Swarm {
             secret_digest: Sensitive(made.secret_digest().to_vec()),
         };
         let id = token.id;
-        self.write(vec![Operation::Create(token.into())], NOW_MS);
+        self.write(vec![Operation::Create(token.into())]);
         (made.to_string(), id)
     }
 
@@ -364,7 +329,7 @@ fn without_a_cluster_the_authority_is_still_starting() {
     check_refusal(get_root(&swarm.state), Code::Unavailable, "still starting");
     check_refusal(swarm.join(&request("SWMTKN-1-a-b"), 10), Code::Unavailable, "still starting");
     check_refusal(status(&swarm.state, FIRST), Code::NotFound, "not part of this swarm");
-    swarm.write(vec![Operation::Create(cluster(object::RootCa::default()).into())], NOW_MS);
+    swarm.write(vec![Operation::Create(cluster(object::RootCa::default()).into())]);
     check_refusal(get_root(&swarm.state), Code::Unavailable, "still starting");
     check_refusal(swarm.join(&request(""), 11), Code::Unavailable, "still starting");
 }
@@ -428,7 +393,7 @@ fn a_renewal_for_a_shorter_time_forgets_no_certificate_of_a_manager() {
 fn a_node_that_is_gone_does_not_renew() {
     let (mut swarm, _) = Swarm::founded();
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
-    swarm.write(vec![Operation::Remove { kind: Kind::Node, id: id.into(), version: None }], NOW_MS);
+    swarm.write(vec![Operation::Remove { kind: Kind::Node, id: id.into(), version: None }]);
     for expired in [false, true] {
         let refusal = swarm.ask_as(&caller(id, Role::Worker, expired), &request(&swarm.tokens().worker), 11, NOW_MS);
         let words = format!("node {id} not found when attempting to renew certificate");
@@ -459,7 +424,7 @@ fn a_change_that_raced_with_a_renewal_is_decided_again() {
         panic!()
     };
     swarm.set_node(FIRST, |node| node.spec.desired_role = Role::Worker);
-    let outcome = swarm.apply(&change);
+    let outcome = swarm.commit(&change);
     assert!(matches!(outcome, Outcome::Refused(Refusal::OutOfSequence { .. })), "{outcome:?}");
     swarm.ask_as(&asked_by, &asked, 11, NOW_MS).unwrap();
     assert_eq!(swarm.node(FIRST).spec.desired_role, Role::Worker);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::net::handler::{ConnectionId, StreamId};
 use crate::store::samples;
+use crate::store::tests::swarm;
 use crate::types::api::Call;
 use crate::types::object::NodeDescription;
 use crate::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, RaftId, Revision, Role, Term};
@@ -10,44 +11,16 @@ use crate::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, RaftId, R
 const WORKER: NodeId = NodeId(7);
 const NOW_MS: u64 = 1_800_000_000_000;
 
-struct Swarm {
-    store: Arc<Store>,
-    changes: u128,
-}
+type Swarm = swarm::Swarm<Arc<Store>>;
 
 impl Swarm {
     /// The manager 1 and the worker 7.
     fn new() -> Self {
         let state = State::bootstrap(Lineage(1), NodeId(1), "10.0.0.1:4242");
-        let mut swarm = Self { store: Arc::new(Store::new(state, 1 << 20)), changes: 0 };
+        let mut swarm = Self::with(Arc::new(Store::new(state, 1 << 20)), NOW_MS);
         let cluster = samples::cluster();
         swarm.apply(vec![Operation::Create(cluster), create(WORKER, Role::Worker)]);
         swarm
-    }
-
-    fn apply(&mut self, operations: Vec<Operation>) {
-        self.changes += 1;
-        let id = ChangeId(self.changes);
-        self.commit(Change { id, after: Revision(0), time: Timestamp(NOW_MS), term: None, operations });
-    }
-
-    fn commit(&mut self, change: Change) -> Outcome {
-        self.store.write(|state| {
-            let index = state.applied().index.next();
-            state.advance(Position { term: Term(1), index });
-            state.apply_change(change, Term(1))
-        })
-    }
-
-    fn node(&self) -> Node {
-        self.store.view(|state| known(state, WORKER).unwrap().clone())
-    }
-
-    /// Changes the worker's object.
-    fn update(&mut self, change: impl FnOnce(&mut Node)) {
-        let mut node = self.node();
-        change(&mut node);
-        self.apply(vec![Operation::Update(Object::Node(Box::new(node)))]);
     }
 
     fn report(&self, change: u128, description: &NodeDescription, addr: &str) -> Step<()> {
@@ -58,7 +31,7 @@ impl Swarm {
             issuer: "issuer".to_owned(),
             addr: addr.to_owned(),
         });
-        report(&self.store, &incoming(Call::Report, WORKER, body), false, NOW_MS)
+        report(&self.state, &incoming(Call::Report, WORKER, body), false, NOW_MS)
     }
 }
 
@@ -86,7 +59,7 @@ fn open_at(swarm: &Swarm, attendance: &Attendance, node_id: NodeId, confirmed: b
     let request = SessionRequest { description: NodeDescription::default(), issuer: String::new() };
     session(
         at(6000),
-        &swarm.store,
+        &swarm.state,
         attendance,
         &incoming(Call::Session, node_id, envelope::encode(&request)),
         confirmed,
@@ -142,17 +115,17 @@ fn a_session_tells_everything_at_once_and_then_what_changes() {
     assert!(matches!(session.pull(at(499), 1 << 20), Pull::Idle(Some(due)) if due == at(500)));
     assert!(matches!(session.pull(at(500), 1 << 20), Pull::Idle(Some(_))));
 
-    swarm.update(|node| node.spec.desired_role = Role::Manager);
+    swarm.set_node(WORKER, |node| node.spec.desired_role = Role::Manager);
     let item = read(session.pull(at(1000), 1 << 20));
     assert_eq!((item.role, item.desired_role), (Role::Worker, Role::Manager));
-    swarm.update(|node| {
+    swarm.set_node(WORKER, |node| {
         node.role = Role::Manager;
         node.certificate.state = IssuanceState::Rotate;
     });
     let item = read(session.pull(at(1500), 1 << 20));
     assert_eq!((item.role, item.renew), (Role::Manager, true));
     let change = MemberChange::AddLearner { raft_id: RaftId(2), node_id: WORKER, addr: "10.0.0.7:4242".to_owned() };
-    swarm.store.write(|state| {
+    swarm.state.write(|state| {
         let index = state.applied().index.next();
         state.advance(Position { term: Term(1), index });
         assert!(state.apply_member_change(&change));
@@ -195,7 +168,7 @@ fn a_manager_that_has_left_is_no_worker_while_its_node_is_still_there() {
     let swarm = Swarm::new();
     let mut session = begin(&swarm);
     read(session.pull(at(0), 1 << 20));
-    swarm.store.write(|state| {
+    swarm.state.write(|state| {
         let position = Position { term: Term(1), index: state.applied().index.next() };
         state.advance(position);
         ((), state.mark_leaving(WORKER, position))
@@ -207,7 +180,7 @@ fn a_manager_that_has_left_is_no_worker_while_its_node_is_still_there() {
 #[test]
 fn a_manager_without_state_calls_nobody_removed() {
     let store = Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "10.0.0.1:4242"), 1 << 20));
-    let swarm = Swarm { store, changes: 0 };
+    let swarm = Swarm::with(store, NOW_MS);
     for confirmed in [false, true] {
         assert!(matches!(open(&swarm, WORKER, confirmed), Step::Refuse(status) if status.code == Code::Unavailable));
     }
@@ -218,20 +191,20 @@ fn a_report_is_written_once_and_only_when_it_says_something_new() {
     let mut swarm = Swarm::new();
     let description = NodeDescription { hostname: "board-7".to_owned(), ..NodeDescription::default() };
     let Step::Propose(change) = swarm.report(50, &description, "") else { panic!("it is news") };
-    assert!(matches!(swarm.commit(change), Outcome::Committed(_)));
-    let node = swarm.node();
+    assert!(matches!(swarm.commit(&change), Outcome::Committed(_)));
+    let node = swarm.node(WORKER);
     assert_eq!((node.description.hostname.as_str(), node.certificate.reported_issuer.as_str()), ("board-7", "issuer"));
     assert_eq!((node.status.state, node.status.addr.as_str()), (NodeState::Ready, "10.9.9.9"));
-    let revision = swarm.store.revision();
+    let revision = swarm.state.revision();
     // The same request again, and another one that says the same.
     for change in [50, 51] {
         assert!(matches!(swarm.report(change, &description, ""), Step::Answer(_)));
     }
-    assert_eq!(swarm.store.revision(), revision);
+    assert_eq!(swarm.state.revision(), revision);
     // A manager says where it listens.
     let Step::Propose(change) = swarm.report(52, &description, "m7.example:4242") else { panic!("it is news") };
-    swarm.commit(change);
-    assert_eq!(swarm.node().status.addr, "m7.example:4242");
+    swarm.commit(&change);
+    assert_eq!(swarm.node(WORKER).status.addr, "m7.example:4242");
 }
 
 #[test]
@@ -239,8 +212,8 @@ fn a_report_that_crossed_another_change_is_made_again() {
     let mut swarm = Swarm::new();
     let description = NodeDescription { hostname: "board-7".to_owned(), ..NodeDescription::default() };
     let Step::Propose(change) = swarm.report(50, &description, "") else { panic!("it is news") };
-    swarm.update(|node| node.spec.desired_role = Role::Manager);
-    let outcome = swarm.commit(change);
+    swarm.set_node(WORKER, |node| node.spec.desired_role = Role::Manager);
+    let outcome = swarm.commit(&change);
     assert!(matches!(reported::<()>(&outcome), Step::Refuse(status) if status.code == Code::Aborted), "{outcome:?}");
     assert!(matches!(swarm.report(51, &description, ""), Step::Propose(_)));
 }
@@ -266,7 +239,7 @@ fn what_would_spoil_a_terminal_is_refused() {
         assert!(matches!(refused, Step::Refuse(status) if status.code == Code::InvalidArgument), "{addr:?}");
     }
     let garbage = incoming(Call::Report, WORKER, vec![1, 2, 3]);
-    assert!(matches!(report::<()>(&swarm.store, &garbage, false, NOW_MS), Step::Refuse(_)));
+    assert!(matches!(report::<()>(&swarm.state, &garbage, false, NOW_MS), Step::Refuse(_)));
     let nobody = Incoming { caller: Caller::Local, ..incoming(Call::Session, WORKER, garbage.body.to_vec()) };
-    assert!(matches!(session(at(0), &swarm.store, &Attendance::default(), &nobody, false), Step::Refuse(_)));
+    assert!(matches!(session(at(0), &swarm.state, &Attendance::default(), &nobody, false), Step::Refuse(_)));
 }

@@ -1,28 +1,43 @@
 //! The service against a state that does what it asks, as raft and apply would.
 
+use std::ops::{Deref, DerefMut};
+
 use super::*;
 use crate::store::State;
+use crate::store::tests::swarm::Swarm;
 use crate::types::object::{IssuanceState, NodeState};
 use crate::types::{Code, Lineage, MemberChange, Outcome, RaftId, Refusal, Revision, Standing, Status};
 
 const HERE: NodeId = NodeId(1);
 
 /// A swarm of managers 1 to `managers`, led by 1, and workers 11 to 10 + `workers`.
-struct Swarm {
-    state: State,
+struct Harness {
+    swarm: Swarm,
     roles: Roles,
     here: NodeId,
     reachable: Vec<NodeId>,
-    now_ms: u64,
-    changes: u128,
 }
 
-impl Swarm {
+impl Deref for Harness {
+    type Target = Swarm;
+
+    fn deref(&self) -> &Self::Target {
+        &self.swarm
+    }
+}
+
+impl DerefMut for Harness {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.swarm
+    }
+}
+
+impl Harness {
     fn new(managers: u64, workers: u64) -> Self {
         let state = State::bootstrap(Lineage(1), HERE, "m1:1");
         let reachable = (1..=managers).map(|id| NodeId(id.into())).collect();
         let roles = Roles::new(Term(1));
-        let mut swarm = Self { state, roles, here: HERE, reachable, now_ms: 1000, changes: 0 };
+        let mut swarm = Self { swarm: Swarm::with(state, 1000), roles, here: HERE, reachable };
         for raft_id in 2..=managers {
             swarm.join(raft_id);
         }
@@ -37,24 +52,15 @@ impl Swarm {
     }
 
     fn join(&mut self, id: u64) {
-        let (raft_id, addr) = (self.state.next_raft_id(), format!("m{id}:1"));
+        let (raft_id, addr) = (self.swarm.state.next_raft_id(), format!("m{id}:1"));
         let add = MemberChange::AddLearner { raft_id, node_id: NodeId(id.into()), addr };
-        assert!(self.state.apply_member_change(&add));
-        assert!(self.state.apply_member_change(&MemberChange::Promote { raft_id }));
-    }
-
-    fn write(&mut self, operations: Vec<Operation>) -> Outcome {
-        self.changes += 1;
-        let (id, after) = (ChangeId(self.changes), self.state.revision());
-        let change = Change { id, after, time: Timestamp(self.now_ms), term: None, operations };
-        self.state.apply_change(change, Term(1)).0
+        assert!(self.swarm.state.apply_member_change(&add));
+        assert!(self.swarm.state.apply_member_change(&MemberChange::Promote { raft_id }));
     }
 
     /// Changes what is asked of a node.
     fn ask(&mut self, id: u128, change: impl FnOnce(&mut Node)) {
-        let mut node = node(&self.state, NodeId(id)).unwrap().clone();
-        change(&mut node);
-        assert!(matches!(self.write(vec![Operation::Update(node.into())]), Outcome::Committed(_)));
+        self.set_node(NodeId(id), change);
     }
 
     fn demote(&mut self, id: u128) {
@@ -68,12 +74,12 @@ impl Swarm {
     }
 
     fn look(&mut self) -> Vec<Effect> {
-        let event = Event::Look { state: &self.state, here: self.here, reachable: &self.reachable };
-        self.roles.step(self.now_ms, event)
+        let event = Event::Look { state: &self.swarm.state, here: self.here, reachable: &self.reachable };
+        self.roles.step(self.swarm.now_ms, event)
     }
 
     fn ended(&mut self, token: u64, result: Ended) {
-        assert_eq!(self.roles.step(self.now_ms, Event::Outcome { token, result }), []);
+        assert_eq!(self.roles.step(self.swarm.now_ms, Event::Outcome { token, result }), []);
     }
 
     /// Does what is asked until nothing more is: the names of the steps. A transfer moves leadership.
@@ -88,15 +94,15 @@ impl Swarm {
                 steps.push(match effect {
                     Effect::Propose { token, change } => {
                         let name = shown(&change);
-                        let outcome = self.state.apply_change(change, Term(1)).0;
+                        let outcome = self.swarm.state.apply_change(change, Term(1)).0;
                         let Outcome::Committed(revision) = outcome else { panic!("{name}: {outcome:?}") };
                         self.ended(token, Ended::Committed(revision));
                         name
                     }
                     Effect::RemoveMember { token, node_id } => {
                         assert_ne!(node_id, self.here, "a leader that is taken out goes on sending heartbeats");
-                        let raft_id = self.state.member_of(node_id).unwrap().raft_id;
-                        assert!(self.state.apply_member_change(&MemberChange::Remove { raft_id }));
+                        let raft_id = self.swarm.state.member_of(node_id).unwrap().raft_id;
+                        assert!(self.swarm.state.apply_member_change(&MemberChange::Remove { raft_id }));
                         self.ended(token, Ended::Done);
                         format!("take out {}", node_id.0)
                     }
@@ -119,8 +125,8 @@ impl Swarm {
     }
 
     fn phase(&self, id: u128) -> &'static str {
-        let member = self.state.member_of(NodeId(id)).map(|member| (member.role, member.node_id == self.here));
-        phase(node(&self.state, NodeId(id)).unwrap(), member)
+        let member = self.swarm.state.member_of(NodeId(id)).map(|member| (member.role, member.node_id == self.here));
+        phase(node(&self.swarm.state, NodeId(id)).unwrap(), member)
     }
 }
 
@@ -140,12 +146,12 @@ fn shown(change: &Change) -> String {
 
 #[test]
 fn a_swarm_that_is_as_it_should_be_is_left_alone() {
-    Swarm::new(3, 2).settles(&[]);
+    Harness::new(3, 2).settles(&[]);
 }
 
 #[test]
 fn a_promoted_worker_is_a_manager_at_once_and_waits_for_its_certificate() {
-    let mut swarm = Swarm::new(1, 1);
+    let mut swarm = Harness::new(1, 1);
     swarm.ask(11, |node| node.spec.desired_role = Role::Manager);
     assert_eq!(swarm.phase(11), "promoting: waiting for the leader");
     swarm.settles(&["11 is a manager"]);
@@ -165,7 +171,7 @@ fn a_promoted_worker_is_a_manager_at_once_and_waits_for_its_certificate() {
 
 #[test]
 fn a_demoted_manager_leaves_the_group_before_its_role_changes() {
-    let mut swarm = Swarm::new(3, 0);
+    let mut swarm = Harness::new(3, 0);
     swarm.demote(2);
     assert_eq!(swarm.phase(2), "demoting: leaving the group");
     swarm.settles(&["take out 2", "2 is a worker"]);
@@ -178,7 +184,7 @@ fn a_demoted_manager_leaves_the_group_before_its_role_changes() {
 
 #[test]
 fn a_leader_that_is_demoted_hands_over_to_one_that_stays_and_is_taken_out_by_it() {
-    let mut swarm = Swarm::new(4, 0);
+    let mut swarm = Harness::new(4, 0);
     for id in [1, 2] {
         swarm.demote(id);
     }
@@ -188,7 +194,7 @@ fn a_leader_that_is_demoted_hands_over_to_one_that_stays_and_is_taken_out_by_it(
 
 #[test]
 fn a_leader_that_cannot_hand_over_to_one_tries_the_others() {
-    let mut swarm = Swarm::new(4, 0);
+    let mut swarm = Harness::new(4, 0);
     swarm.demote(1);
     let mut tried = Vec::new();
     for _ in 0..4 {
@@ -204,7 +210,7 @@ fn a_leader_that_cannot_hand_over_to_one_tries_the_others() {
 
 #[test]
 fn a_removed_manager_leaves_the_group_then_its_object_goes_and_its_certificate_is_revoked() {
-    let mut swarm = Swarm::new(3, 0);
+    let mut swarm = Harness::new(3, 0);
     swarm.remove(3);
     assert_eq!(swarm.phase(3), "removing: leaving the group");
     swarm.settles(&["take out 3", "revoke 3 until 90000, forget 3"]);
@@ -219,9 +225,9 @@ fn a_removed_manager_leaves_the_group_then_its_object_goes_and_its_certificate_i
 
 #[test]
 fn a_member_whose_object_is_gone_is_taken_out() {
-    let mut swarm = Swarm::new(3, 0);
+    let mut swarm = Harness::new(3, 0);
     for id in [2, 1] {
-        swarm.write(vec![Operation::Remove { kind: Kind::Node, id: NodeId(id).into(), version: None }]);
+        swarm.apply(vec![Operation::Remove { kind: Kind::Node, id: NodeId(id).into(), version: None }]);
     }
     swarm.settles(&["take out 2", "transfer to 3", "take out 1"]);
 }
@@ -231,7 +237,7 @@ fn work_that_a_former_leader_left_is_found_at_the_beginning() {
     for (managers, left, rest) in
         [(3, 0, vec!["take out 2", "2 is a worker"]), (3, 1, vec!["2 is a worker"]), (3, 2, vec![])]
     {
-        let mut swarm = Swarm::new(managers, 0);
+        let mut swarm = Harness::new(managers, 0);
         swarm.demote(2);
         for _ in 0..left {
             match swarm.look().remove(0) {
@@ -251,7 +257,7 @@ fn work_that_a_former_leader_left_is_found_at_the_beginning() {
 
 #[test]
 fn what_cannot_be_done_now_is_tried_again_after_a_pause_and_holds_nobody_else_up() {
-    let mut swarm = Swarm::new(5, 1);
+    let mut swarm = Harness::new(5, 1);
     for id in [2, 3] {
         swarm.demote(id);
     }
@@ -276,7 +282,7 @@ fn what_cannot_be_done_now_is_tried_again_after_a_pause_and_holds_nobody_else_up
 
 #[test]
 fn a_clock_that_is_set_back_delays_nothing_by_more_than_the_pause() {
-    let mut swarm = Swarm::new(2, 0);
+    let mut swarm = Harness::new(2, 0);
     swarm.demote(1);
     swarm.reachable = vec![HERE];
     swarm.now_ms = 1_000_000;
@@ -291,7 +297,7 @@ fn a_clock_that_is_set_back_delays_nothing_by_more_than_the_pause() {
 
 #[test]
 fn a_node_that_changed_meanwhile_is_looked_at_again() {
-    let mut swarm = Swarm::new(1, 1);
+    let mut swarm = Harness::new(1, 1);
     swarm.ask(11, |node| node.spec.desired_role = Role::Manager);
     let Effect::Propose { token, change } = swarm.look().remove(0) else { panic!("a promotion is a change") };
     swarm.ask(11, |node| node.spec.desired_role = Role::Worker);
@@ -305,7 +311,7 @@ fn a_node_that_changed_meanwhile_is_looked_at_again() {
 
 #[test]
 fn a_founder_without_a_cluster_is_left_alone() {
-    let mut swarm = Swarm::new(1, 0);
+    let mut swarm = Harness::new(1, 0);
     swarm.state = State::bootstrap(Lineage(1), HERE, "m1:1");
     swarm.settles(&[]);
 }

@@ -33,16 +33,16 @@ const CLUSTER: ClusterId = ClusterId(0xFEDC);
 /// The first manager, and a worker that joined.
 const NODES: [(NodeId, Role); 2] = [(NodeId(0xF1), Role::Manager), (NodeId(0xF2), Role::Worker)];
 
-struct Swarm {
+struct Scenario {
     state: State,
     /// Manager's, worker's, and one for two workers.
     tokens: [String; 3],
 }
 
 /// A swarm of two nodes with every kind of token; one that can sign and one that cannot.
-static SWARMS: LazyLock<[Swarm; 2]> = LazyLock::new(|| [swarm(true), swarm(false)]);
+static SCENARIOS: LazyLock<[Scenario; 2]> = LazyLock::new(|| [swarm(true), swarm(false)]);
 
-fn swarm(can_sign: bool) -> Swarm {
+fn swarm(can_sign: bool) -> Scenario {
     let entropy = &mut SeededEntropy::new(1);
     let validity = Duration::from_secs(7200);
     let (first, _) = NODES[0];
@@ -74,7 +74,7 @@ fn swarm(can_sign: bool) -> Swarm {
     let mut state = State::bootstrap(Lineage(1), first, "10.0.0.1:4242");
     let outcome = apply(&mut state, 1 << 100, objects.map(Operation::Create).to_vec());
     assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
-    Swarm { state, tokens: [standing.manager, standing.worker, made.to_string()] }
+    Scenario { state, tokens: [standing.manager, standing.worker, made.to_string()] }
 }
 
 fn cluster(root_ca: skep::types::object::RootCa) -> Cluster {
@@ -94,7 +94,7 @@ fn apply(state: &mut State, id: u128, operations: Vec<Operation>) -> Outcome {
 /// The first byte chooses who asks and whether the swarm can sign; the rest is the request's envelope.
 fn issue(input: &[u8]) {
     let Some((form, body)) = input.split_first() else { return };
-    let swarm = &SWARMS[usize::from(form >> 3 & 1)];
+    let swarm = &SCENARIOS[usize::from(form >> 3 & 1)];
     let known = |(node_id, role): (NodeId, Role), expired| Caller::Node { node_id, role, cluster_id: CLUSTER, expired };
     let caller = match form & 7 {
         0 | 1 => Caller::Anonymous,
@@ -155,12 +155,12 @@ fn issue(input: &[u8]) {
     }
 }
 
-fn token_id(swarm: &Swarm) -> ObjectId {
+fn token_id(swarm: &Scenario) -> ObjectId {
     swarm.tokens[2].parse::<JoinToken>().expect("it was made by the product").object_id()
 }
 
 /// The role that the token or the store gives; anything else would be an escalation.
-fn expected_role(swarm: &Swarm, subject: NodeId, newcomer: bool, request: &IssueRequest) -> Role {
+fn expected_role(swarm: &Scenario, subject: NodeId, newcomer: bool, request: &IssueRequest) -> Role {
     if !newcomer {
         return NODES.iter().find(|(id, _)| *id == subject).expect("only nodes renew").1;
     }
@@ -180,7 +180,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         description: NodeDescription { hostname: "m2".to_owned(), ..NodeDescription::default() },
         availability: Availability::Active,
     };
-    let [manager, worker, limited] = SWARMS[0].tokens.each_ref().map(String::as_str);
+    let [manager, worker, limited] = SCENARIOS[0].tokens.each_ref().map(String::as_str);
     [
         ("manager", 0, request(manager, Some(Role::Manager))),
         ("worker", 0, request(worker, None)),

@@ -6,6 +6,7 @@ mod members;
 mod model;
 pub(crate) mod samples;
 mod snapshots;
+pub(crate) mod swarm;
 mod watching;
 
 use std::collections::BTreeMap;

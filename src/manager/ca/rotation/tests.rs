@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use super::super::tests::{CLUSTER, cluster};
@@ -7,6 +8,7 @@ use super::super::{found, signer};
 use super::*;
 use crate::client::own_root;
 use crate::pki::{JoinToken, NodeIdentity, RootCa};
+use crate::store::tests::swarm::Swarm;
 use crate::sys::entropy::SeededEntropy;
 use crate::sys::time::wall_ms;
 use crate::term::Ended;
@@ -28,17 +30,29 @@ struct Machine {
     stuck: bool,
 }
 
-/// A swarm: the store, the leader's service, and the nodes, which do what nodes do.
-struct Swarm {
-    state: State,
+/// A swarm with the leader's rotation loop and the nodes' machines.
+struct Harness {
+    swarm: Swarm,
     service: Rotation,
-    now_ms: u64,
-    changes: u128,
     entropy: SeededEntropy,
     machines: BTreeMap<NodeId, Machine>,
 }
 
-impl Swarm {
+impl Deref for Harness {
+    type Target = Swarm;
+
+    fn deref(&self) -> &Self::Target {
+        &self.swarm
+    }
+}
+
+impl DerefMut for Harness {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.swarm
+    }
+}
+
+impl Harness {
     /// One manager and so many workers, all of them up.
     fn of(nodes: u128) -> Self {
         // The handshakes of TLS read the real clock.
@@ -47,10 +61,8 @@ impl Swarm {
         let founding = found(CLUSTER, FIRST, NodeDescription::default(), HOURS, now_ms, entropy).unwrap();
         let roots = founding.root_ca.certificate.clone();
         let mut swarm = Self {
-            state: State::bootstrap(Lineage(7), FIRST, "10.0.0.1:4242"),
+            swarm: Swarm::with(State::bootstrap(Lineage(7), FIRST, "10.0.0.1:4242"), now_ms),
             service: Rotation::default(),
-            now_ms,
-            changes: 0,
             entropy: SeededEntropy::new(2),
             machines: BTreeMap::new(),
         };
@@ -65,32 +77,6 @@ impl Swarm {
         swarm
     }
 
-    fn cluster(&self) -> &Cluster {
-        self.state.cluster().unwrap()
-    }
-
-    fn node(&self, id: NodeId) -> Node {
-        node(&self.state, id).unwrap().clone()
-    }
-
-    fn commit(&mut self, change: Change) -> Outcome {
-        let Position { term, index } = self.state.applied();
-        self.state.advance(Position { term, index: index.next() });
-        self.state.apply_change(change, term).0
-    }
-
-    fn write(&mut self, operations: Vec<Operation>) {
-        self.changes += 1;
-        let (id, after) = (ChangeId(self.changes), self.state.revision());
-        let change = Change { id, after, time: Timestamp(self.now_ms), term: None, operations };
-        let outcome = self.commit(change);
-        assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
-    }
-
-    fn update(&mut self, object: impl Into<Object>) {
-        self.write(vec![Operation::Update(object.into())]);
-    }
-
     fn join(&mut self, id: NodeId, role: Role) {
         let node = Node::new(id, role);
         self.write(vec![Operation::Create(node.into())]);
@@ -101,11 +87,12 @@ impl Swarm {
 
     /// What the authority does when a node asks.
     fn certify(&mut self, id: NodeId) -> NodeIdentity {
-        let root = signer(self.cluster()).unwrap();
+        let root = signer(&self.cluster()).unwrap();
         let key = pki::generate_key(&mut self.entropy);
         let request = pki::signing_request(&key).unwrap();
         let mut node = self.node(id);
-        let chain = root.sign_request(&request, id, node.role, CLUSTER, self.now_ms, HOURS, &mut self.entropy).unwrap();
+        let chain =
+            root.sign_request(&request, id, node.role, CLUSTER, self.swarm.now_ms, HOURS, &mut self.entropy).unwrap();
         let reported_issuer = node.certificate.reported_issuer.clone();
         node.certificate = Certificate {
             state: IssuanceState::Issued,
@@ -124,7 +111,7 @@ impl Swarm {
         for id in up {
             let machine = &self.machines[&id];
             let issuer = pki::issuer_of(machine.identity.chain_pem(), &machine.roots).unwrap();
-            let Some(node) = node(&self.state, id) else { continue };
+            let Some(node) = node(&self.swarm.state, id) else { continue };
             if node.certificate.reported_issuer != issuer {
                 let mut node = node.clone();
                 node.certificate.reported_issuer = issuer;
@@ -135,8 +122,8 @@ impl Swarm {
 
     /// Begins a rotation to a root made from `seed`, as `control` does.
     fn rotate(&mut self, seed: u64, skip: &[u128]) -> NewRoot {
-        let new = own_root(self.now_ms, &mut SeededEntropy::new(seed)).unwrap();
-        let mut cluster = self.cluster().clone();
+        let new = own_root(self.swarm.now_ms, &mut SeededEntropy::new(seed)).unwrap();
+        let mut cluster = self.cluster();
         let text = |key: &Sensitive| String::from_utf8(key.0.clone()).unwrap();
         let current = RootCa::load(&cluster.root_ca.certificate, &text(&cluster.root_ca.key)).unwrap();
         let next = RootCa::load(&new.certificate, &text(&new.key)).unwrap();
@@ -146,7 +133,7 @@ impl Swarm {
             cross_signed_certificate: current.cross_sign(&next, &mut self.entropy).unwrap(),
             issuer: next.issuer().to_owned(),
             join_tokens: new.join_tokens.clone(),
-            started_at: Timestamp(self.now_ms),
+            started_at: Timestamp(self.swarm.now_ms),
             skip: skip.iter().copied().map(NodeId).collect(),
         });
         self.update(cluster);
@@ -154,8 +141,8 @@ impl Swarm {
     }
 
     fn look(&mut self) -> Vec<(u64, Change)> {
-        let event = Event::Look { state: &self.state, here: FIRST, reachable: &[] };
-        let effects = self.service.step(self.now_ms, event);
+        let event = Event::Look { state: &self.swarm.state, here: FIRST, reachable: &[] };
+        let effects = self.service.step(self.swarm.now_ms, event);
         let change = |effect| match effect {
             Effect::Propose { token, change } => (token, change),
             other => panic!("{other:?}"),
@@ -164,13 +151,13 @@ impl Swarm {
     }
 
     fn end(&mut self, token: u64, change: Change) -> Outcome {
-        let outcome = self.commit(change);
+        let outcome = self.commit(&change);
         let result = match &outcome {
             Outcome::Committed(revision) => Ended::Committed(*revision),
             Outcome::Refused(refusal) => Ended::Refused(refusal.clone()),
             Outcome::Forgotten => Ended::Uncertain,
         };
-        assert_eq!(self.service.step(self.now_ms, Event::Outcome { token, result }), []);
+        assert_eq!(self.service.step(self.swarm.now_ms, Event::Outcome { token, result }), []);
         outcome
     }
 
@@ -183,7 +170,7 @@ impl Swarm {
         let up: Vec<NodeId> = self.machines.iter().filter(|(_, machine)| machine.up).map(|(id, _)| *id).collect();
         for id in up {
             let roots = self.cluster().root_ca.certificate.clone();
-            if node(&self.state, id).is_some_and(|node| node.certificate.state == IssuanceState::Rotate) {
+            if node(&self.swarm.state, id).is_some_and(|node| node.certificate.state == IssuanceState::Rotate) {
                 let identity = self.certify(id);
                 let machine = self.machines.get_mut(&id).unwrap();
                 if !machine.stuck {
@@ -192,7 +179,7 @@ impl Swarm {
             }
             self.machines.get_mut(&id).unwrap().roots = roots;
         }
-        self.now_ms += STEP_MS;
+        self.swarm.now_ms += STEP_MS;
     }
 
     /// Steps until the rotation is over.
@@ -212,7 +199,7 @@ impl Swarm {
     }
 
     fn progress(&self) -> RotationProgress {
-        self.cluster().root_ca.rotation.as_ref().unwrap().progress(nodes(&self.state), &voters(&self.state))
+        self.cluster().root_ca.rotation.as_ref().unwrap().progress(nodes(&self.swarm.state), &voters(&self.swarm.state))
     }
 
     fn waiting(&self) -> Vec<u128> {
@@ -240,7 +227,10 @@ impl Swarm {
         assert_eq!(root_ca.digest, pki::root_digest(&new.certificate));
         root_ca.join_tokens.worker.parse::<JoinToken>().unwrap().verify_root(&root_ca.certificate).unwrap();
         for (id, machine) in self.machines.iter().filter(|(_, machine)| machine.up) {
-            machine.identity.verify(&new.certificate, self.now_ms).unwrap_or_else(|error| panic!("{id}: {error}"));
+            machine
+                .identity
+                .verify(&new.certificate, self.swarm.now_ms)
+                .unwrap_or_else(|error| panic!("{id}: {error}"));
         }
     }
 }
@@ -265,7 +255,7 @@ fn connect(client: &Machine, server: &Machine, server_id: NodeId) -> Result<Node
 
 #[test]
 fn every_node_moves_while_all_stay_connected_and_the_new_root_takes_over() {
-    let mut swarm = Swarm::of(4);
+    let mut swarm = Harness::of(4);
     let before = swarm.cluster().root_ca.clone();
     let left_behind = swarm.machines[&NodeId(2)].identity.clone();
     swarm.check_connections();
@@ -290,7 +280,7 @@ fn every_node_moves_while_all_stay_connected_and_the_new_root_takes_over() {
 
 #[test]
 fn thirty_nodes_are_told_every_three_seconds() {
-    let mut swarm = Swarm::of(65);
+    let mut swarm = Harness::of(65);
     swarm.rotate(10, &[]);
     for (after_ms, told) in [(0, 30), (10, 0), (2980, 0), (10, 30), (2990, 0), (10, 5), (3000, 0)] {
         swarm.now_ms += after_ms;
@@ -307,7 +297,7 @@ fn thirty_nodes_are_told_every_three_seconds() {
 
 #[test]
 fn a_deadline_is_set_for_whoever_is_not_told_yet_and_for_nobody_else() {
-    let mut swarm = Swarm::of(31);
+    let mut swarm = Harness::of(31);
     assert_eq!(swarm.look(), []);
     assert_eq!(swarm.service.next_deadline(), None);
     swarm.rotate(10, &[]);
@@ -325,7 +315,7 @@ fn a_deadline_is_set_for_whoever_is_not_told_yet_and_for_nobody_else() {
 
 #[test]
 fn a_node_that_is_down_holds_the_end_up_until_it_is_back() {
-    let mut swarm = Swarm::of(3);
+    let mut swarm = Harness::of(3);
     swarm.machines.get_mut(&NodeId(3)).unwrap().up = false;
     let new = swarm.rotate(10, &[]);
     swarm.steps(200);
@@ -339,7 +329,7 @@ fn a_node_that_is_down_holds_the_end_up_until_it_is_back() {
 #[test]
 fn a_node_that_is_removed_or_skipped_holds_nothing_up() {
     for skip in [false, true] {
-        let mut swarm = Swarm::of(3);
+        let mut swarm = Harness::of(3);
         swarm.machines.get_mut(&NodeId(3)).unwrap().up = false;
         let new = swarm.rotate(10, if skip { &[3] } else { &[] });
         swarm.steps(20);
@@ -358,7 +348,7 @@ fn a_node_that_is_removed_or_skipped_holds_nothing_up() {
 
 #[test]
 fn a_skipped_node_that_comes_back_in_time_moves_like_the_others() {
-    let mut swarm = Swarm::of(3);
+    let mut swarm = Harness::of(3);
     for id in [2, 3] {
         swarm.machines.get_mut(&NodeId(id)).unwrap().up = false;
     }
@@ -375,7 +365,7 @@ fn a_skipped_node_that_comes_back_in_time_moves_like_the_others() {
 
 #[test]
 fn voters_without_whom_there_is_no_majority_are_waited_for_though_skipped() {
-    let mut swarm = Swarm::of(3);
+    let mut swarm = Harness::of(3);
     for id in [2, 3_u64] {
         let (raft_id, node_id) = (RaftId(id), NodeId(id.into()));
         let add = MemberChange::AddLearner { raft_id, node_id, addr: format!("10.0.0.{id}:4242") };
@@ -393,7 +383,7 @@ fn voters_without_whom_there_is_no_majority_are_waited_for_though_skipped() {
 
 #[test]
 fn three_rotations_in_a_row_end_at_the_last_root() {
-    let mut swarm = Swarm::of(4);
+    let mut swarm = Harness::of(4);
     let mut new = swarm.rotate(10, &[]);
     for seed in [11, 12] {
         swarm.check_connections();
@@ -419,7 +409,7 @@ fn three_rotations_in_a_row_end_at_the_last_root() {
 
 #[test]
 fn an_end_that_was_decided_before_the_target_changed_is_refused() {
-    let mut swarm = Swarm::of(2);
+    let mut swarm = Harness::of(2);
     swarm.rotate(10, &[]);
     let (token, change) = loop {
         match swarm.look().as_slice() {
@@ -443,11 +433,11 @@ fn an_end_that_was_decided_before_the_target_changed_is_refused() {
 
 #[test]
 fn a_certificate_that_is_made_and_not_used_is_offered_again_after_a_minute() {
-    let mut swarm = Swarm::of(2);
+    let mut swarm = Harness::of(2);
     swarm.machines.get_mut(&NodeId(2)).unwrap().stuck = true;
     let new = swarm.rotate(10, &[]);
     swarm.steps(10);
-    let standing = |swarm: &Swarm| swarm.progress().waiting;
+    let standing = |swarm: &Harness| swarm.progress().waiting;
     assert_eq!(standing(&swarm), [(NodeId(2), Standing::Issued)]);
     let first = swarm.node(NodeId(2)).certificate.certificate;
     swarm.steps(STUCK_MS / STEP_MS - 20);
@@ -463,7 +453,7 @@ fn a_certificate_that_is_made_and_not_used_is_offered_again_after_a_minute() {
 
 #[test]
 fn a_refused_request_is_made_again_after_a_minute() {
-    let mut swarm = Swarm::of(2);
+    let mut swarm = Harness::of(2);
     swarm.rotate(10, &[]);
     let mut node = swarm.node(NodeId(2));
     node.certificate.state = IssuanceState::Failed;
@@ -477,7 +467,7 @@ fn a_refused_request_is_made_again_after_a_minute() {
 
 #[test]
 fn another_leader_goes_on_where_the_former_one_was() {
-    let mut swarm = Swarm::of(4);
+    let mut swarm = Harness::of(4);
     let new = swarm.rotate(10, &[]);
     while swarm.cluster().root_ca.rotation.is_some() {
         swarm.service = Rotation::default();
@@ -491,9 +481,9 @@ fn another_leader_goes_on_where_the_former_one_was() {
 
 #[test]
 fn the_same_state_asks_for_the_same_changes_and_another_term_for_others() {
-    let mut swarm = Swarm::of(3);
+    let mut swarm = Harness::of(3);
     swarm.rotate(10, &[]);
-    let ids = |swarm: &mut Swarm| -> Vec<ChangeId> {
+    let ids = |swarm: &mut Harness| -> Vec<ChangeId> {
         swarm.service = Rotation::default();
         swarm.look().into_iter().map(|(_, change)| change.id).collect()
     };
@@ -506,7 +496,7 @@ fn the_same_state_asks_for_the_same_changes_and_another_term_for_others() {
 
 #[test]
 fn a_clock_that_is_set_back_holds_nobody_up_for_long() {
-    let mut swarm = Swarm::of(40);
+    let mut swarm = Harness::of(40);
     swarm.rotate(10, &[]);
     assert_eq!(swarm.look().len(), 30);
     swarm.now_ms -= 86_400_000;

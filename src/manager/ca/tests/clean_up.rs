@@ -26,7 +26,7 @@ fn clean(swarm: &mut Swarm, now_ms: u64) -> (usize, Option<u64>) {
         }
         for effect in effects {
             let Effect::Propose { token, change } = effect else { panic!("{effect:?}") };
-            let outcome = swarm.apply(&change);
+            let outcome = swarm.commit(&change);
             assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
             janitor.step(at_ms, Event::Outcome { token, result: Ended::Committed(swarm.state.revision()) });
             changed += 1;
@@ -148,7 +148,7 @@ fn a_node_that_comes_while_it_is_being_forgotten_stays() {
     // What is under way is not asked for again.
     assert_eq!(look(&mut janitor, &swarm, late_ms + 1000), []);
     swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());
-    let outcome = swarm.apply(change);
+    let outcome = swarm.commit(change);
     let Outcome::Refused(refused) = outcome else { panic!("{outcome:?}") };
     janitor.step(late_ms + 1000, Event::Outcome { token: *token, result: Ended::Refused(refused) });
     assert!(janitor.next_deadline().is_some());
@@ -231,7 +231,7 @@ fn a_token_that_leaked_does_not_fill_the_store() {
         match gate.admit(&swarm.state, Role::Worker, now_ms) {
             Ok(()) => {
                 let copy = Node { id: NodeId(1 << 64 | let_in), ..node.clone() };
-                swarm.write(vec![Operation::Create(copy.into())], NOW_MS);
+                swarm.write(vec![Operation::Create(copy.into())]);
                 let_in += 1;
             }
             Err(status) => break status,
@@ -256,7 +256,7 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
         let node = swarm.join(&request(&token), 1).map(|id| swarm.node(id)).unwrap();
         for id in 1..workers {
             let copy = Node { id: NodeId(1 << 64 | id), ..node.clone() };
-            swarm.write(vec![Operation::Create(copy.into())], NOW_MS);
+            swarm.write(vec![Operation::Create(copy.into())]);
         }
         assert_eq!(clean(&mut swarm, NOW_MS + CROWDED_JOIN_MS - 1).0, 0);
         clean(&mut swarm, NOW_MS + CROWDED_JOIN_MS);
@@ -270,7 +270,7 @@ fn a_crowd_that_never_came_keeps_nobody_out_for_long_and_a_few_have_their_hour()
     let node = swarm.join(&request(&swarm.tokens().worker), 1).map(|id| swarm.node(id)).unwrap();
     for id in 1..MAX_UNDER_WAY as u128 {
         let copy = Node { id: NodeId(1 << 64 | id), ..node.clone() };
-        swarm.write(vec![Operation::Create(copy.into())], NOW_MS);
+        swarm.write(vec![Operation::Create(copy.into())]);
     }
     clean(&mut swarm, NOW_MS + CROWDED_JOIN_MS);
     let left = swarm.state.count(Kind::Node) - 1;
@@ -285,7 +285,7 @@ fn managers_that_never_come_keep_no_worker_out() {
     let node = swarm.join(&request(&swarm.tokens().manager), 1).map(|id| swarm.node(id)).unwrap();
     for id in 1..MAX_MANAGERS_UNDER_WAY as u128 {
         let copy = Node { id: NodeId(1 << 64 | id), ..node.clone() };
-        swarm.write(vec![Operation::Create(copy.into())], NOW_MS);
+        swarm.write(vec![Operation::Create(copy.into())]);
     }
     let mut gate = Gate::default();
     check_refusal(gate.admit(&swarm.state, Role::Manager, 1), Code::ResourceExhausted, "100 managers have asked");

@@ -45,7 +45,7 @@ fn a_token_with_conditions_gives_labels_and_admits_as_many_as_it_says() {
         }
     };
     let changes = [10, 11, 12].map(|change| decide(&swarm, change));
-    let [first, second, third] = changes.each_ref().map(|change| swarm.apply(change));
+    let [first, second, third] = changes.each_ref().map(|change| swarm.commit(change));
     assert!(matches!((&first, &second), (Outcome::Committed(_), Outcome::Committed(_))), "{first:?} {second:?}");
     assert_eq!(third, Outcome::Refused(Refusal::TokenSpent { id: token }));
     assert_eq!(in_words(&Refusal::TokenSpent { id: token }).code, Code::FailedPrecondition);
@@ -57,7 +57,7 @@ fn a_token_with_conditions_gives_labels_and_admits_as_many_as_it_says() {
     }
     assert!(node_of(&swarm.state, node_of_change(ChangeId(12))).is_none());
     // A repeated request takes no second use and is not refused for want of one.
-    assert_eq!(swarm.apply(&changes[0]), first);
+    assert_eq!(swarm.commit(&changes[0]), first);
     let refusal = swarm.join(&request(&text), 13);
     assert!(refusal.as_ref().unwrap_err().hint.contains("skep token create --role worker"));
     check_refusal(refusal, Code::FailedPrecondition, "as many nodes as it was made for");
@@ -77,9 +77,9 @@ fn a_token_with_conditions_ends_and_can_be_removed() {
     let decided = issue(&swarm.state, &Caller::Anonymous, &asked, NOW_MS, entropy, &mut |_| Ok(())).unwrap();
     let Decision::Propose(change) = decided else { panic!() };
     let late = Change { time: Timestamp(NOW_MS + 1000), ..change };
-    assert_eq!(swarm.apply(&late), Outcome::Refused(Refusal::TokenSpent { id: token }));
+    assert_eq!(swarm.commit(&late), Outcome::Refused(Refusal::TokenSpent { id: token }));
 
-    swarm.write(vec![Operation::Remove { kind: Kind::Token, id: token, version: None }], NOW_MS);
+    swarm.write(vec![Operation::Remove { kind: Kind::Token, id: token, version: None }]);
     check_refusal(swarm.join(&request(&text), 13), Code::InvalidArgument, "A valid join token");
 }
 
@@ -101,7 +101,7 @@ fn a_token_of_another_root_or_with_another_secret_admits_nobody() {
     // The id alone, without the secret's digest, is nothing.
     let mut stored = swarm.token(token).unwrap();
     stored.secret_digest = Sensitive::default();
-    swarm.write(vec![Operation::Update(stored.into())], NOW_MS);
+    swarm.write(vec![Operation::Update(stored.into())]);
     check_refusal(swarm.join(&request(&text), 11), Code::InvalidArgument, "A valid join token");
 }
 

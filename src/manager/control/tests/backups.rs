@@ -7,14 +7,14 @@ use crate::store::SnapshotDecoder;
 use crate::sys::time::Instant;
 use crate::types::api::{BackupInfo, BackupRequest};
 
-fn begin(swarm: &Swarm, stale: bool, confirmed: bool) -> Step<Feed> {
+fn begin(swarm: &Harness, stale: bool, confirmed: bool) -> Step<Feed> {
     let request = incoming(Call::Backup, envelope::encode(&BackupRequest { stale }));
     swarm.control.decide(&request, 0, confirmed, 77)
 }
 
 #[test]
 fn a_backup_waits_for_a_round_unless_it_may_be_stale() {
-    let swarm = Swarm::ready();
+    let swarm = Harness::ready();
     assert!(matches!(begin(&swarm, false, false), Step::Barrier));
     assert!(matches!(begin(&swarm, false, true), Step::Stream(Feed::Backup(_))));
     assert!(matches!(begin(&swarm, true, false), Step::Stream(Feed::Backup(_))));
@@ -22,7 +22,7 @@ fn a_backup_waits_for_a_round_unless_it_may_be_stale() {
 
 #[test]
 fn two_backups_are_made_at_a_time() {
-    let swarm = Swarm::ready();
+    let swarm = Harness::ready();
     let (first, _second) = (begin(&swarm, true, false), begin(&swarm, true, false));
     let Step::Refuse(status) = begin(&swarm, true, false) else { panic!("a third one is begun") };
     assert_eq!(status.code, Code::ResourceExhausted);
@@ -33,9 +33,9 @@ fn two_backups_are_made_at_a_time() {
 
 #[test]
 fn a_manager_without_the_swarms_data_gives_no_backup() {
-    let mut joining = Swarm::ready();
+    let mut joining = Harness::ready();
     joining.control.context.raft.state = RaftState::Joining;
-    for swarm in [Swarm::new(), joining] {
+    for swarm in [Harness::new(), joining] {
         let Step::Refuse(status) = begin(&swarm, true, false) else { panic!("it has nothing to give") };
         assert_eq!(status.code, Code::Unavailable);
         assert!(!status.hint.is_empty());
@@ -44,7 +44,7 @@ fn a_manager_without_the_swarms_data_gives_no_backup() {
 
 #[test]
 fn a_backup_is_the_state_at_one_revision_whatever_is_written_meanwhile_and_however_small_the_room() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     for number in 0..40 {
         swarm.write(secret(&format!("s{number}"))).unwrap();
     }

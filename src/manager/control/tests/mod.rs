@@ -11,6 +11,7 @@ mod watching;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use super::*;
 use crate::net::handler::{ConnectionId, StreamId};
 use crate::store::State;
+use crate::store::tests::swarm::{Swarm, append};
 use crate::types::api::{Progress, Query, QueryKind, Write, WriteRequest};
 use crate::types::object::{AcceptancePolicy, Annotations, Cluster, Node, Profile, RootCa, Sensitive};
 use crate::types::*;
@@ -25,12 +27,26 @@ use crate::types::*;
 const NOW_MS: u64 = 1_800_000_000_000;
 
 /// One manager's control service over a store to which the test applies changes in order.
-struct Swarm {
+struct Harness {
+    swarm: Swarm<Arc<Store>>,
     control: Control,
-    changes: u128,
 }
 
-impl Swarm {
+impl Deref for Harness {
+    type Target = Swarm<Arc<Store>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.swarm
+    }
+}
+
+impl DerefMut for Harness {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.swarm
+    }
+}
+
+impl Harness {
     fn new() -> Self {
         Self::with_ring(1 << 20)
     }
@@ -50,7 +66,8 @@ impl Swarm {
             full_disks: Default::default(),
             notices: Vec::new(),
         };
-        Self { control: Control::new(Arc::new(Store::new(state, ring_bytes)), context), changes: 0 }
+        let store = Arc::new(Store::new(state, ring_bytes));
+        Self { swarm: Swarm::with(store.clone(), NOW_MS), control: Control::new(store, context) }
     }
 
     /// A swarm with its cluster object and the nodes `m1` to `m3`.
@@ -67,25 +84,9 @@ impl Swarm {
         swarm
     }
 
-    fn view<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        self.control.store().view(read)
-    }
-
-    /// Applies operations as another writer's change.
-    fn apply(&mut self, operations: Vec<Operation>) -> Outcome {
-        self.changes += 1;
-        let after = self.view(State::revision);
-        let id = ChangeId(1 << 100 | self.changes);
-        self.commit(&Change { id, after, time: Timestamp(NOW_MS), term: None, operations })
-    }
-
-    /// Applies a change as the next entry of the log.
+    /// As `Swarm::commit`, for callers that hold a shared reference.
     fn commit(&self, change: &Change) -> Outcome {
-        self.control.store().write(|state| {
-            let Position { term, index } = state.applied();
-            state.advance(Position { term, index: index.next() });
-            state.apply_change(change.clone(), term)
-        })
+        self.state.write(|state| append(state, change))
     }
 
     /// A request for `write` under a change id of its own.
@@ -135,13 +136,6 @@ impl Swarm {
             Step::Refuse(status) => Err(status),
             other => panic!("{other:?}"),
         }
-    }
-
-    fn node(&self, id: u128) -> Node {
-        self.view(|state| match &state.get(Kind::Node, ObjectId(id)).unwrap().object {
-            Object::Node(node) => (**node).clone(),
-            other => panic!("{other:?}"),
-        })
     }
 
     fn create_config(&mut self, name: &str) -> ObjectId {

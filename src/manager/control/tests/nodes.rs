@@ -4,8 +4,8 @@ use super::*;
 use crate::types::object::{Availability, IssuanceState, MembershipState, NodeState};
 
 /// Managers 1 to `managers`, voters with nodes `m1` and so on, and the worker `w` with id 9; all can be reached.
-fn swarm(managers: u64) -> Swarm {
-    let mut swarm = Swarm::new();
+fn swarm(managers: u64) -> Harness {
+    let mut swarm = Harness::new();
     let nodes = (1..=managers).map(|id| (u128::from(id), format!("m{id}"), Role::Manager));
     let nodes: Vec<_> = nodes.chain([(9, "w".to_owned(), Role::Worker)]).collect();
     let creates = nodes.into_iter().map(|(id, name, role)| {
@@ -28,7 +28,7 @@ fn swarm(managers: u64) -> Swarm {
     swarm
 }
 
-impl Swarm {
+impl Harness {
     fn reach(&mut self, nodes: &[u64]) {
         self.control.context.raft.reachable = nodes.iter().map(|id| NodeId((*id).into())).collect();
     }
@@ -64,7 +64,7 @@ const QUORUM: &str = "FailedPrecondition: can't remove member from the raft: thi
 fn roles_labels_and_availability_are_written_down_as_wanted() {
     let mut swarm = swarm(1);
     swarm.check(role("w", Role::Manager), "ok");
-    let node = swarm.node(9);
+    let node = swarm.node(NodeId(9));
     assert_eq!((node.spec.desired_role, node.role), (Role::Manager, Role::Worker), "the leader does the rest");
     let update = |set: &[(&str, &str)], remove: &[&str], availability, if_version| Write::UpdateNode {
         node: "w".to_owned(),
@@ -76,7 +76,7 @@ fn roles_labels_and_availability_are_written_down_as_wanted() {
     };
     swarm.check(update(&[("a", "1"), ("b", "2")], &[], Some(Availability::Drain), None), "ok");
     swarm.check(update(&[("c", "3")], &["a"], None, None), "ok");
-    let spec = swarm.node(9).spec;
+    let spec = swarm.node(NodeId(9)).spec;
     assert_eq!(spec.annotations.labels.into_iter().collect::<Vec<_>>().len(), 2);
     assert_eq!((spec.availability, spec.desired_role), (Availability::Drain, Role::Manager));
     swarm.check(update(&[], &[], None, None), "InvalidArgument: nothing is named");
@@ -138,7 +138,7 @@ fn only_a_node_that_is_down_and_no_manager_is_removed_without_force() {
         "FailedPrecondition: node m2 is a cluster manager and is a member of the raft cluster. It must be demoted to worker \
          before removal",
     );
-    let mut ready = swarm.node(9);
+    let mut ready = swarm.node(NodeId(9));
     ready.status.state = NodeState::Ready;
     swarm.apply(vec![Operation::Update(ready.into())]);
     swarm.check(rm("w", false), "FailedPrecondition: node w is not down and can't be removed");
@@ -152,7 +152,7 @@ fn only_a_node_that_is_down_and_no_manager_is_removed_without_force() {
 fn a_manager_that_is_removed_leaves_the_group_first_and_one_that_was_none_yet_goes_at_once() {
     let mut swarm = swarm(3);
     swarm.check(rm("m3", true), "ok");
-    let node = swarm.node(3);
+    let node = swarm.node(NodeId(3));
     assert_eq!((node.spec.membership, node.spec.desired_role), (MembershipState::Leaving, Role::Worker));
     assert_eq!(swarm.view(|state| state.standing(NodeId(3))), Standing::Manager, "it votes until it is taken out");
     swarm.check(role("m3", Role::Manager), "FailedPrecondition: node m3 is being removed");
@@ -160,7 +160,7 @@ fn a_manager_that_is_removed_leaves_the_group_first_and_one_that_was_none_yet_go
     swarm.check(rm("m3", true), "ok");
 
     // Promoted, with a certificate, and it never joined.
-    let mut promoted = swarm.node(9);
+    let mut promoted = swarm.node(NodeId(9));
     promoted.spec.desired_role = Role::Manager;
     promoted.role = Role::Manager;
     promoted.certificate.role = Role::Manager;

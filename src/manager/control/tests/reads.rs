@@ -15,7 +15,7 @@ fn names(answer: &Answer) -> (Vec<String>, bool) {
 
 #[test]
 fn a_list_is_filtered_and_in_order_of_id() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     for name in ["web", "db", "cache"] {
         swarm.create_config(name);
     }
@@ -34,14 +34,14 @@ fn a_list_is_filtered_and_in_order_of_id() {
 
 #[test]
 fn a_joiner_is_told_the_unlock_key_only_by_a_leader_that_is_confirmed() {
-    let (swarm, request) = (Swarm::ready(), incoming(Call::GetUnlockKey, envelope::encode(&())));
+    let (swarm, request) = (Harness::ready(), incoming(Call::GetUnlockKey, envelope::encode(&())));
     assert!(matches!(swarm.control.decide(&request, 0, false, 0), Step::Barrier));
     assert!(matches!(swarm.control.decide(&request, 0, true, 0), Step::Answer(_)));
 }
 
 #[test]
 fn a_long_list_comes_in_pages() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let large = |number: u32| {
         let name = format!("c{number}");
         Write::CreateConfig { name, labels: BTreeMap::new(), data: vec![7; 400_000] }
@@ -69,7 +69,7 @@ fn a_long_list_comes_in_pages() {
 
 #[test]
 fn a_page_counts_objects_too_and_hidden_data_does_not_fill_it() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let operations = (0..1500)
         .map(|number| {
             let mut secret = object::Secret { id: ObjectId(number), ..Default::default() };
@@ -89,7 +89,7 @@ fn a_page_counts_objects_too_and_hidden_data_does_not_fill_it() {
 
 #[test]
 fn pages_of_what_a_filter_lets_through_are_full_and_end() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     // Every third is of the other kind; the last one has the last id that there is.
     let resource = |number: u128| {
         let id = if number == 2999 { u128::MAX } else { number << 110 };
@@ -126,7 +126,7 @@ fn pages_of_what_a_filter_lets_through_are_full_and_end() {
 
 #[test]
 fn what_the_swarm_keeps_for_itself_is_in_no_list() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let mut secret = object::Secret { id: ObjectId(1), internal: true, ..Default::default() };
     secret.spec.annotations.name = "internal".to_owned();
     swarm.apply(vec![Operation::Create(secret.into())]);
@@ -136,7 +136,7 @@ fn what_the_swarm_keeps_for_itself_is_in_no_list() {
 
 #[test]
 fn an_object_is_found_by_name_id_or_the_beginning_of_its_id() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let id = swarm.create_config("web");
     for reference in ["web", "WEB", &id.to_string(), &id.to_string()[..10]] {
         let Ok(Answer::Object(object)) = swarm.ask(QueryKind::Inspect(Kind::Config, reference.to_owned())) else {
@@ -160,7 +160,7 @@ fn an_object_is_found_by_name_id_or_the_beginning_of_its_id() {
 
 #[test]
 fn a_search_that_looks_at_many_stops_and_says_where_it_goes_on() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let ids: BTreeSet<ObjectId> = (0..50).map(|n| swarm.create_config(&format!("c{n}"))).collect();
     swarm.write(label(Kind::Config, "c20", &[("tier", "1")], None)).unwrap();
     let state = swarm.control.store().snapshot();
@@ -192,7 +192,7 @@ fn a_search_that_looks_at_many_stops_and_says_where_it_goes_on() {
 
 #[test]
 fn what_could_be_very_many_is_not_counted() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let nodes = (100..300).map(|id| Operation::Create(Node::new(NodeId(id), Role::Worker).into()));
     swarm.apply(nodes.collect());
     let ambiguous = verdict(&swarm.ask(QueryKind::Inspect(Kind::Node, "00000000000000000000000".to_owned())));
@@ -202,7 +202,7 @@ fn what_could_be_very_many_is_not_counted() {
 
 #[test]
 fn tokens_are_told_only_when_asked_for() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     assert_eq!(swarm.ask(QueryKind::Token(Role::Worker)).unwrap_err().code, Code::FailedPrecondition);
     let mut with_tokens = cluster();
     with_tokens.root_ca.join_tokens =
@@ -215,8 +215,8 @@ fn tokens_are_told_only_when_asked_for() {
 
 #[test]
 fn reads_are_linearizable_unless_they_are_local_or_may_be_stale() {
-    let mut swarm = Swarm::ready();
-    let decide = |swarm: &Swarm, stale, what, confirmed| {
+    let mut swarm = Harness::ready();
+    let decide = |swarm: &Harness, stale, what, confirmed| {
         let body = envelope::encode(&Query { stale, what });
         match swarm.control.decide(&incoming(Call::Query, body), 0, confirmed, NOW_MS) {
             Step::Answer(_) => "answer",
@@ -244,9 +244,9 @@ fn reads_are_linearizable_unless_they_are_local_or_may_be_stale() {
 
 #[test]
 fn what_became_of_a_change_can_be_asked() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let request = swarm.request(config("web"));
-    let ask = |swarm: &Swarm| match swarm.ask(QueryKind::Change(request.change, request.after)) {
+    let ask = |swarm: &Harness| match swarm.ask(QueryKind::Change(request.change, request.after)) {
         Ok(Answer::Change(report)) => report,
         other => panic!("{other:?}"),
     };
@@ -259,7 +259,7 @@ fn manager(id: u128) -> Caller {
     Caller::Node { node_id: NodeId(id), role: Role::Manager, cluster_id: ClusterId(5), expired: false }
 }
 
-fn order(swarm: &Swarm, request: &Incoming) -> String {
+fn order(swarm: &Harness, request: &Incoming) -> String {
     match swarm.control.decide(request, 0, false, NOW_MS) {
         Step::Raft(order) => format!("{order:?}"),
         Step::Refuse(status) => format!("refuse {}: {}", status.code.name(), status.message),
@@ -270,7 +270,7 @@ fn order(swarm: &Swarm, request: &Incoming) -> String {
 
 #[test]
 fn orders_name_the_managers_they_mean() {
-    let swarm = Swarm::ready();
+    let swarm = Harness::ready();
     let admin = |admin: Admin| incoming(Call::Admin, envelope::encode(&admin));
     let transfer = |to: &str| order(&swarm, &admin(Admin::Transfer { to: Some(to.to_owned()) }));
     let all = |order: Order| format!("{order:?}");
@@ -287,7 +287,7 @@ fn orders_name_the_managers_they_mean() {
 
 #[test]
 fn a_manager_speaks_for_itself_only() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let by = |caller: Caller, call, body| Incoming { caller, addr: "10.0.0.3:5555".to_owned(), ..incoming(call, body) };
     let leave = |node_id| envelope::encode(&LeaveRequest { node_id, force: false });
     let left = format!("{:?}", Order::Leave { node_id: NodeId(3), force: false, for_good: true });
@@ -337,7 +337,7 @@ fn a_manager_speaks_for_itself_only() {
 
 #[test]
 fn a_members_address_is_told() {
-    let swarm = Swarm::ready();
+    let swarm = Harness::ready();
     let ask = |raft_id| {
         let body = envelope::encode(&ResolveAddress { raft_id });
         swarm.control.decide(&incoming(Call::ResolveAddress, body), 0, false, NOW_MS)

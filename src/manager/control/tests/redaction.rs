@@ -94,7 +94,7 @@ fn no_encoding_of_a_redacted_object_holds_a_secret() {
 
 #[test]
 fn no_answer_or_watch_shows_a_secret() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let watches = [
         WatchRequest::default(),
         WatchRequest { include_old: true, kinds: Kind::ALL.to_vec(), ..WatchRequest::default() },

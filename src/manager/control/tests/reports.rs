@@ -4,7 +4,7 @@ use super::*;
 use crate::sys::metrics::Metrics;
 use crate::types::api::{DiskLevel, DiskSpace, StatusReport};
 
-fn status(swarm: &Swarm) -> StatusReport {
+fn status(swarm: &Harness) -> StatusReport {
     match swarm.ask(QueryKind::Status) {
         Ok(Answer::Status(report)) => *report,
         other => panic!("{other:?}"),
@@ -27,7 +27,7 @@ fn link(id: u128) -> LinkReport {
 #[test]
 fn status_says_what_the_swarm_can_bear() {
     for (voters, tolerates) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (7, 3)] {
-        let mut swarm = Swarm::ready();
+        let mut swarm = Harness::ready();
         swarm.control.context.raft = report(RaftState::Leader, voters);
         let status = status(&swarm);
         assert_eq!((u64::from(status.voters), status.tolerates), (voters, tolerates));
@@ -38,7 +38,7 @@ fn status_says_what_the_swarm_can_bear() {
 
 #[test]
 fn status_names_state_and_leader() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let shown = status(&swarm);
     assert_eq!((shown.state.as_str(), shown.leader_name.as_str(), shown.name.as_str()), ("ready", "m1", "m1"));
     assert_eq!((shown.leader, shown.revision), (Some(NodeId(1)), Revision(1)));
@@ -56,7 +56,7 @@ fn status_names_state_and_leader() {
     assert_eq!(status(&swarm).state, "joining");
 
     // The store does not know this node before it has the swarm's state.
-    let swarm = Swarm::new();
+    let swarm = Harness::new();
     assert_eq!(status(&swarm).name, "m1");
 }
 
@@ -91,7 +91,7 @@ fn status_warns_of_what_will_hurt() {
         (|context| (context.links[0].alive, context.links[0].clock_offset_ms) = (false, 9999), ""),
     ];
     for (change, expected) in cases {
-        let mut swarm = Swarm::ready();
+        let mut swarm = Harness::ready();
         swarm.control.context.raft = report(RaftState::Leader, 3);
         swarm.control.context.links = vec![link(2), link(3)];
         change(&mut swarm.control.context);
@@ -107,7 +107,7 @@ fn status_warns_of_what_will_hurt() {
 fn certificates_are_signed_at_the_time_that_most_managers_agree_on() {
     const DAY_MS: i64 = 86_400_000;
     let check = |offsets: &[i64], expected: i64| {
-        let mut context = Swarm::ready().control.context;
+        let mut context = Harness::ready().control.context;
         let links = offsets.iter().zip(2..).map(|(offset, id)| LinkReport { clock_offset_ms: *offset, ..link(id) });
         // What was not measured since the last connection says nothing.
         let unmeasured = LinkReport { rtt_us: 0, clock_offset_ms: 50 * DAY_MS, ..link(9) };
@@ -126,11 +126,11 @@ fn certificates_are_signed_at_the_time_that_most_managers_agree_on() {
 
 #[test]
 fn members_show_what_the_leader_and_the_links_know() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     swarm.control.context.raft = report(RaftState::Leader, 3);
     swarm.control.context.raft.reachable = vec![NodeId(1), NodeId(2)];
     swarm.control.context.links = vec![link(2), LinkReport { alive: false, ..link(3) }];
-    let members = |swarm: &Swarm| match swarm.ask(QueryKind::Members) {
+    let members = |swarm: &Harness| match swarm.ask(QueryKind::Members) {
         Ok(Answer::Members(members)) => members,
         other => panic!("{other:?}"),
     };
@@ -153,7 +153,7 @@ fn members_show_what_the_leader_and_the_links_know() {
 
 #[test]
 fn a_lost_majority_is_explained() {
-    let swarm = Swarm::ready();
+    let swarm = Harness::ready();
     let told = |change: fn(&mut Context)| {
         let mut context = swarm.control.context.clone();
         context.raft = report(RaftState::Follower, 3);
@@ -192,13 +192,13 @@ fn a_lost_majority_is_explained() {
 
 #[test]
 fn a_leader_that_cannot_begin_for_a_full_disk_says_so() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let context = &mut swarm.control.context;
     context.raft = RaftReport { serving: false, ..report(RaftState::Leader, 3) };
     context.raft.reachable = vec![NodeId(1), NodeId(2)];
     context.links = vec![LinkReport { disk_low: true, ..link(2) }, LinkReport { alive: false, ..link(3) }];
     context.full_disks = [NodeId(2)].into();
-    let told = |swarm: &Swarm| swarm.view(|state| no_majority(state, &swarm.control.context));
+    let told = |swarm: &Harness| swarm.view(|state| no_majority(state, &swarm.control.context));
     let status = told(&swarm).unwrap();
     assert!(status.message.contains("the disk of m2 at 10.0.0.2:4242 is full, and without it"), "{status:?}");
     assert!(status.hint.starts_with("free space there, or start m3 at 10.0.0.3:4242 again;"), "{status:?}");
@@ -217,7 +217,7 @@ fn a_leader_that_cannot_begin_for_a_full_disk_says_so() {
 
 #[test]
 fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
-    let swarm = Swarm::ready();
+    let swarm = Harness::ready();
     let told = |notice: &str| {
         let mut context = swarm.control.context.clone();
         context.raft = report(RaftState::Follower, 3);
@@ -235,9 +235,9 @@ fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
 
 #[test]
 fn http_pages_answer_for_machines() {
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let metrics = Metrics::default();
-    let get = |swarm: &Swarm, path: &str| http(path, &swarm.control.context, swarm.control.store(), &metrics);
+    let get = |swarm: &Harness, path: &str| http(path, &swarm.control.context, swarm.control.store(), &metrics);
     assert_eq!(get(&swarm, "/healthz"), (200, "text/plain; charset=utf-8", "ok\n".to_owned()));
     assert_eq!(get(&swarm, "/readyz?verbose").0, 200);
     assert_eq!(get(&swarm, "/").0, 404);

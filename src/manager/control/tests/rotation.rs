@@ -44,7 +44,7 @@ fn rotate_to(root: &NewRoot, skip: &[&str], resume: bool) -> Write {
     Write::RotateRoot { root: root.clone(), skip, resume }
 }
 
-impl Swarm {
+impl Harness {
     /// A swarm with a root of its own, made from seed 1, and three managers that vote.
     fn rooted() -> Self {
         Self::rooted_at(&root(1))
@@ -62,7 +62,7 @@ impl Swarm {
         };
         let issuer = pki::root_facts(&root.certificate).unwrap()[0].issuer.clone();
         let nodes = (1..=3).map(|id| {
-            let mut node = swarm.node(id);
+            let mut node = swarm.node(NodeId(id));
             node.certificate.certificate = "chain".to_owned();
             node.certificate.state = IssuanceState::Issued;
             node.certificate.issuer.clone_from(&issuer);
@@ -86,10 +86,6 @@ impl Swarm {
         });
         swarm.control.context.raft = report(RaftState::Leader, 3);
         swarm
-    }
-
-    fn cluster(&self) -> Cluster {
-        self.view(|state| state.cluster().unwrap().clone())
     }
 
     fn rotation(&self) -> RootRotation {
@@ -122,7 +118,7 @@ impl Swarm {
 
 #[test]
 fn a_rotation_begins_with_the_new_root_signed_by_the_old_one() {
-    let (mut swarm, new) = (Swarm::rooted(), root(2));
+    let (mut swarm, new) = (Harness::rooted(), root(2));
     let before = swarm.cluster().root_ca;
     swarm.write(rotate_to(&new, &["m3"], false)).unwrap();
     let root_ca = swarm.cluster().root_ca;
@@ -141,7 +137,7 @@ fn a_rotation_begins_with_the_new_root_signed_by_the_old_one() {
 
 #[test]
 fn a_repeated_request_begins_one_rotation() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     let request = swarm.request(rotate_to(&root(2), &[], false));
     let first = swarm.send(&request).unwrap();
     assert_eq!((first.0, swarm.send(&request)), (ObjectId(5), Ok(first)));
@@ -150,7 +146,7 @@ fn a_repeated_request_begins_one_rotation() {
 
 #[test]
 fn what_a_person_gives_must_be_a_root_that_the_swarm_can_live_with() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     let good = root(2);
     let with = |certificate: &str, key: &Sensitive| NewRoot {
         certificate: certificate.to_owned(),
@@ -196,7 +192,7 @@ fn what_a_person_gives_must_be_a_root_that_the_swarm_can_live_with() {
 
 #[test]
 fn text_that_is_no_root_is_refused_with_a_reason() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     let good = root(2);
     for certificate in ["hello", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
         let root = NewRoot { certificate: certificate.to_owned(), ..good.clone() };
@@ -213,7 +209,7 @@ fn text_that_is_no_root_is_refused_with_a_reason() {
 
 #[test]
 fn the_present_certificate_ends_a_rotation_and_gives_back_a_lost_key() {
-    let (mut swarm, present) = (Swarm::rooted(), root(1));
+    let (mut swarm, present) = (Harness::rooted(), root(1));
     swarm.write(rotate_to(&root(2), &[], false)).unwrap();
     swarm.write(rotate_to(&present, &[], false)).unwrap();
     assert_eq!(swarm.cluster().root_ca.rotation, None);
@@ -234,7 +230,7 @@ fn the_present_certificate_ends_a_rotation_and_gives_back_a_lost_key() {
 fn the_present_certificate_is_taken_however_soon_it_ends() {
     let date = |ms: u64| time::OffsetDateTime::from_unix_timestamp(i64::try_from(ms / 1000).unwrap()).unwrap();
     let short = new_root(&made(|params| params.not_after = date(NOW_MS + 60_000)));
-    let mut swarm = Swarm::rooted_at(&short);
+    let mut swarm = Harness::rooted_at(&short);
     swarm.write(rotate_to(&root(2), &[], false)).unwrap();
     swarm.write(rotate_to(&short, &[], false)).unwrap();
     assert_eq!(swarm.cluster().root_ca.rotation, None);
@@ -247,17 +243,17 @@ fn two_roots_never_share_a_key() {
         let pem = made_with(&key, |params| params.distinguished_name.push(rcgen::DnType::OrganizationName, name));
         new_root(&(pem, key.serialize_pem()))
     };
-    let mut swarm = Swarm::rooted_at(&named("one"));
+    let mut swarm = Harness::rooted_at(&named("one"));
     let identical = "InvalidArgument: Cannot update to a cert with an identical key";
     swarm.check_refused(rotate_to(&named("two"), &[], false), identical);
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     swarm.write(rotate_to(&named("one"), &[], false)).unwrap();
     swarm.check_refused(rotate_to(&named("two"), &[], false), identical);
 }
 
 #[test]
 fn the_same_target_goes_on_and_another_one_starts_again() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     swarm.write(rotate_to(&root(2), &["m2"], false)).unwrap();
     let first = swarm.rotation();
     let again = NewRoot { join_tokens: JoinTokens::default(), ..root(2) };
@@ -272,7 +268,7 @@ fn the_same_target_goes_on_and_another_one_starts_again() {
 
 #[test]
 fn nodes_can_be_skipped_while_a_rotation_goes_on() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     swarm.check_refused(rotate_to(&root(2), &["m3"], true), "no node is waited for");
     swarm.write(rotate_to(&root(2), &[], false)).unwrap();
     assert_eq!(swarm.rotation().certificate, root(2).certificate);
@@ -290,14 +286,14 @@ fn nodes_can_be_skipped_while_a_rotation_goes_on() {
 #[test]
 fn a_root_for_nodes_only_says_that_it_cannot_be_left() {
     let narrow = made(|params| params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0)));
-    let mut swarm = Swarm::rooted_at(&new_root(&narrow));
+    let mut swarm = Harness::rooted_at(&new_root(&narrow));
     let expected = "FailedPrecondition: the present root certificate may sign nodes only";
     swarm.check_refused(rotate_to(&root(2), &[], false), expected);
 }
 
 #[test]
 fn a_report_names_roots_and_whoever_is_waited_for() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     let quiet = swarm.report();
     assert_eq!(quiet.digest, pki::root_digest(&root(1).certificate));
     assert_eq!((quiet.roots.len(), quiet.has_key, quiet.rotation), (1, true, None));
@@ -308,9 +304,9 @@ fn a_report_names_roots_and_whoever_is_waited_for() {
     assert_eq!(swarm.warnings(), "");
 
     swarm.write(rotate_to(&root(2), &["m3"], false)).unwrap();
-    let mut node = swarm.node(1);
+    let mut node = swarm.node(NodeId(1));
     node.certificate.reported_issuer = load(&root(2)).issuer().to_owned();
-    let mut told = swarm.node(2);
+    let mut told = swarm.node(NodeId(2));
     told.certificate.state = IssuanceState::Rotate;
     swarm.apply(vec![Operation::Update(node.into()), Operation::Update(told.into())]);
     swarm.control.context.raft.reachable = vec![NodeId(1), NodeId(3)];
@@ -328,7 +324,7 @@ fn a_report_names_roots_and_whoever_is_waited_for() {
 
 #[test]
 fn nothing_secret_of_a_rotation_is_shown() {
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     let new = root(2);
     let request = swarm.request(rotate_to(&new, &[], false));
     let shown_request = format!("{request:?}");
@@ -353,7 +349,7 @@ fn nothing_secret_of_a_rotation_is_shown() {
 fn a_root_that_older_nodes_cannot_use_waits_until_they_are_upgraded() {
     let given = |name| new_root(&(pki::testing::root_file(name), pki::testing::root_file(name)));
     let rsa = given("rsa2048-pkcs8");
-    let mut swarm = Swarm::rooted();
+    let mut swarm = Harness::rooted();
     let mut worker = Node::new(NodeId(4), Role::Worker);
     worker.description.hostname = "w1".to_owned();
     worker.description.engine_version = "0.1.0".to_owned();
@@ -369,7 +365,7 @@ fn a_root_that_older_nodes_cannot_use_waits_until_they_are_upgraded() {
     swarm.apply(vec![Operation::Update(cluster.into())]);
     swarm.check_refused(rotate_to(&rsa, &[], false), "FailedPrecondition: node w1 may run an older skep");
     swarm.write(rotate_to(&given("p384-sec1"), &["w1"], false)).unwrap();
-    let mut worker = swarm.node(4);
+    let mut worker = swarm.node(NodeId(4));
     worker.description.state_feature_level();
     swarm.apply(vec![Operation::Update(worker.into())]);
     swarm.write(rotate_to(&rsa, &[], false)).unwrap();

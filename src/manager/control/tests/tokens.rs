@@ -8,8 +8,8 @@ use crate::types::object::{IssuanceState, MembershipState, Token};
 
 const ROOT: &str = "root";
 
-fn swarm() -> Swarm {
-    let mut swarm = Swarm::ready();
+fn swarm() -> Harness {
+    let mut swarm = Harness::ready();
     set_cluster(&mut swarm, |cluster| {
         cluster.root_ca.certificate = ROOT.to_owned();
         cluster.root_ca.digest = crate::pki::root_digest(ROOT);
@@ -17,21 +17,21 @@ fn swarm() -> Swarm {
     swarm
 }
 
-fn set_cluster(swarm: &mut Swarm, set: impl FnOnce(&mut Cluster)) {
+fn set_cluster(swarm: &mut Harness, set: impl FnOnce(&mut Cluster)) {
     let mut cluster = swarm.view(|state| state.cluster().unwrap().clone());
     set(&mut cluster);
     let outcome = swarm.apply(vec![Operation::Update(cluster.into())]);
     assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
 }
 
-fn set_node(swarm: &mut Swarm, id: u128, set: impl FnOnce(&mut Node)) {
+fn set_node(swarm: &mut Harness, id: u128, set: impl FnOnce(&mut Node)) {
     let mut node = node(swarm, id);
     set(&mut node);
     let outcome = swarm.apply(vec![Operation::Update(node.into())]);
     assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
 }
 
-fn node(swarm: &Swarm, id: u128) -> Node {
+fn node(swarm: &Harness, id: u128) -> Node {
     swarm.view(|state| match &state.get(Kind::Node, ObjectId(id)).unwrap().object {
         Object::Node(node) => (**node).clone(),
         other => panic!("{other:?}"),
@@ -51,7 +51,7 @@ fn create(token: &JoinToken, ttl_ms: Option<u64>, uses: Option<u32>) -> Write {
     Write::CreateToken { role: Role::Worker, labels, ttl_ms, uses, token: sensitive(token) }
 }
 
-fn stored(swarm: &Swarm, id: ObjectId) -> Option<Token> {
+fn stored(swarm: &Harness, id: ObjectId) -> Option<Token> {
     swarm.view(|state| match &state.get(Kind::Token, id)?.object {
         Object::Token(token) => Some((**token).clone()),
         other => panic!("{other:?}"),
@@ -182,7 +182,7 @@ fn approval_accepts_who_waits_and_lets_back_in_who_expired() {
     set_node(&mut swarm, 1, |node| node.spec.membership = MembershipState::Pending);
     set_node(&mut swarm, 2, |node| node.certificate.expires_at = Timestamp(NOW_MS));
     set_node(&mut swarm, 3, |node| node.certificate.expires_at = Timestamp(NOW_MS + 1));
-    let approve = |swarm: &mut Swarm, node: &str| swarm.write(Write::ApproveNode { node: node.to_owned() });
+    let approve = |swarm: &mut Harness, node: &str| swarm.write(Write::ApproveNode { node: node.to_owned() });
 
     assert_eq!(approve(&mut swarm, "m1").unwrap().0, ObjectId(1));
     assert_eq!(node(&swarm, 1).spec.membership, MembershipState::Accepted);
@@ -200,7 +200,7 @@ fn approval_accepts_who_waits_and_lets_back_in_who_expired() {
 #[test]
 fn status_tells_who_waits_and_for_what() {
     let mut swarm = swarm();
-    let warnings = |swarm: &Swarm| match swarm.ask(QueryKind::Status) {
+    let warnings = |swarm: &Harness| match swarm.ask(QueryKind::Status) {
         Ok(Answer::Status(status)) => status.warnings,
         other => panic!("{other:?}"),
     };
@@ -231,7 +231,7 @@ fn the_settings_of_the_authority_are_changed() {
         if_version: None,
         autolock: None,
     };
-    let spec = |swarm: &Swarm| swarm.view(|state| state.cluster().unwrap().spec.clone());
+    let spec = |swarm: &Harness| swarm.view(|state| state.cluster().unwrap().spec.clone());
     swarm.write(update(Some(0), None)).unwrap();
     assert_eq!((spec(&swarm).ca.expired_grace_ms, spec(&swarm).acceptance_policies.len()), (0, 1));
     for ask in [true, false] {

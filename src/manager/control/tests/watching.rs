@@ -10,21 +10,21 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn begin(swarm: &Swarm, request: WatchRequest) -> Self {
+    fn begin(swarm: &Harness, request: WatchRequest) -> Self {
         Self { watch: Watch::begin(swarm.control.store(), request).unwrap(), now_ms: 0 }
     }
 
-    fn pull(&mut self, swarm: &Swarm, room: usize) -> Pull {
+    fn pull(&mut self, swarm: &Harness, room: usize) -> Pull {
         self.watch.pull(swarm.control.store(), Instant::from_nanos(self.now_ms * 1_000_000), room)
     }
 
-    fn has_news(&mut self, swarm: &Swarm) -> bool {
+    fn has_news(&mut self, swarm: &Harness) -> bool {
         self.watch.has_news(&swarm.control.store().news(Revision(0), u64::MAX))
     }
 
     /// Everything there is to tell now, in words.
     #[track_caller]
-    fn check(&mut self, swarm: &Swarm, expected: &str) {
+    fn check(&mut self, swarm: &Harness, expected: &str) {
         let mut words = Vec::new();
         loop {
             match self.pull(swarm, usize::MAX) {
@@ -74,7 +74,7 @@ fn in_words(item: &WatchItem) -> String {
 
 #[test]
 fn a_snapshot_that_is_looked_for_in_many_objects_lets_others_be_served() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.create_config("web");
     for first in (0..25_000).step_by(1000) {
         let nodes = (first + 1..=first + 1000).map(|id| {
@@ -117,7 +117,7 @@ fn a_snapshot_that_is_looked_for_in_many_objects_lets_others_be_served() {
 
 #[test]
 fn a_watch_with_too_many_values_is_refused_whatever_it_watches() {
-    let swarm = Swarm::new();
+    let swarm = Harness::new();
     let begin = |values: usize, kinds: &[Kind]| {
         let names = (0..values).map(|number| number.to_string()).collect();
         let request = WatchRequest {
@@ -134,7 +134,7 @@ fn a_watch_with_too_many_values_is_refused_whatever_it_watches() {
 
 #[test]
 fn a_snapshot_by_name_is_found_by_the_index_and_whole() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     for first in (1..=3000).step_by(1000) {
         let nodes = (first..first + 1000).map(|id| {
             let mut node = Node::new(NodeId(id), Role::Worker);
@@ -161,7 +161,7 @@ fn a_snapshot_by_name_is_found_by_the_index_and_whole() {
 
 #[test]
 fn a_watch_begins_with_a_snapshot_and_goes_on_without_a_gap() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.create_config("web");
     swarm.write(extension("dish")).unwrap();
     let mut watcher = Watcher::begin(&swarm, WatchRequest::default());
@@ -177,7 +177,7 @@ fn a_watch_begins_with_a_snapshot_and_goes_on_without_a_gap() {
 
 #[test]
 fn a_watch_can_begin_with_the_present_or_resume() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.create_config("web");
     swarm.create_config("db");
     let mut present = Watcher::begin(&swarm, WatchRequest { skip_snapshot: true, ..WatchRequest::default() });
@@ -195,7 +195,7 @@ fn a_watch_can_begin_with_the_present_or_resume() {
 
 #[test]
 fn a_filter_shows_what_enters_and_what_leaves_it() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let filter = Filter { labels: [("tier".to_owned(), None)].into(), ..Filter::default() };
     let request = WatchRequest { kinds: vec![Kind::Config], filter, include_old: true, ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
@@ -221,7 +221,7 @@ fn a_filter_shows_what_enters_and_what_leaves_it() {
 
 #[test]
 fn a_change_is_one_item_with_all_its_events() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let mut watcher = Watcher::begin(&swarm, WatchRequest::default());
     let make = |id: u128| {
         let mut config = object::Config { id: ObjectId(id), ..Default::default() };
@@ -234,7 +234,7 @@ fn a_change_is_one_item_with_all_its_events() {
 
 #[test]
 fn marks_are_not_sent_all_the_time() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let request = WatchRequest { kinds: vec![Kind::Secret], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
     swarm.create_config("a");
@@ -250,7 +250,7 @@ fn marks_are_not_sent_all_the_time() {
 
 #[test]
 fn what_a_watcher_does_not_want_is_passed_without_a_pull() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let request = WatchRequest { kinds: vec![Kind::Secret], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
     assert!(!watcher.has_news(&swarm), "what is left of the beginning is pulled, whatever is new");
@@ -287,7 +287,7 @@ fn what_a_watcher_does_not_want_is_passed_without_a_pull() {
 
 #[test]
 fn what_the_ring_no_longer_holds_ends_the_watch() {
-    let mut swarm = Swarm::with_ring(1000);
+    let mut swarm = Harness::with_ring(1000);
     let mut slow = Watcher::begin(&swarm, WatchRequest::default());
     slow.check(&swarm, "begin 0");
     let request = WatchRequest { kinds: vec![Kind::Secret], ..WatchRequest::default() };
@@ -313,7 +313,7 @@ fn what_the_ring_no_longer_holds_ends_the_watch() {
 
 #[test]
 fn a_part_that_does_not_fit_waits_and_is_not_lost() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.create_config("web");
     let mut watcher = Watcher::begin(&swarm, WatchRequest::default());
     for room in [1, 50] {
@@ -329,7 +329,7 @@ fn a_part_that_does_not_fit_waits_and_is_not_lost() {
 
 #[test]
 fn a_large_snapshot_comes_in_parts_in_order() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let operations = (0..1000)
         .map(|id| {
             let mut config = object::Config { id: ObjectId(id), ..Default::default() };
@@ -356,7 +356,7 @@ fn a_large_snapshot_comes_in_parts_in_order() {
 
 #[test]
 fn watchers_of_everything_share_one_encoding() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let mut watchers: Vec<Watcher> = (0..2).map(|_| Watcher::begin(&swarm, WatchRequest::default())).collect();
     swarm.create_config("web");
     let mut bodies = Vec::new();
@@ -370,7 +370,7 @@ fn watchers_of_everything_share_one_encoding() {
 
 #[test]
 fn a_filter_that_makes_no_sense_is_refused() {
-    let swarm = Swarm::new();
+    let swarm = Harness::new();
     let filter = Filter { kinds: vec!["dish".to_owned()], ..Filter::default() };
     let request = WatchRequest { kinds: vec![Kind::Config], filter, ..WatchRequest::default() };
     assert_eq!(Watch::begin(swarm.control.store(), request).unwrap_err().code, Code::InvalidArgument);
@@ -378,7 +378,7 @@ fn a_filter_that_makes_no_sense_is_refused() {
 
 #[test]
 fn what_comes_between_the_news_and_the_pull_is_told_after_the_next_news() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let request = WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
     swarm.create_config("a");
@@ -396,7 +396,7 @@ fn what_comes_between_the_news_and_the_pull_is_told_after_the_next_news() {
 
 #[test]
 fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
-    let mut swarm = Swarm::with_ring(1000);
+    let mut swarm = Harness::with_ring(1000);
     let request = WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() };
     let mut watcher = Watcher::begin(&swarm, request);
     watcher.check(&swarm, "begin 0");
@@ -413,13 +413,13 @@ fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
 
 #[test]
 fn news_wait_only_while_they_are_few_and_no_change_can_push_them_out_of_the_ring() {
-    let create = |swarm: &mut Swarm, bytes: usize, may_wait: bool| {
+    let create = |swarm: &mut Harness, bytes: usize, may_wait: bool| {
         let mut config = crate::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
         (config.spec.annotations.name, config.spec.data) = (format!("c{}", swarm.changes), vec![0; bytes]);
         swarm.apply(vec![Operation::Create(config.into())]);
         swarm.control.news(may_wait)
     };
-    let mut swarm = Swarm::with_ring(8 << 20);
+    let mut swarm = Harness::with_ring(8 << 20);
     let mut watcher = Watcher::begin(&swarm, WatchRequest { kinds: vec![Kind::Config], ..WatchRequest::default() });
     watcher.check(&swarm, "begin 0");
     for (first, second, may_wait, told) in [
@@ -432,5 +432,5 @@ fn news_wait_only_while_they_are_few_and_no_change_can_push_them_out_of_the_ring
         assert!(watcher.watch.has_news(&create(&mut swarm, second, may_wait).unwrap()));
         watcher.check(&swarm, told);
     }
-    assert!(create(&mut Swarm::with_ring(2 << 20), 1, true).is_some());
+    assert!(create(&mut Harness::with_ring(2 << 20), 1, true).is_some());
 }

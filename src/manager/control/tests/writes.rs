@@ -5,7 +5,7 @@ use crate::types::api::Autolock;
 use crate::types::object::{SecretReference, Service};
 
 /// Each write's verdict: `ok`, or how it is refused. The text given is the beginning of the whole.
-fn check(swarm: &mut Swarm, script: Vec<(Write, &str)>) {
+fn check(swarm: &mut Harness, script: Vec<(Write, &str)>) {
     for (number, (write, expected)) in script.into_iter().enumerate() {
         let shown = format!("{write:?}");
         let result = swarm.write(write);
@@ -33,7 +33,7 @@ fn configs_and_secrets_follow_their_rules() {
     let no_data = Write::CreateConfig { name: "empty".to_owned(), labels: BTreeMap::new(), data: Vec::new() };
     let labelled = |labels| Write::CreateConfig { name: "labelled".to_owned(), labels, data: vec![1] };
     check(
-        &mut Swarm::new(),
+        &mut Harness::new(),
         vec![
             (config("web"), "ok"),
             (config("WEB"), "AlreadyExists: config WEB already exists, with id "),
@@ -60,7 +60,7 @@ fn configs_and_secrets_follow_their_rules() {
 
 #[test]
 fn labels_are_set_and_removed() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let id = swarm.create_config("web");
     swarm.write(label(Kind::Config, "web", &[("a", "1"), ("b", "2")], None)).unwrap();
     let write = Write::UpdateLabels {
@@ -85,7 +85,7 @@ fn extensions_and_resources_follow_their_rules() {
         indices: None,
         if_version: if_version.map(Revision),
     };
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     check(
         &mut swarm,
         vec![
@@ -111,7 +111,7 @@ fn extensions_and_resources_follow_their_rules() {
 
 #[test]
 fn a_resource_keeps_what_an_update_does_not_name() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.write(extension("dish")).unwrap();
     let create = Write::CreateResource {
         name: "soup".to_owned(),
@@ -138,7 +138,7 @@ fn a_resource_keeps_what_an_update_does_not_name() {
 
 #[test]
 fn a_removal_names_at_most_ten_users() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.write(extension("dish")).unwrap();
     for number in 0..11 {
         swarm.write(resource(&format!("r{number}"), "dish")).unwrap();
@@ -151,7 +151,7 @@ fn a_removal_names_at_most_ten_users() {
 
 #[test]
 fn what_a_service_uses_stays() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let (id, _) = swarm.write(secret("key")).unwrap();
     swarm.apply(vec![Operation::Create(service(1, "api", &[id])), Operation::Create(service(2, "web", &[id]))]);
     let expected = "InvalidArgument: secret 'key' is in use by the following service(s): api, web";
@@ -161,11 +161,11 @@ fn what_a_service_uses_stays() {
 #[test]
 fn what_must_hold_is_checked_again_when_the_change_is_applied() {
     // Each: what is there, the write, what another writer does between decision and log, and the verdict.
-    type Race = (Vec<Write>, Write, fn(&Swarm) -> Vec<Operation>, &'static str);
-    fn of(swarm: &Swarm, kind: Kind, name: &str) -> ObjectId {
+    type Race = (Vec<Write>, Write, fn(&Harness) -> Vec<Operation>, &'static str);
+    fn of(swarm: &Harness, kind: Kind, name: &str) -> ObjectId {
         swarm.view(|state| state.by_name(kind, name).unwrap().object.id())
     }
-    fn removes(swarm: &Swarm, kind: Kind, name: &str) -> Vec<Operation> {
+    fn removes(swarm: &Harness, kind: Kind, name: &str) -> Vec<Operation> {
         vec![Operation::Remove { kind, id: of(swarm, kind, name), version: None }]
     }
     let races: Vec<Race> = vec![
@@ -231,7 +231,7 @@ fn what_must_hold_is_checked_again_when_the_change_is_applied() {
         ),
     ];
     for (before, write, other, expected) in races {
-        let mut swarm = Swarm::new();
+        let mut swarm = Harness::new();
         for write in before {
             swarm.write(write).unwrap();
         }
@@ -255,7 +255,7 @@ fn what_must_hold_is_checked_again_when_the_change_is_applied() {
 
 #[test]
 fn a_version_that_the_caller_names_is_not_guessed_again() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.write(config("web")).unwrap();
     let stale = "Aborted: update out of sequence: config web is at version 2, not 1";
     check(
@@ -272,7 +272,7 @@ fn a_version_that_the_caller_names_is_not_guessed_again() {
 
 #[test]
 fn a_conflict_with_another_writer_is_built_again_and_repeats_the_same() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let id = swarm.create_config("web");
     let request = swarm.request(label(Kind::Config, "web", &[("mine", "1")], None));
     let Decision::Step(Step::Propose(first)) = swarm.view(|state| decide_write(state, &request, 0, NOW_MS, &[])) else {
@@ -296,7 +296,7 @@ fn a_conflict_with_another_writer_is_built_again_and_repeats_the_same() {
 
 #[test]
 fn a_repeated_write_gets_the_first_answer_whatever_came_after() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let create = swarm.request(config("web"));
     let (id, created) = swarm.send(&create).unwrap();
     assert_eq!(id, object_id(create.change, Kind::Config));
@@ -315,7 +315,7 @@ fn a_repeated_write_gets_the_first_answer_whatever_came_after() {
 
 #[test]
 fn the_id_of_another_change_is_no_answer() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let payload = |object: &str, payload: &[u8]| Write::UpdateResource {
         object: object.to_owned(),
         payload: Some(Sensitive(payload.to_vec())),
@@ -357,7 +357,7 @@ fn the_id_of_another_change_is_no_answer() {
 
 #[test]
 fn a_write_made_too_long_ago_is_of_unknown_outcome() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     let request = swarm.request(config("web"));
     swarm.send(&request).unwrap();
     let nothing = || vec![Operation::Require { kind: Kind::Config, id: ObjectId(9), expect: Expect::Absent }];
@@ -381,7 +381,7 @@ fn an_attempt_has_an_id_of_its_own() {
 
 #[test]
 fn refusals_drawn_from_the_store_ask_to_be_confirmed() {
-    let mut swarm = Swarm::new();
+    let mut swarm = Harness::new();
     swarm.create_config("web");
     for write in [
         config("web"),
@@ -420,7 +420,7 @@ fn settings_are_changed_within_bounds() {
             if_version: if_version.map(Revision),
             autolock: None,
         };
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     check(
         &mut swarm,
         vec![
@@ -452,7 +452,7 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
         autolock: Some(autolock),
     };
     let key = |byte| Sensitive(vec![byte; 32]);
-    let mut swarm = Swarm::ready();
+    let mut swarm = Harness::ready();
     let rotate = |byte| Write::RotateUnlockKey { key: key(byte) };
     check(
         &mut swarm,
@@ -464,9 +464,9 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
             (autolock(Autolock::On { key: key(2) }), "ok"),
         ],
     );
-    let stored = |swarm: &Swarm| swarm.view(|state| state.cluster().unwrap().unlock_key().cloned());
+    let stored = |swarm: &Harness| swarm.view(|state| state.cluster().unwrap().unlock_key().cloned());
     assert_eq!(stored(&swarm), Some(key(1)));
-    let told = |swarm: &Swarm| swarm.view(|state| crate::control::query::unlock_key(state).unwrap());
+    let told = |swarm: &Harness| swarm.view(|state| crate::control::query::unlock_key(state).unwrap());
     let version = swarm.view(|state| state.cluster().unwrap().meta.version);
     assert_eq!(told(&swarm), Answer::UnlockKey { key: Some(key(1)), version });
     check(
@@ -485,7 +485,7 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
 
 #[test]
 fn an_unreadable_request_is_refused() {
-    let swarm = Swarm::new();
+    let swarm = Harness::new();
     for call in
         [Call::Write, Call::Query, Call::Watch, Call::Admin, Call::Leave, Call::SetAddress, Call::ResolveAddress]
     {

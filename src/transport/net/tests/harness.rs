@@ -32,12 +32,12 @@ use crate::types::{Caller, ClusterId, Lineage, NodeId, Position, RaftId, Revisio
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A root and the swarm that it signs for.
-pub struct Swarm {
+pub struct Authority {
     pub root: RootCa,
     pub cluster: ClusterId,
 }
 
-impl Swarm {
+impl Authority {
     pub fn new(seed: u64) -> Self {
         let root = RootCa::generate(wall_ms(), &mut SeededEntropy::new(seed)).unwrap();
         Self { root, cluster: ClusterId(u128::from(seed) << 64 | 0xC1) }
@@ -272,11 +272,11 @@ pub struct Running {
 }
 
 impl Running {
-    pub fn start(swarm: &Swarm, id: u128) -> Self {
+    pub fn start(swarm: &Authority, id: u128) -> Self {
         Self::start_with(swarm, id, Setup::default())
     }
 
-    pub fn start_with(swarm: &Swarm, id: u128, setup: Setup) -> Self {
+    pub fn start_with(swarm: &Authority, id: u128, setup: Setup) -> Self {
         let id = NodeId(id);
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("socket");

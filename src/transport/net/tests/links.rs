@@ -20,7 +20,7 @@ fn call(token: u64, to: NodeId, call: Call, body: &[u8]) -> Command {
 }
 
 /// Two managers that dialled each other.
-fn pair(swarm: &Swarm) -> (Running, Running) {
+fn pair(swarm: &Authority) -> (Running, Running) {
     connect(Running::start(swarm, 1), Running::start(swarm, 2))
 }
 
@@ -34,7 +34,7 @@ fn connect(mut one: Running, mut two: Running) -> (Running, Running) {
 
 #[test]
 fn managers_exchange_calls_and_raft_messages_both_ways() {
-    let swarm = Swarm::new(1);
+    let swarm = Authority::new(1);
     let (mut one, mut two) = pair(&swarm);
     let (first, second) = (one.id, two.id);
     one.send(call(1, second, Call::Query, b"ping"));
@@ -71,7 +71,7 @@ fn managers_exchange_calls_and_raft_messages_both_ways() {
 
 #[test]
 fn a_forwarded_call_carries_its_caller() {
-    let swarm = Swarm::new(2);
+    let swarm = Authority::new(2);
     let (one, mut two) = pair(&swarm);
     let forwarded = Forwarded { caller: Caller::Local, addr: "elsewhere:1".to_owned() };
     let (to, body) = (Target::Node(two.id), Bytes::new());
@@ -85,7 +85,7 @@ fn a_forwarded_call_carries_its_caller() {
 
 #[test]
 fn a_streamed_answer_waits_for_credit_and_others_do_not_wait_for_it() {
-    let swarm = Swarm::new(3);
+    let swarm = Authority::new(3);
     let (mut one, two) = pair(&swarm);
     let total = INITIAL_CREDIT * 3 + 5;
     one.send(call(1, two.id, Call::Watch, &total.to_le_bytes()));
@@ -119,7 +119,7 @@ fn a_streamed_answer_waits_for_credit_and_others_do_not_wait_for_it() {
 
 #[test]
 fn a_client_on_the_local_socket_gets_answers() {
-    let swarm = Swarm::new(4);
+    let swarm = Authority::new(4);
     let mut net = Running::start(&swarm, 1);
     let mut client = Client::local(&net);
     client.echo(1, b"");
@@ -142,7 +142,7 @@ fn a_client_on_the_local_socket_gets_answers() {
 
 #[test]
 fn a_peer_whose_process_is_gone_is_told_within_milliseconds_and_found_again() {
-    let swarm = Swarm::new(5);
+    let swarm = Authority::new(5);
     // An address of its own: no other test gets its port while it is gone.
     let apart = Setup { listen: Some("127.0.0.77:0".parse().unwrap()), ..Setup::default() };
     let (mut one, mut two) = connect(Running::start(&swarm, 1), Running::start_with(&swarm, 2, apart));
@@ -163,7 +163,7 @@ fn a_peer_whose_process_is_gone_is_told_within_milliseconds_and_found_again() {
 
 #[test]
 fn a_call_that_takes_too_long_is_lost_and_cancelled() {
-    let swarm = Swarm::new(6);
+    let swarm = Authority::new(6);
     let (mut one, mut two) = pair(&swarm);
     let (to, body) = (Target::Node(two.id), Bytes::new());
     one.send(Command::Call { token: 1, to, call: Call::Write, deadline_ms: 50, forwarded: None, body });
@@ -180,7 +180,7 @@ fn a_call_that_takes_too_long_is_lost_and_cancelled() {
 }
 
 /// A manager by hand, greeted, on a socket that buffers little.
-fn manual_manager(swarm: &Swarm, net: &mut Running, node: NodeId) -> Client<Secure> {
+fn manual_manager(swarm: &Authority, net: &mut Running, node: NodeId) -> Client<Secure> {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(32 << 10).unwrap();
     socket.connect(&net.addr.into()).unwrap();
@@ -206,7 +206,7 @@ fn fill_the_line(net: &Running) {
 
 #[test]
 fn an_urgent_frame_overtakes_appends_and_appends_over_the_budget_are_dropped() {
-    let swarm = Swarm::new(7);
+    let swarm = Authority::new(7);
     let limits = Limits { queue_bytes: 8 << 20, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
@@ -242,7 +242,7 @@ fn an_urgent_frame_overtakes_appends_and_appends_over_the_budget_are_dropped() {
 
 #[test]
 fn a_call_that_waits_in_line_until_its_time_is_over_is_never_made() {
-    let swarm = Swarm::new(17);
+    let swarm = Authority::new(17);
     let limits = Limits { queue_bytes: 8 << 20, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
@@ -261,7 +261,7 @@ fn a_call_that_waits_in_line_until_its_time_is_over_is_never_made() {
 
 #[test]
 fn appends_for_a_peer_without_a_connection_are_told_to_be_dropped_and_votes_are_not() {
-    let swarm = Swarm::new(12);
+    let swarm = Authority::new(12);
     let mut net = Running::start(&swarm, 1);
     assert!(net.handle().send_raft(NodeId(3), &b"vote"[..], true));
     eventually("the vote is dropped", || net.counter("skep_net_dropped_raft_total{lane=\"urgent\"}") > 0);
@@ -275,7 +275,7 @@ fn appends_for_a_peer_without_a_connection_are_told_to_be_dropped_and_votes_are_
 
 #[test]
 fn a_peer_that_falls_silent_is_closed() {
-    let swarm = Swarm::new(8);
+    let swarm = Authority::new(8);
     let limits = Limits { ping: Duration::from_millis(50), ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
@@ -291,7 +291,7 @@ fn a_peer_that_falls_silent_is_closed() {
 
 #[test]
 fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
-    let swarm = Swarm::new(42);
+    let swarm = Authority::new(42);
     let limits = Limits { queue_bytes: 8 << 20, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
@@ -308,7 +308,7 @@ fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
 
 #[test]
 fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
-    let swarm = Swarm::new(43);
+    let swarm = Authority::new(43);
     // Neither connection answers a ping, however long the filling takes.
     let limits = Limits { queue_bytes: 8 << 20, missed_pings: 200, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
@@ -334,7 +334,7 @@ fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
 
 #[test]
 fn a_connection_for_calls_of_its_own_is_no_link() {
-    let swarm = Swarm::new(9);
+    let swarm = Authority::new(9);
     let mut net = Running::start(&swarm, 1);
     let config = swarm.client(Some(&swarm.identity(NodeId(2), Role::Manager)));
     let mut client = Client::secure(&net, config);
@@ -346,7 +346,7 @@ fn a_connection_for_calls_of_its_own_is_no_link() {
 
 #[test]
 fn who_lost_its_place_is_told_on_the_link_and_keeps_what_else_is_open() {
-    let swarm = Swarm::new(31);
+    let swarm = Authority::new(31);
     let (mut one, mut two) = pair(&swarm);
     let mut other = Client::secure(&one, swarm.client(Some(&swarm.identity(two.id, Role::Worker))));
     let status = Status::new(Code::PermissionDenied, "it has no place any more");
@@ -368,7 +368,7 @@ fn who_lost_its_place_is_told_on_the_link_and_keeps_what_else_is_open() {
 
 #[test]
 fn what_is_queued_at_shutdown_still_leaves() {
-    let swarm = Swarm::new(10);
+    let swarm = Authority::new(10);
     let net = Running::start_with(&swarm, 1, Setup { quiet: true, ..Setup::default() });
     let mut client = Client::local(&net);
     let body = vec![5; 60 << 10];
@@ -386,7 +386,7 @@ fn what_is_queued_at_shutdown_still_leaves() {
 
 #[test]
 fn many_threads_wake_the_loop_and_nothing_is_lost() {
-    let swarm = Swarm::new(11);
+    let swarm = Authority::new(11);
     let (one, mut two) = pair(&swarm);
     let senders: Vec<_> = (0..4)
         .map(|number| {
@@ -411,8 +411,8 @@ fn many_threads_wake_the_loop_and_nothing_is_lost() {
 
 #[test]
 fn a_link_is_made_anew_when_the_manager_at_its_other_end_moves_to_another_root() {
-    let swarm = Swarm::new(21);
-    let next = Swarm { cluster: swarm.cluster, ..Swarm::new(22) };
+    let swarm = Authority::new(21);
+    let next = Authority { cluster: swarm.cluster, ..Authority::new(22) };
     let (one, two) = pair(&swarm);
     let dials = || one.counter("skep_net_dials_total{result=\"ok\"}");
     eventually("it has dialled", || dials() == 1);
@@ -428,7 +428,7 @@ fn a_link_is_made_anew_when_the_manager_at_its_other_end_moves_to_another_root()
 
 #[test]
 fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothing() {
-    let swarm = Swarm::new(20);
+    let swarm = Authority::new(20);
     let expired = |net: &Running| {
         let identity = swarm.identity_at(net.id, Role::Manager, crate::sys::time::wall_ms() - 48 * 3_600_000);
         net.credentials.replace(swarm.settings(&identity));

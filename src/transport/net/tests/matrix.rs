@@ -76,13 +76,13 @@ enum Fate {
 }
 
 struct Matrix {
-    swarm: Swarm,
+    swarm: Authority,
     net: Running,
 }
 
 impl Matrix {
     fn new() -> Self {
-        let swarm = Swarm::new(60);
+        let swarm = Authority::new(60);
         let net = Running::start_with(&swarm, SERVER, Setup { standings: stand(), ..Setup::default() });
         Self { swarm, net }
     }
@@ -101,7 +101,7 @@ impl Matrix {
             }
             Kind::OtherSwarm(role) => {
                 // Another swarm under the same root: the chain alone does not tell them apart.
-                let sibling = Swarm { root: Swarm::new(60).root, cluster: ClusterId(99) };
+                let sibling = Authority { root: Authority::new(60).root, cluster: ClusterId(99) };
                 Some((sibling.identity(NodeId(31), role), false))
             }
         };
@@ -243,7 +243,7 @@ fn still_here(worker: &mut Client<Secure>, stream: u32) {
 
 #[test]
 fn who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions() {
-    let swarm = Swarm::new(61);
+    let swarm = Authority::new(61);
     let stand = standings(&[(1, Standing::Manager), (2, Standing::Manager), (3, Standing::Manager)]);
     let mut one = Running::start_with(&swarm, 1, Setup { standings: stand.clone(), ..Setup::default() });
     let (mut two, mut three) = (Running::start(&swarm, 2), Running::start(&swarm, 3));
@@ -278,7 +278,7 @@ fn who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions()
 
 #[test]
 fn after_a_snapshot_every_connection_is_looked_at_and_nobody_is_called_removed_without_proof() {
-    let swarm = Swarm::new(62);
+    let swarm = Authority::new(62);
     let stand = standings(&[(4, Standing::Worker), (5, Standing::Worker)]);
     let one = Running::start_with(&swarm, 1, Setup { standings: stand.clone(), ..Setup::default() });
     let connect = |id| {

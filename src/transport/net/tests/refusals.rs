@@ -21,7 +21,7 @@ fn health(net: &mut Running, peer: NodeId, addr: &str) -> Reply {
 
 #[test]
 fn a_connection_for_one_call_is_made_and_closed_and_is_no_link() {
-    let swarm = Swarm::new(1);
+    let swarm = Authority::new(1);
     let (mut one, mut two) = (Running::start(&swarm, 1), Running::start(&swarm, 2));
     let (peer, addr) = two.place();
     match health(&mut one, peer, &addr) {
@@ -39,7 +39,7 @@ fn a_connection_for_one_call_is_made_and_closed_and_is_no_link() {
 
 #[test]
 fn names_are_looked_up() {
-    let swarm = Swarm::new(2);
+    let swarm = Authority::new(2);
     let (mut one, two) = (Running::start(&swarm, 1), Running::start(&swarm, 2));
     let addr = format!("localhost:{}", two.addr.port());
     assert!(matches!(health(&mut one, two.id, &addr), Reply::Answer { .. }));
@@ -51,7 +51,7 @@ fn names_are_looked_up() {
 
 #[test]
 fn a_call_to_where_nobody_listens_is_refused_with_the_reason() {
-    let swarm = Swarm::new(3);
+    let swarm = Authority::new(3);
     let mut one = Running::start(&swarm, 1);
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let (code, message) = refused(health(&mut one, NodeId(2), &closed));
@@ -70,17 +70,17 @@ fn a_call_to_where_nobody_listens_is_refused_with_the_reason() {
 
 #[test]
 fn another_node_or_another_swarm_at_the_address_is_refused_with_the_reason() {
-    let swarm = Swarm::new(4);
+    let swarm = Authority::new(4);
     let (mut one, two) = (Running::start(&swarm, 1), Running::start(&swarm, 2));
     let (_, message) = refused(health(&mut one, NodeId(3), &two.addr.to_string()));
     assert!(message.contains("another node answers at this address"), "{message}");
-    let other = Swarm::new(5);
+    let other = Authority::new(5);
     let foreign = Running::start(&other, 2);
     let (code, message) = refused(health(&mut one, foreign.id, &foreign.addr.to_string()));
     assert_eq!(code, Code::Unauthenticated);
     assert!(message.contains("belongs to another swarm"), "{message}");
     // The same root may sign for several swarms.
-    let sibling = Swarm { root: Swarm::new(4).root, cluster: ClusterId(99) };
+    let sibling = Authority { root: Authority::new(4).root, cluster: ClusterId(99) };
     let shared = Running::start(&sibling, 2);
     let (_, message) = refused(health(&mut one, shared.id, &shared.addr.to_string()));
     assert!(message.contains("another swarm"), "{message}");
@@ -88,14 +88,14 @@ fn another_node_or_another_swarm_at_the_address_is_refused_with_the_reason() {
 
 #[test]
 fn a_manager_whose_certificate_the_other_side_does_not_know_hears_it() {
-    let swarm = Swarm::new(6);
-    let foreign = Swarm::new(7);
+    let swarm = Authority::new(6);
+    let foreign = Authority::new(7);
     let two = Running::start(&swarm, 2);
     // Believes the server, but shows a certificate of another root.
     let identity = foreign.identity(NodeId(1), Role::Manager);
     let mut client = Client::secure(&two, {
         let trust = pki::Trust::Roots(swarm.root.certificate_pem().to_owned());
-        let other = Swarm { root: Swarm::new(7).root, cluster: swarm.cluster };
+        let other = Authority { root: Authority::new(7).root, cluster: swarm.cluster };
         pki::client_config(Some(&other.identity(NodeId(1), Role::Manager)), trust).unwrap()
     });
     drop(identity);
@@ -114,7 +114,7 @@ fn a_manager_whose_certificate_the_other_side_does_not_know_hears_it() {
 
 #[test]
 fn a_hello_that_is_refused_comes_back_as_the_reason() {
-    let swarm = Swarm::new(8);
+    let swarm = Authority::new(8);
     let refusal = Status::new(Code::FailedPrecondition, "you were rolled back").with_hint("join again");
     let two = Running::start_with(&swarm, 2, Setup { refuse: Some(refusal.clone()), ..Setup::default() });
     let mut one = Running::start(&swarm, 1);
@@ -131,7 +131,7 @@ fn a_hello_that_is_refused_comes_back_as_the_reason() {
 
 #[test]
 fn a_hello_must_match_its_certificate_and_come_first() {
-    let swarm = Swarm::new(9);
+    let swarm = Authority::new(9);
     let net = Running::start(&swarm, 2);
     let config = swarm.client(Some(&swarm.identity(NodeId(1), Role::Manager)));
     let mut newer = hello(swarm.cluster, NodeId(1));
@@ -155,7 +155,7 @@ fn a_hello_must_match_its_certificate_and_come_first() {
 
 #[test]
 fn a_removed_manager_is_refused_and_told_so() {
-    let swarm = Swarm::new(10);
+    let swarm = Authority::new(10);
     let two =
         Running::start_with(&swarm, 2, Setup { standings: standings(&[(1, Standing::Removed)]), ..Setup::default() });
     let mut one = Running::start(&swarm, 1);
@@ -166,7 +166,7 @@ fn a_removed_manager_is_refused_and_told_so() {
 
 #[test]
 fn nobody_is_judged_before_its_hello_has_said_who_it_is() {
-    let swarm = Swarm::new(32);
+    let swarm = Authority::new(32);
     let told = standings(&[]);
     let net = Running::start_with(&swarm, 1, Setup { standings: told.clone(), ..Setup::default() });
     let mut silent = Client::secure(&net, swarm.client(Some(&swarm.identity(NodeId(2), Role::Manager))));
@@ -187,7 +187,7 @@ fn nobody_is_judged_before_its_hello_has_said_who_it_is() {
 
 #[test]
 fn strangers_may_make_only_the_calls_that_get_a_certificate() {
-    let swarm = Swarm::new(11);
+    let swarm = Authority::new(11);
     let net = Running::start(&swarm, 1);
     let expired = swarm.identity_at(NodeId(8), Role::Manager, wall_ms() - 48 * 3_600_000);
     let worker = swarm.identity(NodeId(9), Role::Worker);
@@ -212,7 +212,7 @@ fn strangers_may_make_only_the_calls_that_get_a_certificate() {
 
 #[test]
 fn an_expired_manager_hears_that_it_is_expired() {
-    let swarm = Swarm::new(12);
+    let swarm = Authority::new(12);
     let net = Running::start(&swarm, 1);
     let expired = swarm.identity_at(NodeId(8), Role::Manager, wall_ms() - 48 * 3_600_000);
     let mut client = Client::secure(&net, swarm.client(Some(&expired)));
@@ -225,7 +225,7 @@ fn an_expired_manager_hears_that_it_is_expired() {
 
 #[test]
 fn only_managers_pass_calls_on() {
-    let swarm = Swarm::new(13);
+    let swarm = Authority::new(13);
     let net = Running::start(&swarm, 1);
     let forwarded = Forwarded { caller: Caller::Local, addr: String::new() };
     let body = request::encode(Call::Write, 1000, Some(&forwarded), b"");
@@ -239,7 +239,7 @@ fn only_managers_pass_calls_on() {
 
 #[test]
 fn renewed_certificates_are_used_by_connections_that_begin_later() {
-    let swarm = Swarm::new(14);
+    let swarm = Authority::new(14);
     let net = Running::start(&swarm, 1);
     let renewed = swarm.identity(NodeId(5), Role::Manager);
     let mut before = Client::secure(&net, swarm.client(None));
@@ -259,11 +259,11 @@ fn renewed_certificates_are_used_by_connections_that_begin_later() {
 
 #[test]
 fn a_replaced_root_vouches_for_nobody_any_more_on_connections_that_are_open_or_being_made() {
-    let swarm = Swarm::new(15);
-    let next = Swarm { cluster: swarm.cluster, ..Swarm::new(16) };
+    let swarm = Authority::new(15);
+    let next = Authority { cluster: swarm.cluster, ..Authority::new(16) };
     let setup = Setup { standings: standings(&[(7, Standing::Worker)]), ..Setup::default() };
     let net = Running::start_with(&swarm, 1, setup);
-    let client = |of: &Swarm| Client::secure(&net, of.client(Some(&swarm.identity(NodeId(7), Role::Worker))));
+    let client = |of: &Authority| Client::secure(&net, of.client(Some(&swarm.identity(NodeId(7), Role::Worker))));
     let (mut worker, mut late, mut stranger) =
         (client(&swarm), client(&swarm), Client::secure(&net, swarm.client(None)));
     for (connection, call) in [(&mut worker, Call::Health), (&mut stranger, Call::GetRoot)] {

@@ -58,7 +58,7 @@ fn measure<S: Read + Write>(what: &str, clients: &mut [S], mut between: impl FnM
 #[test]
 #[ignore = "a measurement"]
 fn requests_a_second() {
-    let swarm = Swarm::new(1);
+    let swarm = Authority::new(1);
     let limits = Limits { unauthenticated_per_source: 256, ..Limits::default() };
     let setup = || Setup { limits, quiet: true, ..Setup::default() };
     let (mut one, mut two) = (Running::start_with(&swarm, 1, setup()), Running::start_with(&swarm, 2, setup()));

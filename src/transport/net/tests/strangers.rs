@@ -30,7 +30,7 @@ fn ask(stream: u32, call: Call, body: &[u8]) -> Vec<u8> {
 
 #[test]
 fn every_kind_of_malformed_frame_ends_its_connection_with_a_reason_and_no_other() {
-    let swarm = Swarm::new(1);
+    let swarm = Authority::new(1);
     let net = Running::start(&swarm, 1);
     let mut bystander = Client::local(&net);
     let header = |place: usize, value: u8| {
@@ -78,7 +78,7 @@ fn every_kind_of_malformed_frame_ends_its_connection_with_a_reason_and_no_other(
 }
 
 /// Frames of every kind, as a manager or a client may send them.
-fn corpus(swarm: &Swarm) -> Vec<Vec<u8>> {
+fn corpus(swarm: &Authority) -> Vec<Vec<u8>> {
     vec![
         bytes(FrameKind::Hello, END, 0, &envelope::encode(&hello(swarm.cluster, NodeId(5)))),
         ask(1, Call::Query, b"body"),
@@ -113,7 +113,7 @@ fn mutated(corpus: &[Vec<u8>], random: &mut SeededEntropy) -> Vec<u8> {
 
 #[test]
 fn mutated_frames_disturb_nobody_else() {
-    let swarm = Swarm::new(2);
+    let swarm = Authority::new(2);
     let net = Running::start_with(&swarm, 1, Setup { quiet: true, ..Setup::default() });
     let mut bystander = Client::local(&net);
     let corpus = corpus(&swarm);
@@ -147,7 +147,7 @@ fn mutated_frames_disturb_nobody_else() {
 
 #[test]
 fn what_is_no_tls_is_closed() {
-    let swarm = Swarm::new(3);
+    let swarm = Authority::new(3);
     let net = Running::start(&swarm, 1);
     for input in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"SSH-2.0-scanner\r\n", &[0; 4096], &[0x16, 3, 1, 0xff, 0xff, 1, 1]] {
         let mut socket = TcpStream::connect(net.addr).unwrap();
@@ -165,7 +165,7 @@ fn what_is_no_tls_is_closed() {
 
 #[test]
 fn frames_are_bounded_and_more_so_before_authentication() {
-    let swarm = Swarm::new(4);
+    let swarm = Authority::new(4);
     let net = Running::start(&swarm, 1);
     let mut stranger = Client::secure(&net, swarm.client(None));
     stranger.send(FrameKind::Request, 0, 1, &vec![0; MAX_UNAUTHENTICATED_FRAME_BYTES + 1][..]);
@@ -185,7 +185,7 @@ fn frames_are_bounded_and_more_so_before_authentication() {
 
 #[test]
 fn a_thousand_silent_connections_keep_no_peer_out() {
-    let swarm = Swarm::new(5);
+    let swarm = Authority::new(5);
     let (mut one, mut two) = (Running::start(&swarm, 1), Running::start(&swarm, 2));
     one.dial(&[two.place()]);
     one.wait_connected(two.id);
@@ -212,7 +212,7 @@ fn a_thousand_silent_connections_keep_no_peer_out() {
 
 #[test]
 fn who_says_nothing_is_closed_after_a_while() {
-    let swarm = Swarm::new(6);
+    let swarm = Authority::new(6);
     let limits = Limits { handshake: Duration::from_millis(300), ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut silent = TcpStream::connect(net.addr).unwrap();
@@ -238,7 +238,7 @@ fn who_says_nothing_is_closed_after_a_while() {
 
 #[test]
 fn a_stranger_that_waits_for_an_answer_is_closed_like_any_other() {
-    let swarm = Swarm::new(12);
+    let swarm = Authority::new(12);
     let limits = Limits { unauthenticated_per_source: 2, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let stranger = || {
@@ -258,7 +258,7 @@ fn a_stranger_that_waits_for_an_answer_is_closed_like_any_other() {
 
 #[test]
 fn a_worker_has_so_many_connections_and_its_oldest_makes_room() {
-    let swarm = Swarm::new(13);
+    let swarm = Authority::new(13);
     let limits = Limits { per_worker: 2, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let connect = |node| {
@@ -279,7 +279,7 @@ fn a_worker_has_so_many_connections_and_its_oldest_makes_room() {
 
 #[test]
 fn a_client_that_closes_its_half_is_forgotten() {
-    let swarm = Swarm::new(7);
+    let swarm = Authority::new(7);
     let mut net = Running::start(&swarm, 1);
     let mut client = Client::local(&net);
     client.ask(1, Call::Write, b"");
@@ -291,7 +291,7 @@ fn a_client_that_closes_its_half_is_forgotten() {
 
 #[test]
 fn open_requests_of_a_connection_are_bounded() {
-    let swarm = Swarm::new(8);
+    let swarm = Authority::new(8);
     let limits = Limits { streams: 3, passed_on: 4, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     // A manager has as many more as its clients need.
@@ -313,7 +313,7 @@ fn open_requests_of_a_connection_are_bounded() {
 
 #[test]
 fn a_client_that_does_not_read_is_closed_and_only_that_one() {
-    let swarm = Swarm::new(9);
+    let swarm = Authority::new(9);
     let limits = Limits { queue_bytes: 1 << 20, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, quiet: true, ..Setup::default() });
     let mut bystander = Client::local(&net);
@@ -332,7 +332,7 @@ fn a_client_that_does_not_read_is_closed_and_only_that_one() {
 
 #[test]
 fn a_local_caller_that_has_stopped_reading_is_closed_after_a_while() {
-    let swarm = Swarm::new(13);
+    let swarm = Authority::new(13);
     let limits = Limits { unread: Duration::from_millis(100), ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, quiet: true, ..Setup::default() });
     let (mut bystander, mut deaf) = (Client::local(&net), Client::local(&net));
@@ -348,7 +348,7 @@ fn a_local_caller_that_has_stopped_reading_is_closed_after_a_while() {
 
 #[test]
 fn a_stranger_that_pings_and_does_not_read_is_closed_after_a_few_kilobytes() {
-    let swarm = Swarm::new(12);
+    let swarm = Authority::new(12);
     let limits = Limits { urgent_queue_bytes: usize::MAX, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut stranger = Client::secure(&net, swarm.client(None));
@@ -367,7 +367,7 @@ fn a_stranger_that_pings_and_does_not_read_is_closed_after_a_few_kilobytes() {
 
 #[test]
 fn http_answers_a_get_and_nothing_else() {
-    let swarm = Swarm::new(10);
+    let swarm = Authority::new(10);
     let net = Running::start(&swarm, 1);
     let exchange = |request: &[u8]| {
         let mut socket = TcpStream::connect(net.http).unwrap();
