@@ -2,31 +2,24 @@
 
 use std::time::Duration;
 
+use fundu::{CustomDurationParser, CustomTimeUnit, SaturatingInto, TimeUnit};
+
 use super::exit::Failure;
-use super::service::spec::values::scaled;
 use crate::client::WriteId;
 use crate::types::api::Filter;
 use crate::types::limits::MAX_CONFIG_BYTES;
 use crate::types::object::{Kind, Sensitive};
+use crate::types::size::{self, SizeError};
 use crate::types::{ChangeId, Revision};
 
 /// `64MiB`, `1.5GiB`, `100000`: bytes. Powers of 1024 for KiB and its like, of 1000 for kB.
 pub fn size(text: &str) -> Result<u64, String> {
-    let bad = || "a size is a number of bytes or a number with KiB, MiB, GiB, such as 64MiB".to_owned();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let unit = unit.strip_prefix(' ').unwrap_or(unit);
-    let factor: u128 = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kib" | "k" => 1 << 10,
-        "mib" | "m" => 1 << 20,
-        "gib" | "g" => 1 << 30,
-        "tib" | "t" => 1 << 40,
-        "kb" => 1000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        _ => return Err(bad()),
-    };
-    scaled(number, factor).ok_or_else(bad)?.try_into().map_err(|_| "the size does not fit into 64 bits".to_owned())
+    size::parse_mixed(text).map_err(|error| match error {
+        SizeError::Malformed => {
+            "expected a number of bytes, or a number with KiB, MiB or GiB, such as 64MiB".to_owned()
+        }
+        SizeError::TooLarge => "the size does not fit into 64 bits".to_owned(),
+    })
 }
 
 /// The size of a resource's payload.
@@ -37,32 +30,49 @@ pub fn payload_size(text: &str) -> Result<u64, String> {
     }
 }
 
-/// `90d`, `1.5h`, `1h30m`, `500ms`.
+/// `90d`, `1.5h`, `1h30m`, `500ms`: a whole number of milliseconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let bad = || "a duration is numbers with units d, h, m, s or ms, such as 90d, 1h30m or 500ms".to_owned();
-    // humantime would read `1 5s` as 15 seconds, and `5M` as months.
-    if text.is_empty() || text.contains(|c: char| c.is_whitespace() || c == 'M') {
-        return Err(bad());
+    let duration =
+        any_duration(text).ok_or("expected numbers with the units d, h, m, s or ms, such as 90d, 1h30m or 500ms")?;
+    if u64::try_from(duration.as_millis()).is_err() {
+        return Err("the duration is too long".to_owned());
     }
-    let too_long = || "the duration is too long".to_owned();
-    let mut total = Duration::ZERO;
-    // One unit at a time: humantime's own sum can panic near the limit.
-    for part in text.as_bytes().chunk_by(|left, right| !(left.is_ascii_alphabetic() && right.is_ascii_digit())) {
-        let part = String::from_utf8_lossy(part);
-        // humantime counts milliseconds in 64 bits of nanoseconds, which is less than these flags take.
-        let whole_ms = part.strip_suffix("ms").filter(|_| !part.starts_with('+')).and_then(|ms| ms.parse().ok());
-        let parsed = whole_ms.map_or_else(|| humantime::parse_duration(&part), |ms| Ok(Duration::from_millis(ms)));
-        let parsed = parsed.map_err(|error| match error {
-            humantime::DurationError::NumberOverflow if !part.contains('.') => too_long(),
-            _ => bad(),
-        })?;
-        if parsed.subsec_nanos() % 1_000_000 != 0 {
-            return Err("a duration is a whole number of milliseconds".to_owned());
-        }
-        total = total.checked_add(parsed).filter(|it| u64::try_from(it.as_millis()).is_ok()).ok_or_else(too_long)?;
+    if duration.subsec_nanos() % 1_000_000 != 0 {
+        return Err("the duration must be a whole number of milliseconds".to_owned());
     }
-    Ok(total)
+    Ok(duration)
 }
+
+/// `0`, or numbers with units. One that is too long for a [`Duration`] gives the longest.
+pub fn any_duration(text: &str) -> Option<Duration> {
+    if text == "0" {
+        return Some(Duration::ZERO);
+    }
+    let parser = CustomDurationParser::builder().time_units(UNITS).disable_exponent().disable_infinity().build();
+    // fundu would also take a sign, or a number without a unit. It cannot find the parts of `1h.5m` by itself.
+    let is_number = |character: char| character.is_ascii_digit() || character == '.';
+    let parse = |part: &[u8]| {
+        let part =
+            str::from_utf8(part).ok().filter(|part| part.starts_with(is_number) && !part.ends_with(is_number))?;
+        parser.parse(part).ok().map(SaturatingInto::<Duration>::saturating_into)
+    };
+    let parts = text.as_bytes().chunk_by(|left, right| !left.is_ascii_alphabetic() || right.is_ascii_alphabetic());
+    parts.map(parse).reduce(|sum, part| Some(sum?.saturating_add(part?)))?
+}
+
+/// `M` is no unit: it could mean minutes or months.
+const UNITS: &[CustomTimeUnit<'_>] = &[
+    CustomTimeUnit::with_default(TimeUnit::NanoSecond, &["ns", "nsec", "nanos"]),
+    CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "\u{b5}s", "\u{3bc}s", "usec"]),
+    CustomTimeUnit::with_default(TimeUnit::MilliSecond, &["ms", "msec", "millis"]),
+    CustomTimeUnit::with_default(TimeUnit::Second, &["s", "sec", "secs", "second", "seconds"]),
+    CustomTimeUnit::with_default(TimeUnit::Minute, &["m", "min", "mins", "minute", "minutes"]),
+    CustomTimeUnit::with_default(TimeUnit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
+    CustomTimeUnit::with_default(TimeUnit::Day, &["d", "day", "days"]),
+    CustomTimeUnit::with_default(TimeUnit::Week, &["w", "wk", "wks", "week", "weeks"]),
+    CustomTimeUnit::with_default(TimeUnit::Month, &["month", "months"]),
+    CustomTimeUnit::with_default(TimeUnit::Year, &["y", "yr", "yrs", "year", "years"]),
+];
 
 /// `K=V`. The value may be empty and may hold `=`.
 pub fn pair(text: &str) -> Result<(String, String), String> {
@@ -178,7 +188,7 @@ mod tests {
         ] {
             assert_eq!(size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "MiB", "-1", "1.5.1MiB", "1,5MiB", "1PB", "99999999999999999999", "18446744073709551615KiB"] {
+        for text in ["", "MiB", "-1", "1.5.1MiB", "1,5MiB", "1XB", "99999999999999999999", "18446744073709551615KiB"] {
             assert!(size(text).is_err(), "{text}");
         }
     }
@@ -192,6 +202,9 @@ mod tests {
             ("500ms", 500),
             ("1m1s1ms", 61_001),
             ("0s", 0),
+            ("0", 0),
+            ("2weeks", 14 * 86_400_000),
+            ("0.3333h", 1_199_880),
             ("1.5h", 5_400_000),
             ("1m0.5s", 60_500),
             ("18446744073709551615ms", u64::MAX),
@@ -207,6 +220,10 @@ mod tests {
             "1h30",
             "-1s",
             "1,5s",
+            "1.2.3s",
+            "1e3s",
+            "inf",
+            "1s.s",
             "1 5s",
             "18446744073709551615s1000ms",
             "99999999999999999999d",

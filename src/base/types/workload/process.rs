@@ -4,6 +4,7 @@ use rustix::process::Resource;
 use serde::{Deserialize, Serialize};
 
 use crate::types::object::{Driver, Ulimit};
+use crate::types::size;
 
 /// How much of a task's log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,26 +25,14 @@ impl Rotation {
         }
         let invalid = |name: &str, value: &str| format!("invalid log option {name}={value:.80}");
         if let Some(value) = driver.options.get("max-size") {
-            rotation.file_bytes = parse_size(value).ok_or_else(|| invalid("max-size", value))?;
+            let bytes = size::parse_binary(value).ok().filter(|bytes| *bytes > 0);
+            rotation.file_bytes = bytes.ok_or_else(|| invalid("max-size", value))?;
         }
         if let Some(value) = driver.options.get("max-file") {
             rotation.files = value.parse().ok().filter(|files| *files > 0).ok_or_else(|| invalid("max-file", value))?;
         }
         Ok(Some(rotation))
     }
-}
-
-/// Such as `512k`, `1.5m` or `1GiB`, in powers of 1024.
-fn parse_size(text: &str) -> Option<u64> {
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[number.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        _ => return None,
-    };
-    Some((number.trim_end().parse::<f64>().ok()? * f64::from(1 << shift)) as u64).filter(|bytes| *bytes > 0)
 }
 
 /// A signal by its number, or by its name with or without `SIG`. Empty means `SIGTERM`.

@@ -53,8 +53,17 @@ fn without_flags_the_optional_parts_of_a_spec_stay_absent() {
 
 #[test]
 fn numbers_are_read_as_docker_reads_them() {
-    for (text, ms) in [("0", 0), ("1.5s", 1500), ("1m30s", 90_000), (".5h", 1_800_000), ("1us", 1), ("2d", 172_800_000)]
-    {
+    for (text, ms) in [
+        ("0", 0),
+        ("1.5s", 1500),
+        ("1m30s", 90_000),
+        (".5h", 1_800_000),
+        ("1us", 1),
+        ("1.μs", 1),
+        ("1h.5m", 3_630_000),
+        ("1.5ns", 1),
+        ("2d", 172_800_000),
+    ] {
         assert_eq!(values::duration_ms(text), Ok(ms), "{text}");
     }
     for text in ["", "5", "s", "-1s", "1.2.3s", "1s5", "1 s", "300000d", "9999999999999999999999999999999999999999h"] {

@@ -7,52 +7,26 @@ use crate::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
 };
+use crate::types::size::{self, SizeError};
 
 /// A duration as Go writes it (`0`, `1.5s`, `1m30s`) or in days, in milliseconds, rounded up.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
-    let bad = || "a duration is numbers with units d, h, m, s, ms, us or ns, such as 1m30s or 1.5s".to_owned();
-    if text == "0" {
-        return Ok(0);
-    }
-    let (mut rest, mut total_ns) = (text, 0_u128);
-    loop {
-        let (number, after) = split_number(rest);
-        let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
-        let unit_ns = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1000,
-            "ms" => 1_000_000,
-            "s" => BILLION,
-            "m" => 60 * BILLION,
-            "h" => 3600 * BILLION,
-            "d" => 86_400 * BILLION,
-            _ => return Err(bad()),
-        };
-        total_ns = total_ns.saturating_add(scaled(number, unit_ns).ok_or_else(bad)?);
-        rest = after;
-        if rest.is_empty() {
-            break;
-        }
-    }
+    let duration = parse::any_duration(text)
+        .ok_or("expected numbers with the units d, h, m, s, ms, us or ns, such as 1m30s or 1.5s")?;
     // Go's limit, about 292 years.
-    let total_ns = i64::try_from(total_ns).map_err(|_| "the duration is too long".to_owned())?;
+    let total_ns = i64::try_from(duration.as_nanos()).map_err(|_| "the duration is too long".to_owned())?;
     Ok(total_ns.unsigned_abs().div_ceil(1_000_000))
 }
 
 /// `512M`, `1.5GiB`, `64kb`: bytes. Every unit is a power of 1024.
 pub fn bytes(text: &str) -> Result<i64, String> {
-    let bad = || "a size is a number with an optional unit K, M, G or T, such as 512M or 1.5GiB".to_owned();
-    let (number, unit) = split_number(text);
-    let power = match unit.strip_prefix(' ').unwrap_or(unit).to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "ki" | "kib" => 1,
-        "m" | "mb" | "mi" | "mib" => 2,
-        "g" | "gb" | "gi" | "gib" => 3,
-        "t" | "tb" | "ti" | "tib" => 4,
-        "p" | "pb" | "pi" | "pib" => 5,
-        _ => return Err(bad()),
-    };
-    scaled(number, 1 << (10 * power)).ok_or_else(bad)?.try_into().map_err(|_| "the size is too large".to_owned())
+    match size::parse_binary(text).map(i64::try_from) {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Err(SizeError::Malformed) => {
+            Err("expected a number with an optional unit K, M, G or T, such as 512M or 1.5GiB".to_owned())
+        }
+        Ok(Err(_)) | Err(SizeError::TooLarge) => Err("the size is too large".to_owned()),
+    }
 }
 
 /// `0.5`: billionths of a core.
@@ -70,14 +44,6 @@ pub fn scaled(number: &str, factor: u128) -> Option<u128> {
         return None;
     }
     Some(digits.parse::<u128>().ok()?.checked_mul(factor)? / 10_u128.checked_pow(fraction.len().try_into().ok()?)?)
-}
-
-fn split_number(text: &str) -> (&str, &str) {
-    text.split_at(text.find(|character| !is_numeric(character)).unwrap_or(text.len()))
-}
-
-const fn is_numeric(character: char) -> bool {
-    character.is_ascii_digit() || character == '.'
 }
 
 /// The words of a command line.
