@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::args::{CaCommand, Common, RotateArgs};
 use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
+use super::nodes::resolve_all;
 use super::output::{Output, Written, clean, table, tell};
 use super::text::TextFile;
 use crate::client::{given_root, own_root};
@@ -59,7 +60,8 @@ fn root(args: &RotateArgs) -> Result<NewRoot, Failure> {
 
 fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> Ended {
     let resume = !args.skip.is_empty() && args.cert.is_none() && args.key.is_none();
-    let write = Write::RotateRoot { root, skip: args.skip.clone(), resume };
+    let skip = resolve_all(context, &args.skip).map_err(|failure| failure.while_attempting(attempted))?;
+    let write = Write::RotateRoot { root, skip, resume };
     let written = context.write(&args.write, write).map_err(|failure| failure.while_attempting(attempted))?;
     if !args.skip.is_empty() && !context.out.json {
         tell(

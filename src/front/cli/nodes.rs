@@ -78,12 +78,13 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
             DONE
         }
         NodeCommand::Inspect(names) => {
-            let names = names.objects.iter().map(|name| resolve_self(context, name)).collect::<Result<Vec<_>, _>>()?;
+            let names = resolve_all(context, &names.objects)?;
             inspect(context, Kind::Node, &names)
         }
         NodeCommand::Ps { nodes, list } => node_ps(context, nodes, list).and(DONE),
         NodeCommand::Approve { objects, write } => {
-            several::write(context, &objects.objects, write, "approve node", |node| Write::ApproveNode { node })
+            let nodes = resolve_all(context, &objects.objects)?;
+            several::write(context, &nodes, write, "approve node", |node| Write::ApproveNode { node })
         }
         NodeCommand::Promote(args) => each_node(context, args, "promote", |node| role_of(node, Role::Manager)),
         NodeCommand::Demote(args) => each_node(context, args, "demote", |node| role_of(node, Role::Worker)),
@@ -165,6 +166,11 @@ pub fn resolve_self(context: &mut CommandContext, node: &str) -> Result<String, 
         return Ok(status.node_id.to_string());
     }
     Ok(node.to_owned())
+}
+
+/// [`resolve_self`] for each of `nodes`.
+pub fn resolve_all(context: &mut CommandContext, nodes: &[String]) -> Result<Vec<String>, Failure> {
+    nodes.iter().map(|node| resolve_self(context, node)).collect()
 }
 
 fn role_of(node: String, role: Role) -> Write {

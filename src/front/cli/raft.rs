@@ -8,6 +8,7 @@ use super::args::{LeaveArgs, RaftCommand};
 use super::bundle;
 use super::context::{CommandContext, unexpected};
 use super::exit::{DONE, Ended, Failure};
+use super::nodes::resolve_self;
 use super::output::{seconds, table, tell, word};
 use crate::sys::time::monotonic;
 use crate::types::MemberRole;
@@ -43,7 +44,7 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
             DONE
         }
         RaftCommand::Transfer { to } => {
-            let request = Admin::Transfer { to: to.clone() };
+            let request = Admin::Transfer { to: to.as_deref().map(|node| resolve_self(context, node)).transpose()? };
             let answer = context.admin(&request).map_err(|error| {
                 Failure::of_order(error, "leadership may have moved: `skep status` shows who leads")
                     .while_attempting(|| "cannot hand leadership over".to_owned())
