@@ -1,5 +1,10 @@
 //! Files as people save them, Docker's spellings, and arguments that have no effect.
 
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+
 use serde_json::{Value, json};
 use skep::backup::{Reader, Writer};
 use skep::sys::entropy::OsEntropy;
@@ -77,4 +82,45 @@ fn a_passphrase_opens_a_backup_however_its_file_was_saved() {
     }
     std::fs::write(&path, writer.finish().unwrap().0).unwrap();
     inspect(b"\xef\xbb\xbfold\r\n").ok();
+}
+
+#[test]
+fn self_names_the_node_that_answers() {
+    let swarm = Swarm::of(2);
+    let other = &swarm.managers[1];
+    let id = other.json(&["status"])["node_id"].clone();
+    assert_eq!(other.json(&["raft", "transfer", "self"])["leader"], id);
+    let outcome = |line: &str| {
+        let ended = other.skep(&words(line));
+        (ended.code, ended.stderr)
+    };
+    for command in ["node approve", "ca rotate --skip"] {
+        assert_eq!(outcome(&format!("{command} self")), outcome(&format!("{command} {}", id.as_str().unwrap())));
+    }
+}
+
+#[test]
+fn a_passphrase_is_read_from_a_descriptor_of_any_kind() {
+    let swarm = Swarm::of(1);
+    let (backup, key) = (swarm.path().join("backup"), swarm.path().join("passphrase"));
+    let save = ["backup", "save", backup.to_str().unwrap(), "--passphrase-file", "-"];
+    swarm.managers[0].skep_with_input(b"blue kettle", &save).ok();
+    let inspect = |input: OwnedFd, descriptor: &str| {
+        let script = r#"exec "$0" backup inspect "$1" --passphrase-fd "$2" 3<&0 </dev/null"#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_skep")]).arg(&backup).arg(descriptor);
+        String::from_utf8(shell.stdin(input).output().unwrap().stderr).unwrap()
+    };
+
+    let (mut writer, reader) = UnixStream::pair().unwrap();
+    writer.write_all(b"blue kettle\n").unwrap();
+    drop(writer);
+    assert_eq!(inspect(reader.into(), "3"), "");
+
+    std::fs::write(&key, "blue kettle").unwrap();
+    let file = std::fs::File::open(&key).unwrap();
+    for _ in 0..2 {
+        assert_eq!(inspect(file.try_clone().unwrap().into(), "3"), "");
+    }
+    assert!(inspect(file.into(), "900").contains("cannot read the passphrase from descriptor 900"));
 }

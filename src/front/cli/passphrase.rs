@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use zeroize::Zeroizing;
 
 use super::args::PassphraseArgs;
 use super::exit::Failure;
-use super::text::TextFile;
+use super::text::{TextFile, open_descriptor};
 use crate::types::Code;
 
 /// The contents of a passphrase file.
@@ -22,16 +22,15 @@ pub struct Passphrase {
 impl Passphrase {
     /// Reads the passphrase that the flags name, if they name one.
     pub fn read(args: &PassphraseArgs) -> Result<Option<Self>, Failure> {
-        let path = match (&args.passphrase_file, args.passphrase_fd) {
-            (Some(path), _) => path.clone(),
-            (None, Some(descriptor)) => PathBuf::from(format!("/proc/self/fd/{descriptor}")),
-            (None, None) => return Ok(None),
-        };
         let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_BYTES + 1));
         let mut read = |input: &mut dyn Read| input.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes);
-        let (shown, result) = match args.is_stdin() {
-            true => ("standard input".to_owned(), read(&mut io::stdin().lock())),
-            false => (path.display().to_string(), File::open(&path).and_then(|mut file| read(&mut file))),
+        let (shown, result) = match (&args.passphrase_file, args.passphrase_fd) {
+            _ if args.is_stdin() => ("standard input".to_owned(), read(&mut io::stdin().lock())),
+            (Some(path), _) => (path.display().to_string(), File::open(path).and_then(|mut file| read(&mut file))),
+            (None, Some(number)) => {
+                (format!("descriptor {number}"), open_descriptor(number).and_then(|mut file| read(&mut file)))
+            }
+            (None, None) => return Ok(None),
         };
         result.map_err(|error| Failure::internal(format!("cannot read the passphrase from {shown}: {error}")))?;
         let passphrase = Self::decode(bytes);

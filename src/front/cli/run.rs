@@ -273,9 +273,13 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     let http = optional("--http", &args.http, None)?;
     let peers = args.peer.iter().map(|peer| complete("--peer", peer, default_port)).collect::<Result<_, _>>()?;
     let data_dir = data_dir(common)?;
+    if let Some(descriptor) = args.unlock.unlock_key_fd {
+        // Child processes must not inherit the descriptor, even if the key is not needed. A bad one fails when it is read.
+        let _ = crate::shim::duplicate_descriptor(descriptor);
+    }
+    let unlock_key = if crate::node::is_locked(&data_dir) { unlock::given(&args.unlock)? } else { None };
     // The same command line starts and restarts a node: one that is part of a swarm needs no token, so that a token file
     // that was removed after the first start, or standard input, must not be read again.
-    let unlock_key = if crate::node::is_locked(&data_dir) { unlock::given(&args.unlock)? } else { None };
     let environment = std::env::var("SKEP_TOKEN").ok();
     let token = if crate::node::is_member(&data_dir) {
         if let Some(warning) = foreign_token(args, environment, &data_dir) {

@@ -2,6 +2,8 @@
 //!
 //! Errors name a line and never quote it, because the file may hold passwords.
 
+use std::fs::File;
+use std::io::{self, Seek as _};
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -90,6 +92,16 @@ fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
 }
 
 const DOS_END_OF_FILE: char = '\u{1a}';
+
+/// Opens the descriptor that a flag such as `--unlock-key-fd` names. It may be a socket, or a pipe of another user, which
+/// cannot be opened through `/proc/self/fd`. A regular file is read from its start, so several commands can share it.
+pub fn open_descriptor(number: u32) -> io::Result<File> {
+    let mut file = crate::shim::duplicate_descriptor(number)?;
+    if file.metadata()?.is_file() {
+        file.rewind()?;
+    }
+    Ok(file)
+}
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,7 @@ use super::args::{UnlockArgs, UnlockKeyCommand, WriteArgs};
 use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
 use super::output::tell_first;
-use super::text::TextFile;
+use super::text::{TextFile, open_descriptor};
 use crate::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
 use crate::sys::entropy::OsEntropy;
 use crate::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
@@ -28,22 +28,17 @@ const MAX_BYTES: usize = 1024;
 /// The unlock key that a command was given: in a file, through a descriptor, or by the service manager. Nobody is asked.
 pub fn given(args: &UnlockArgs) -> Result<Option<UnlockKey>, Failure> {
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    let (path, shown) = match (&args.unlock_key_file, args.unlock_key_fd) {
+    let (file, shown) = match (&args.unlock_key_file, args.unlock_key_fd) {
         (Some(path), _) if path == Path::new("-") => return read(&mut io::stdin().lock(), "standard input").map(Some),
-        (Some(path), _) => (path.clone(), path.display().to_string()),
-        (None, Some(descriptor)) => {
-            (PathBuf::from(format!("/proc/self/fd/{descriptor}")), format!("descriptor {descriptor}"))
-        }
+        (Some(path), _) => (File::open(path), path.display().to_string()),
+        (None, Some(descriptor)) => (open_descriptor(descriptor), format!("descriptor {descriptor}")),
         (None, None) => match credentials.map(|dir| dir.join(CREDENTIAL)).filter(|path| path.exists()) {
-            Some(path) => {
-                let shown = path.display().to_string();
-                (path, shown)
-            }
+            Some(path) => (File::open(&path), path.display().to_string()),
             None => return Ok(None),
         },
     };
-    let mut file = File::open(&path)
-        .map_err(|error| Failure::internal(format!("cannot read the unlock key from {shown}: {error}")))?;
+    let mut file =
+        file.map_err(|error| Failure::internal(format!("cannot read the unlock key from {shown}: {error}")))?;
     read(&mut file, &shown).map(Some)
 }
 

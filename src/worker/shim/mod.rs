@@ -59,6 +59,7 @@ pub use executor::ProcessExecutor;
 pub(crate) use ports::DEFAULT_TASK_PORTS;
 pub(crate) use procfs::own_program;
 pub(crate) use server::{ServeOptions, serve, stop};
+pub(crate) use spawn::duplicate_descriptor;
 
 /// The files of a shim.
 #[derive(Clone, Debug)]
