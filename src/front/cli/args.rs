@@ -23,7 +23,7 @@ use super::service::spec::values;
 use super::service::{ServiceCommand, TaskCommand};
 use crate::types::object::{Profile, Sensitive};
 
-/// A swarm manager in one small binary: Raft, a replicated object store, mutual TLS and join tokens.
+/// Docker Swarm mode in one binary: run services across a group of machines
 #[derive(Clone, Debug, Parser)]
 #[command(name = "skep", version, propagate_version = false, max_term_width = 100)]
 pub struct Cli {
@@ -33,22 +33,22 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Flags that may stand after any command.
+/// Flags that every command accepts.
 #[derive(Clone, Debug, Args)]
 pub struct Common {
     /// Print JSON; errors are one JSON object on standard error
     #[arg(long, global = true, help_heading = "Common options")]
     pub json: bool,
-    /// Read what this manager has, at once and without a leader
+    /// Read this manager's local state, which needs no leader and may be out of date
     #[arg(long, global = true, help_heading = "Common options")]
     pub stale: bool,
     /// Give up after this time
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = parse::duration, help_heading = "Common options")]
     pub timeout: Duration,
-    /// Whether the timeout was given: what a command waits for on purpose may take longer than the default.
+    /// Whether `--timeout` was given. Without it, a command that waits on purpose may take longer than the default.
     #[arg(skip)]
     pub is_limited: bool,
-    /// The manager's control socket [default: <data-dir>/skep.sock]
+    /// The node's control socket [default: <data-dir>/skep.sock]
     #[arg(
         long,
         global = true,
@@ -58,7 +58,7 @@ pub struct Common {
         help_heading = "Common options"
     )]
     pub socket: Vec<PathBuf>,
-    /// The manager's state; counts for more than SKEP_SOCKET [default: /var/lib/skep as root, else $XDG_STATE_HOME/skep]
+    /// The node's data directory; overrides SKEP_SOCKET [default: /var/lib/skep as root, else $XDG_STATE_HOME/skep]
     #[arg(
         long,
         global = true,
@@ -68,15 +68,15 @@ pub struct Common {
         help_heading = "Common options"
     )]
     pub data_dir: Option<PathBuf>,
-    /// Whether the directory was named by whoever typed the command, and not by the environment.
+    /// Whether the directory was given on the command line, and not in the environment.
     #[arg(skip)]
     pub is_dir_given: bool,
 }
 
 impl Cli {
-    /// Reads the arguments of a process, and what it has in its environment.
+    /// Parses the arguments and the environment.
     pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        // An empty variable is one that is not set: so exports are taken back.
+        // An empty variable counts as unset.
         let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
         let heed = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
         let command = Self::command().mut_args(heed).mut_subcommand("run", |run| run.mut_args(heed));
@@ -85,13 +85,13 @@ impl Cli {
         let given = |name, source| matches.value_source(name) == Some(source);
         cli.common.is_limited = given("timeout", ValueSource::CommandLine);
         if given("data_dir", ValueSource::CommandLine) && given("socket", ValueSource::EnvVariable) {
-            // Whoever names a directory means the node there, and not the one whose socket the shell exports.
+            // An explicit directory overrides a socket from the environment.
             cli.common.socket.clear();
         }
         cli.common.is_dir_given = given("data_dir", ValueSource::CommandLine);
         let looks_beside = matches!(cli.command, Command::Doctor | Command::Debug(_));
         if looks_beside && given("socket", ValueSource::CommandLine) && given("data_dir", ValueSource::EnvVariable) {
-            // Their own directory is the one that the socket lies in.
+            // These commands then examine the directory that holds the socket.
             cli.common.data_dir = None;
         }
         Ok(cli)
@@ -109,74 +109,74 @@ fn boolean() -> impl TypedValueParser<Value = bool> {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Run a node: it begins a swarm as its first manager, joins one with --join, as what the token is for, or starts again
+    /// Run a node: create a swarm, join one with --join, or restart from the data directory
     Run(RunArgs),
-    /// The parent process of this node's tasks; `skep run` starts it when it is needed
+    /// Run the parent process of this node's tasks; `skep run` starts it when needed
     Shim(super::shim::ShimArgs),
-    /// This manager's state; exits 4 unless it is ready
+    /// Show this node's state; exits 4 unless the node is ready
     Status,
-    /// The managers of the swarm
+    /// List the managers
     Members,
     /// Print changes as they are committed
     Watch(WatchArgs),
-    /// Services: what the swarm runs
+    /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),
-    /// Tasks: the instances of services
+    /// Inspect tasks, the instances of services
     #[command(subcommand)]
     Task(TaskCommand),
-    /// Nodes of the swarm
+    /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Plain data for services
+    /// Manage configs: non-sensitive files for services
     #[command(subcommand)]
     Config(DataCommand),
-    /// Sensitive data for services
+    /// Manage secrets: sensitive files for services
     #[command(subcommand)]
     Secret(DataCommand),
-    /// Kinds of resource
+    /// Manage extensions: custom kinds of resource
     #[command(subcommand)]
     Extension(ExtensionCommand),
-    /// Objects of a registered kind
+    /// Manage resources: objects of a custom kind
     #[command(subcommand)]
     Resource(ResourceCommand),
-    /// The swarm's settings
+    /// Show or change the swarm's settings
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Join tokens
+    /// Manage join tokens
     #[command(subcommand)]
     Token(TokenCommand),
-    /// The root certificate
+    /// Show or rotate the root certificate
     #[command(subcommand)]
     Ca(CaCommand),
-    /// Give a locked manager its unlock key: from --unlock-key-file, else from standard input
+    /// Unlock a locked manager, with the key from --unlock-key-file or standard input
     Unlock(UnlockArgs),
-    /// The key that opens managers after a start, once they lock
+    /// Show or rotate the key that unlocks managers when autolock is on
     #[command(subcommand)]
     UnlockKey(UnlockKeyCommand),
-    /// The Raft group
+    /// Inspect and operate the Raft group
     #[command(subcommand)]
     Raft(RaftCommand),
-    /// Take this manager out of the swarm and stop it
+    /// Remove this manager from the swarm and stop it
     Leave(LeaveArgs),
-    /// The whole swarm in one file
+    /// Save, check or restore a backup of the swarm
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Make a swarm of this manager alone when the others are gone for good
+    /// Recover from a lost majority: make this manager a swarm of its own
     Recover(RecoverArgs),
-    /// Look at a manager from all sides, running or not, and say what to do; exits 0 when nothing fails, 4 when
-    /// something does, 5 when data is damaged
+    /// Check a running or stopped node and suggest fixes; exits 4 if a check fails,
+    /// and 5 if data is damaged
     Doctor,
-    /// For whoever has to find out what happened
+    /// Collect diagnostics
     #[command(subcommand)]
     Debug(DebugCommand),
-    /// A manager's log on disk
+    /// Inspect or repair a manager's log on disk
     #[command(subcommand)]
     Wal(WalCommand),
-    /// A snapshot on disk
+    /// Inspect a snapshot file
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Measure a running swarm
+    /// Benchmark a running swarm
     #[command(subcommand)]
     Bench(BenchCommand),
     /// Print a completion script for a shell
@@ -191,34 +191,35 @@ pub enum Command {
 
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Where to listen for managers and nodes
+    /// The address to listen on for other nodes
     #[arg(long, value_name = "ADDR", default_value = "0.0.0.0:4242")]
     pub listen: String,
-    /// Where others reach this manager [default: the listen address, else the one global address; of several the one that it began with]
+    /// The address at which other nodes reach this manager [default: the listen address; for 0.0.0.0, the machine's
+    /// only routable address, or the one used at the first start]
     #[arg(long, value_name = "ADDR")]
     pub advertise: Option<String>,
     /// Join the swarm of the manager at this address
     #[arg(long, value_name = "ADDR")]
     pub join: Option<String>,
-    /// The join token; shows in `ps`, so prefer --token-file or SKEP_TOKEN
+    /// The join token; it is visible in `ps`, so prefer --token-file or SKEP_TOKEN
     #[arg(long, value_name = "T", conflicts_with = "token_file", value_parser = parse::token)]
     pub token: Option<Sensitive>,
     /// Read the join token from this file, or from standard input with `-`
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// A manager to try besides those remembered; may be repeated
+    /// The address of a manager to try besides the known ones; may be repeated
     #[arg(long, value_name = "ADDR")]
     pub peer: Vec<String>,
-    /// Refuse an empty data directory: a disk that is not mounted must not make a new swarm
+    /// Refuse an empty data directory, so that an unmounted disk does not lead to a new swarm
     #[arg(long)]
     pub existing: bool,
-    /// Open the control socket to this group too
+    /// Let this group use the control socket
     #[arg(long, value_name = "G")]
     pub socket_group: Option<String>,
-    /// Serve /healthz, /readyz and, on a manager, /metrics here
+    /// Serve /healthz, /readyz and, on a manager, /metrics at this address
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
-    /// Timing for the network and disk; the first manager's counts
+    /// Timeouts for the network and disk; only the swarm's first manager sets them
     #[arg(long, value_name = "PROFILE", ignore_case = true, default_value = "lan")]
     pub profile: ProfileArg,
     /// The node's name [default: the host name]

@@ -6,27 +6,27 @@ use super::parse;
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
-    /// Clients; each is one connection with one request outstanding
+    /// Number of clients; each is one connection with one request in flight
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub clients: u32,
-    /// Operations in all
+    /// Total number of operations
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub total: u64,
-    /// Bytes of each resource
+    /// Size of each resource
     #[arg(long, value_name = "BYTES", default_value = "256", value_parser = parse::payload_size)]
     pub size: u64,
-    /// Begin N operations a second instead of as many as are answered; one that must wait for a client counts from
-    /// when it was due
+    /// Start N operations a second instead of as many as possible; latency counts from the time at which
+    /// an operation was due
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub rate: Option<u64>,
-    /// Leave in the swarm what was made for this; else it is removed at the end
+    /// Keep the benchmark's resources instead of removing them at the end
     #[arg(long)]
     pub keep: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Create resources, each with its own id, or write over some
+    /// Create new resources, or overwrite existing ones
     Write {
         #[command(flatten)]
         bench: BenchArgs,
@@ -53,20 +53,20 @@ pub enum BenchCommand {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct WriteBenchArgs {
-    /// Write over N resources in turn instead of creating one each time, so that nothing grows
+    /// Overwrite N resources in turn instead of creating new ones, so that the state does not grow
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub overwrite: Option<u32>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct WatchBenchArgs {
-    /// Each client wants one change in N, by the beginning of its name
+    /// Each client watches one change in N, selected by name prefix
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub one_in: u32,
-    /// Watchers besides that want every change, of all kinds
+    /// Number of additional watchers that receive every change
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
     pub unfiltered: u32,
-    /// Clients besides that write
+    /// Number of additional clients that write
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub writers: u32,
 }

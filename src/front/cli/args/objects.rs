@@ -14,35 +14,35 @@ pub struct LsArgs {
     /// Print ids only
     #[arg(short, long)]
     pub quiet: bool,
-    /// name=P, id=P, label=K[=V], or of resources kind=K; P is what the name or id begins with; may be repeated
+    /// name=PREFIX, id=PREFIX, label=K[=V] or, for resources, kind=K; may be repeated
     #[arg(short, long, value_name = "FILTER", value_parser = parse::filter)]
     pub filter: Vec<parse::FilterTerm>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct ObjectArg {
-    /// A name, an id, or an unambiguous beginning of an id; to change something, six characters of it at least
+    /// A name, an id, or an unambiguous id prefix; for a change, a prefix needs at least six characters
     #[arg(value_name = "NAME")]
     pub object: String,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct ObjectsArg {
-    /// Names, ids, or unambiguous prefixes of ids; to change something, a prefix has six characters at least
+    /// Names, ids, or unambiguous id prefixes; for a change, a prefix needs at least six characters
     #[arg(value_name = "NAME", required = true)]
     pub objects: Vec<String>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct WriteArgs {
-    /// Send an earlier attempt of the same command again, as its error printed it; it is carried out once at most
+    /// Retry an earlier attempt of this command, with the id from its error; the change is applied at most once
     #[arg(long, value_name = "ID@REV", value_parser = parse::write_id)]
     pub change_id: Option<WriteId>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct VersionArg {
-    /// Only if the object still has this version
+    /// Make the change only if the object still has this version
     #[arg(long, value_name = "REV", value_parser = parse::revision)]
     pub if_version: Option<Revision>,
 }
@@ -61,7 +61,7 @@ pub struct RmArgs {
 pub enum DataCommand {
     /// Create one from a file and print its id
     Create {
-        /// Its name
+        /// The name
         name: String,
         /// The data, or `-` for standard input
         #[arg(value_name = "FILE|-")]
@@ -75,7 +75,7 @@ pub enum DataCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Change its labels; the data of an object never changes
+    /// Change the labels; the data cannot be changed
     #[command(group = clap::ArgGroup::new("labels").required(true).multiple(true))]
     Update {
         #[command(flatten)]
@@ -105,9 +105,9 @@ pub enum DataCommand {
 pub enum ExtensionCommand {
     /// Register a kind of resource and print its id
     Create {
-        /// Its name
+        /// The name
         name: String,
-        /// What it is for
+        /// A description of the kind
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         description: String,
         #[command(flatten)]
@@ -118,7 +118,7 @@ pub enum ExtensionCommand {
     Ls(LsArgs),
     /// Show one or more
     Inspect(ObjectsArg),
-    /// Remove one that no resource uses
+    /// Remove extensions that no resource uses
     #[command(alias = "remove")]
     Rm(RmArgs),
 }
@@ -127,12 +127,12 @@ pub enum ExtensionCommand {
 pub enum ResourceCommand {
     /// Create one from a file and print its id
     Create {
-        /// Its name
+        /// The name
         name: String,
         /// The payload, or `-` for standard input
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
-        /// The extension it belongs to
+        /// The extension that defines the resource's kind
         #[arg(long, value_name = "EXTENSION")]
         kind: String,
         /// A label; may be repeated
@@ -144,7 +144,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Replace its payload
+    /// Replace a resource's payload
     Update {
         #[command(flatten)]
         object: ObjectArg,
@@ -168,7 +168,7 @@ pub enum ResourceCommand {
 
 #[derive(Clone, Debug, Args)]
 pub struct WatchArgs {
-    /// Begin after this revision [default: with what is committed from now on]
+    /// Start after this revision [default: the current revision]
     #[arg(long, value_name = "REV", value_parser = parse::revision)]
     pub from: Option<Revision>,
     /// Only this kind of object; may be repeated

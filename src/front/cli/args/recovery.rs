@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-/// A passphrase is never an argument: those show in `ps`.
+/// Where to read the passphrase. It is never an argument, because arguments are visible in `ps`.
 #[derive(Clone, Debug, Args)]
 pub struct PassphraseArgs {
     /// The file that holds the passphrase, or `-` for standard input
@@ -15,7 +15,7 @@ pub struct PassphraseArgs {
     pub passphrase_fd: Option<u32>,
 }
 
-/// An unlock key is never an argument: those show in `ps`.
+/// Where to read the unlock key. It is never an argument, because arguments are visible in `ps`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct UnlockArgs {
     /// The file that holds the unlock key, or `-` for standard input; read only when the manager is locked
@@ -28,9 +28,9 @@ pub struct UnlockArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Save everything to a file, while the swarm runs
+    /// Save the running swarm's state to a file
     Save(SaveArgs),
-    /// Check a backup to its last byte, and say what it holds
+    /// Verify a backup and show what it holds
     Inspect {
         /// The backup, or `-` for standard input
         #[arg(value_name = "FILE|-")]
@@ -38,7 +38,7 @@ pub enum BackupCommand {
         #[command(flatten)]
         passphrase: PassphraseArgs,
     },
-    /// Begin the swarm again from a backup, in an empty data directory
+    /// Restore the swarm from a backup into an empty data directory
     Restore(RestoreArgs),
 }
 
@@ -49,7 +49,7 @@ pub struct SaveArgs {
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArgs,
-    /// Replace the file if it is there
+    /// Replace the file if it exists
     #[arg(short, long)]
     pub force: bool,
 }
@@ -61,7 +61,7 @@ pub struct RestoreArgs {
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArgs,
-    /// Where others reach the new manager [default: where it says when it starts]
+    /// The address at which other nodes reach the new manager [default: the one it advertises when it starts]
     #[arg(long, value_name = "ADDR")]
     pub advertise: Option<String>,
     /// The new manager's name [default: the host name]
@@ -70,23 +70,23 @@ pub struct RestoreArgs {
     /// Check everything, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct RecoverArgs {
-    /// Where others reach this manager from now on [default: where they did]
+    /// The new address at which other nodes reach this manager [default: unchanged]
     #[arg(long, value_name = "ADDR")]
     pub advertise: Option<String>,
-    /// Begin from the newest whole snapshot and leave out the log, when `skep wal repair` cannot mend that
+    /// Recover from the newest intact snapshot and ignore the log, if `skep wal repair` cannot repair the log
     #[arg(long)]
     pub from_snapshot: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
-    /// Say what would be done, and change nothing
+    /// Show what would be done, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     #[command(flatten)]
@@ -95,7 +95,7 @@ pub struct RecoverArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum DebugCommand {
-    /// Put everything that helps to find a fault, and no secret, into a tar archive
+    /// Write diagnostics to a tar archive; it holds no secrets
     Bundle(BundleArgs),
 }
 
@@ -104,14 +104,14 @@ pub struct BundleArgs {
     /// The archive to write, or `-` for standard output
     #[arg(value_name = "FILE|-")]
     pub file: PathBuf,
-    /// Replace the file if it is there
+    /// Replace the file if it exists
     #[arg(short, long)]
     pub force: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum WalCommand {
-    /// Print segments and batches of a log that no manager has open
+    /// List the segments and batches of a stopped manager's log
     Inspect {
         /// The data directory, or its `raft` directory
         #[arg(value_name = "DIR")]
@@ -119,15 +119,15 @@ pub enum WalCommand {
         #[command(flatten)]
         unlock: UnlockArgs,
     },
-    /// Cut a damaged log off where the damage begins, as the last resort
+    /// Truncate a damaged log where the damage begins; a last resort
     Repair {
-        /// The data directory of a manager that does not run
+        /// The data directory of a stopped manager
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Say what would be cut off, and change nothing
+        /// Show what would be cut off, and change nothing
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -137,9 +137,9 @@ pub enum WalCommand {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Check a snapshot from end to end and say what it holds
+    /// Verify a snapshot and show what it holds
     Inspect {
-        /// The file; its key is in the data directory around it, or in that of --data-dir
+        /// The snapshot file; its key is read from the data directory that contains it, or from --data-dir
         #[arg(value_name = "FILE")]
         file: PathBuf,
         #[command(flatten)]

@@ -23,7 +23,7 @@ pub enum NodeCommand {
         #[arg(short, long, value_name = "FILTER", value_parser = nodes::filter)]
         filter: Vec<nodes::NodeFilterTerm>,
     },
-    /// Show nodes; `self` is this one
+    /// Show nodes; `self` is this node
     Inspect(ObjectsArg),
     /// List the tasks of nodes
     Ps {
@@ -33,26 +33,27 @@ pub enum NodeCommand {
         #[command(flatten)]
         list: TaskListArgs,
     },
-    /// Let a node in that waits for it, or back in, once and within 24 hours, when its certificate expired long ago
+    /// Approve a node that waits to join, or let a node with a long-expired certificate renew it once within 24 hours
     Approve {
         #[command(flatten)]
         objects: ObjectsArg,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Make managers of nodes
+    /// Promote workers to managers
     Promote(NodesArgs),
-    /// Make workers of managers; the last manager stays one
+    /// Demote managers to workers; the last manager cannot be demoted
     Demote(NodesArgs),
-    /// Change labels or availability
+    /// Change a node's labels or availability
     #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
     Update {
         #[command(flatten)]
         object: ObjectArg,
-        /// Whether it takes tasks
+        /// Whether the node takes tasks
         #[arg(long, value_name = "AVAILABILITY", ignore_case = true, group = "changes")]
         availability: Option<AvailabilityArg>,
-        /// With `--availability drain`: return when its tasks have ended, or after --timeout (here 15m by default)
+        /// With `--availability drain`: wait until the node's tasks have ended, or until --timeout (here 15m by
+        /// default)
         #[arg(long, requires = "availability")]
         wait: bool,
         /// Set a label; may be repeated
@@ -69,7 +70,7 @@ pub enum NodeCommand {
     /// Remove a node that is down
     #[command(alias = "remove")]
     Rm {
-        /// Also one that is up, or a manager, which is demoted first
+        /// Also remove a node that is up, or a manager, which is demoted first
         #[arg(short, long)]
         force: bool,
         #[command(flatten)]
@@ -79,10 +80,10 @@ pub enum NodeCommand {
 
 #[derive(Clone, Debug, Args)]
 pub struct NodesArgs {
-    /// Names, ids, or unambiguous beginnings of ids
+    /// Names, ids, unambiguous id prefixes, or `self`
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
-    /// Come back when it is done, or after --timeout
+    /// Wait until the change has finished, or until --timeout
     #[arg(long)]
     pub wait: bool,
     #[command(flatten)]
@@ -95,7 +96,7 @@ pub enum AvailabilityArg {
     Active,
     /// Keeps its tasks, takes no new ones
     Pause,
-    /// Gives its tasks away
+    /// Moves its tasks to other nodes
     Drain,
 }
 
@@ -126,7 +127,7 @@ impl From<RoleArg> for Role {
 
 #[derive(Clone, Debug, Args)]
 pub struct LeaveArgs {
-    /// Even if the others lose their majority, or no leader answers
+    /// Leave even if the other managers lose their majority, or no leader answers
     #[arg(short, long)]
     pub force: bool,
 }
@@ -135,22 +136,22 @@ pub struct LeaveArgs {
 pub enum ClusterCommand {
     /// Show the settings
     Inspect,
-    /// Change settings; every manager follows at once
+    /// Change settings; they take effect on all managers at once
     #[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
     Update {
-        /// Log between two snapshots, such as 64MiB; more if the state is large or grows fast
+        /// Amount of log between two snapshots, such as 64MiB; skep uses more if the state is large or grows fast
         #[arg(long, value_name = "SIZE", value_parser = parse::size, group = "settings")]
         snapshot_bytes: Option<u64>,
-        /// Log kept for managers that lag, such as 64MiB
+        /// Amount of log kept for managers that lag, such as 64MiB
         #[arg(long, value_name = "SIZE", value_parser = parse::size, group = "settings")]
         keep_bytes: Option<u64>,
         /// Validity of node certificates, such as 90d
         #[arg(long, value_name = "D", value_parser = parse::duration, group = "settings")]
         cert_expiry: Option<Duration>,
-        /// How long after its end a certificate still gets its node a new one, such as 365d
+        /// How long after its expiry a node certificate can still be renewed, such as 365d
         #[arg(long, value_name = "D", value_parser = parse::duration, group = "settings")]
         expired_grace: Option<Duration>,
-        /// Nodes that join wait for `skep node approve`; `--approve-joins=false` lets them in again
+        /// Make joining nodes wait for `skep node approve`; `--approve-joins=false` turns this off
         #[arg(
             long,
             value_name = "BOOL",
@@ -162,7 +163,8 @@ pub enum ClusterCommand {
             group = "settings"
         )]
         approve_joins: Option<bool>,
-        /// Whether managers seal their keys on disk, and need the unlock key after a start
+        /// Encrypt the managers' keys on disk, so that each start needs the unlock key; `--autolock=false` turns this
+        /// off
         #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
         autolock: Option<bool>,
         /// Time between a node's heartbeats, such as 5s; a node that misses six is down
@@ -186,7 +188,7 @@ pub enum TokenCommand {
         #[arg(long, value_name = "ROLE", ignore_case = true)]
         role: Option<RoleArg>,
     },
-    /// Replace the join tokens, or one of them, and print what is new; nodes that have joined stay
+    /// Replace the join tokens, or one of them, and print the new ones; nodes that have joined are not affected
     Rotate {
         /// Only the token for this role
         #[arg(long, value_name = "ROLE", ignore_case = true)]
@@ -194,29 +196,29 @@ pub enum TokenCommand {
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// Make a join token with conditions and print it; it is shown only now
+    /// Create a join token with an expiry, a use limit or labels, and print it; it cannot be shown again
     Create {
-        /// The role that it admits to
+        /// The role of the nodes that join with the token
         #[arg(long, value_name = "ROLE", ignore_case = true)]
         role: RoleArg,
-        /// A label for the nodes that it admits; may be repeated
+        /// A label for the nodes that join with the token; may be repeated
         #[arg(short, long, value_name = "K[=V]", value_parser = values::label)]
         label: Vec<(String, String)>,
-        /// It ends after this time, such as 1h
+        /// The token expires after this time, such as 1h
         #[arg(long, value_name = "D", value_parser = parse::duration)]
         ttl: Option<Duration>,
-        /// It admits so many nodes
+        /// How many nodes may join with the token
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         uses: Option<u32>,
         #[command(flatten)]
         write: WriteArgs,
     },
-    /// List the join tokens with conditions
+    /// List the tokens made with `skep token create`
     #[command(alias = "list")]
     Ls(LsArgs),
     /// Show one or more
     Inspect(ObjectsArg),
-    /// Remove one: it admits nobody from then on
+    /// Remove tokens, so that no more nodes can join with them
     #[command(alias = "remove")]
     Rm {
         #[command(flatten)]
@@ -228,24 +230,26 @@ pub enum TokenCommand {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum CaCommand {
-    /// Show the root certificate, and how far its replacement is
+    /// Show the root certificate and the progress of a rotation
     Show,
-    /// Replace the root certificate: every node gets a new certificate, and the swarm works on meanwhile
+    /// Replace the root certificate; every node gets a new certificate while the swarm keeps running
     Rotate(RotateArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct RotateArgs {
-    /// The new root certificate, PEM; the present one ends a rotation [default: a new one is made]
+    /// The new root certificate as PEM; giving the current root cancels a rotation [default: generate one]
     #[arg(long, value_name = "FILE")]
     pub cert: Option<PathBuf>,
-    /// Its private key, PKCS#8 PEM, or `-` for standard input
+    /// The certificate's private key as unencrypted PEM (PKCS#8, SEC1 or PKCS#1; ed25519, P-256, P-384 or RSA), or `-`
+    /// for standard input
     #[arg(long, value_name = "FILE|-")]
     pub key: Option<PathBuf>,
-    /// Do not wait for this node, which has to join again afterwards; may be repeated. Alone it is for the rotation under way
+    /// Do not wait for this node, which must join again afterwards; may be repeated. Without --cert, it applies to the
+    /// rotation in progress
     #[arg(long, value_name = "NODE")]
     pub skip: Vec<String>,
-    /// Show how far it is until it has ended
+    /// Show progress until the rotation has finished
     #[arg(long)]
     pub wait: bool,
     #[command(flatten)]
@@ -254,29 +258,29 @@ pub struct RotateArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum RaftCommand {
-    /// Raft's progress on this manager
+    /// Show Raft's state on this manager
     Status {
-        /// Also what happened to Raft lately, oldest first
+        /// Also list recent Raft events, oldest first
         #[arg(long)]
         events: bool,
     },
-    /// Hand leadership to another manager
+    /// Transfer leadership to another manager
     Transfer {
-        /// A manager's name or id [default: the one that is furthest]
+        /// A manager's name or id, or `self` [default: the manager with the most up-to-date log]
         #[arg(value_name = "NODE")]
         to: Option<String>,
     },
     /// Write a snapshot on this manager now and shorten its log
     Snapshot,
-    /// Seal what this manager writes to its disk with a new key, and let go of what the key before has sealed
+    /// Encrypt this manager's log and snapshots with a new key, and delete the files that the old key encrypted
     RotateKey,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum UnlockKeyCommand {
-    /// Print it
+    /// Print the unlock key
     Show,
-    /// Replace it, and with it the keys of all managers that it has sealed
+    /// Replace the unlock key, and the managers' keys that it encrypted
     Rotate {
         #[command(flatten)]
         write: WriteArgs,
