@@ -208,7 +208,7 @@ fn hostile_requests_are_refused_with_a_hint_and_leave_nothing() {
         })
         .collect();
     for (csr, words) in [
-        (String::new(), "a signing request is needed"),
+        (String::new(), "the signing request is empty"),
         ("x".repeat(20_000), "is larger than"),
         ("-----BEGIN CERTIFICATE REQUEST-----\n".to_owned(), "no readable signing request"),
         (swarm.root_pem.clone(), "no readable signing request"),

@@ -119,13 +119,13 @@ fn patiently<T>(
             }
             progress.say(format!("{asking}: {} ({})", status.message, status.hint));
             if let Some(tell) = &mut while_waiting {
-                tell("joining: waiting to be let in");
+                tell("joining: waiting for approval");
             }
         } else {
             let level = if told.as_ref() == Some(&status.message) { log::Level::Debug } else { log::Level::Info };
             log::log!(level, "joining {addr}: {status}; trying again");
             told = Some(status.message.clone());
-            progress.say(format!("{asking}, so far in vain: {}", status.message));
+            progress.say(format!("{asking}, without success so far: {}", status.message));
         }
         let until = monotonic() + pause;
         while monotonic() < until {
@@ -206,8 +206,9 @@ pub fn certificate(
                     may_be_taken = false;
                     if was_taken {
                         forget_request(dir, file)?;
-                        let message = format!("node {node_id} was not let in: it was removed while it waited");
-                        let hint = "start it again to ask anew; `skep node approve NODE` on a manager lets it in";
+                        let message = format!("node {node_id} was removed while it waited for approval");
+                        let hint = "start it again to send a new request; `skep node approve NODE` on a manager \
+                             approves it";
                         return Err(refusal(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
                     }
                 }
@@ -247,7 +248,7 @@ pub fn certificate(
             forget_request(dir, file)?;
             if (status.code == Code::NotFound || ca::is_forgotten(status)) && std::mem::take(&mut is_old) {
                 // Made before the last start, and its node removed since.
-                let message = "the request of an earlier start is over: asking anew";
+                let message = "the join request of an earlier start is no longer valid: sending a new one";
                 return Err(refusal(Status::new(Code::Unavailable, message)));
             }
         }
@@ -277,7 +278,7 @@ fn refusal(status: Status) -> ClientError {
 }
 
 fn odd_answer() -> ClientError {
-    refusal(Status::new(Code::Internal, "the manager gave another answer than asked for"))
+    refusal(Status::new(Code::Internal, "the manager sent an unexpected answer"))
 }
 
 /// Asks one of these managers for a place in the Raft group. The node must listen already: the leader calls back before it
@@ -350,7 +351,7 @@ pub fn lock(addrs: &[String], keys: &Keys, hello: &Hello) -> Option<Lock> {
                 return Some(Lock { key: Some(key), version });
             }
             Ok(_) => return None,
-            Err(error) => log::warn!("{addr} did not tell whether managers lock: {}", error.into_status()),
+            Err(error) => log::warn!("{addr} did not report whether autolock is on: {}", error.into_status()),
         }
     }
     None
@@ -426,6 +427,6 @@ mod tests {
             assert_eq!(Patience::new(Instant::default(), true).after(Instant::default(), &status), pause);
         };
         check("the managers cannot reach the new manager at a:1: nothing answers there", Some(FIRST_PAUSE));
-        check("the swarm's data is written in format 9", None);
+        check("the swarm's data has format 9", None);
     }
 }

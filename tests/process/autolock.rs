@@ -57,7 +57,7 @@ fn three_managers_lock_change_their_key_and_open_again() {
     let mut swarm = Swarm::of(3);
     swarm.managers[0].create_config("before", b"x");
     swarm.managers[0].skep(&["unlock-key", "show"]).refused_with_hint(3, &["no unlock key"]);
-    swarm.managers[0].skep(&["unlock-key", "rotate"]).refused_with_hint(3, &["do not lock"]);
+    swarm.managers[0].skep(&["unlock-key", "rotate"]).refused_with_hint(3, &["autolock is off"]);
     let plain: Vec<_> = swarm.managers.iter().map(key_ids).collect();
     let chain = |manager: &Manager| std::fs::read_to_string(manager.dir.join("pki/node.crt")).unwrap();
     let chains: Vec<_> = swarm.managers.iter().map(chain).collect();
@@ -154,7 +154,7 @@ fn a_manager_that_joins_locked_managers_is_locked_and_a_credential_opens_it() {
     let place = swarm.join(|_| {});
     sealed(&swarm.managers[place], true);
     let manager = &mut swarm.managers[place];
-    assert!(!manager.log_since(0).contains("did not tell"), "{}", manager.log_since(0));
+    assert!(!manager.log_since(0).contains("did not report"), "{}", manager.log_since(0));
     manager.stop();
     let credentials = manager.dir.parent().unwrap().join("credentials");
     std::fs::create_dir(&credentials).unwrap();
@@ -169,7 +169,7 @@ fn a_manager_that_joins_locked_managers_is_locked_and_a_credential_opens_it() {
     std::fs::write(credentials.join("skep-unlock-key"), wrong).unwrap();
     let before = manager.log_length();
     start_locked(manager);
-    assert!(manager.log_since(before).contains("replace it where it is stored"), "{}", manager.log_since(before));
+    assert!(manager.log_since(before).contains("correct the stored key"), "{}", manager.log_since(before));
     unlock(manager, &key).ok();
     swarm.votes(place);
 }

@@ -83,7 +83,7 @@ fn a_backup_taken_while_writes_run_begins_the_swarm_again_elsewhere() {
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(saved["bytes"].as_u64().unwrap(), std::fs::metadata(&file).unwrap().len());
     // It is not written over by accident.
-    swarm.managers[0].skep(&["backup", "save", path(&file)]).refused_with_hint(3, &["of this name"]);
+    swarm.managers[0].skep(&["backup", "save", path(&file)]).refused_with_hint(3, &["already exists"]);
 
     let seen = inspect(&file, &["--json"]).json();
     assert_eq!((seen["revision"].as_u64().unwrap(), seen["members"].as_array().unwrap().len()), (revision, 3));
@@ -95,7 +95,7 @@ fn a_backup_taken_while_writes_run_begins_the_swarm_again_elsewhere() {
     assert!(!expected.is_empty() && expected.len() < written.len());
     assert_eq!(count("config"), expected.len() as u64 + 1);
     assert_eq!((count("secret"), count("node"), count("cluster")), (1, 3, 1));
-    assert!(inspect(&file, &[]).ok().contains("not sealed"));
+    assert!(inspect(&file, &[]).ok().contains("not encrypted"));
 
     // Elsewhere, while the old swarm still stands: the two have nothing to do with each other.
     let kept: Vec<Object> =
@@ -211,9 +211,10 @@ fn a_sealed_backup_opens_with_its_passphrase_only_and_damage_is_told() {
     assert_eq!(again["revision"], rows["revision"]);
 
     let dir = swarm.path().join("restored");
-    restore(&file, &dir, b"", &["--yes", "--passphrase-file", &wrong]).refused_with_hint(3, &["passphrase is not"]);
-    restore(&file, &dir, b"", &["--yes"]).refused_with_hint(3, &["sealed with a passphrase"]);
-    inspect(&swarm.path().join("plain.backup"), &["--passphrase-file", &right]).refused_with_hint(3, &["not sealed"]);
+    restore(&file, &dir, b"", &["--yes", "--passphrase-file", &wrong]).refused_with_hint(3, &["passphrase is wrong"]);
+    restore(&file, &dir, b"", &["--yes"]).refused_with_hint(3, &["encrypted with a passphrase"]);
+    inspect(&swarm.path().join("plain.backup"), &["--passphrase-file", &right])
+        .refused_with_hint(3, &["not encrypted"]);
     inspect(Path::new(&right), &[]).refused_with_hint(3, &["not a backup"]);
     inspect(&swarm.path().join("missing"), &[]).refused(3, &["no such file"]);
 
@@ -301,7 +302,7 @@ fn a_restore_and_a_recovery_that_are_killed_anywhere_can_be_given_again() {
                 skep(|command| {
                     command.args(["run", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&dir);
                 })
-                .refused_with_hint(3, &["restore", "not finished"]);
+                .refused_with_hint(3, &["restore", "did not finish"]);
             }
             other => panic!("{other:?}"),
         }

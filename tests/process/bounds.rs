@@ -91,7 +91,7 @@ fn the_socket_can_belong_to_a_group() {
     let manager = &mut swarm.managers[place];
     manager.arguments = vec!["--socket-group".into(), group.to_string()];
     manager.spawn();
-    assert_eq!(manager.ended(), Some(3), "the data directory is closed to the group");
+    assert_eq!(manager.ended(), Some(3), "has no access to the data directory");
     manager.arguments.extend(["--socket".into(), socket.display().to_string()]);
     manager.start();
     let metadata = std::fs::metadata(&socket).unwrap();

@@ -74,7 +74,11 @@ fn a_damaged_log_is_named_cut_off_after_a_yes_and_never_voted_with_again() {
     repair(b"no\n", &[]).refused(3, &["nothing was changed"]);
     assert_eq!(std::fs::read(&segment).unwrap(), damaged);
     let said = repair(b"yes\n", &[]);
-    assert!(said.stderr.contains("may have been acknowledged") && said.stderr.contains("join anew"), "{}", said.stderr);
+    assert!(
+        said.stderr.contains("may have been acknowledged") && said.stderr.contains("join again"),
+        "{}",
+        said.stderr
+    );
     assert!(said.ok().contains("lost+found"));
 
     // What was cut is kept, what stood before it stays, and nothing of it is a member any more.
@@ -129,7 +133,7 @@ fn a_snapshot_is_checked_and_counted_with_its_key_only() {
 
     let copy = swarm.path().join("copy-of-a-snapshot");
     std::fs::copy(&snapshot, &copy).unwrap();
-    inspect(&copy, &[]).refused_with_hint(3, &["sealed with data key", "--data-dir"]);
+    inspect(&copy, &[]).refused_with_hint(3, &["encrypted with data key", "--data-dir"]);
     let data_dir = dir.display().to_string();
     assert_eq!(inspect(&copy, &["--json", "--data-dir", &data_dir]).json()["revision"], value["revision"]);
     let len = std::fs::read(&copy).unwrap().len();

@@ -105,7 +105,7 @@ fn a_bundle_holds_what_helps_and_no_secret() {
     let file = path.display().to_string();
     manager.skep(&["debug", "bundle", &file]).ok();
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    manager.skep(&["debug", "bundle", &file]).refused_with_hint(3, &["is there already"]);
+    manager.skep(&["debug", "bundle", &file]).refused_with_hint(3, &["already exists"]);
     let dir = unpack(&path);
     assert!(read(&dir, "doctor.txt").contains("FAIL  quorum"));
     assert!(read(&dir, "events.txt").contains("no-leader"), "{}", read(&dir, "events.txt"));
@@ -129,5 +129,5 @@ fn a_bundle_holds_what_helps_and_no_secret() {
     .ok();
     let dir = unpack(&path);
     assert!(read(&dir, "doctor.txt").contains("no manager runs") && read(&dir, "log.jsonl").contains("segment"));
-    assert!(!dir.join("status.json").exists() && read(&dir, "errors.txt").contains("what the manager tells"));
+    assert!(!dir.join("status.json").exists() && read(&dir, "errors.txt").contains("the manager's diagnostics"));
 }

@@ -33,13 +33,13 @@ fn places_that_cannot_be_used() {
 
     let file = root.join("file");
     std::fs::write(&file, b"x").unwrap();
-    run(&file, &[]).refused_with_hint(3, &["is a file and not a directory", "--data-dir"]);
-    run(&file.join("below"), &[]).refused_with_hint(3, &["is a file and not a directory", "--data-dir"]);
+    run(&file, &[]).refused_with_hint(3, &["is not a directory", "--data-dir"]);
+    run(&file.join("below"), &[]).refused_with_hint(3, &["is not a directory", "--data-dir"]);
 
     let foreign = root.join("foreign");
     std::fs::create_dir(&foreign).unwrap();
     std::fs::write(foreign.join("thesis.txt"), b"years of work").unwrap();
-    run(&foreign, &[]).refused_with_hint(3, &["it holds thesis.txt, which is not skep's"]);
+    run(&foreign, &[]).refused_with_hint(3, &["it holds thesis.txt, which does not belong to skep"]);
     assert_eq!(std::fs::read_dir(&foreign).unwrap().flatten().filter(|entry| entry.file_name() != "LOCK").count(), 1);
 
     run(&root.join("unmounted"), &["--existing"]).refused_with_hint(3, &["it is empty, and --existing was given"]);
@@ -258,7 +258,7 @@ fn a_directory_of_one_swarm_is_not_led_into_another() {
     let after = eventually("it is where it was", || ready(&worker));
     assert_eq!((&after["node_id"], &after["cluster_id"]), (&before["node_id"], &before["cluster_id"]));
     let said = worker.log_since(logged);
-    assert!(said.contains("belongs to a member of a swarm already: --join and --token are ignored"), "{said}");
+    assert!(said.contains("already belongs to a member of a swarm: --join and --token are ignored"), "{said}");
 
     // Named as a manager of its own swarm, while that one is down: neither takes the other for one of its own.
     worker.stop();

@@ -152,7 +152,7 @@ fn a_snapshot_whose_connection_breaks_goes_on_where_it_was() {
     swarm.converge();
     let said = swarm.managers[place].log_since(0);
     assert!(relay.broken.load(Ordering::SeqCst), "nothing was broken: {said}");
-    let after = said.split("going on with the snapshot after byte ").nth(1).unwrap_or_else(|| panic!("{said}"));
+    let after = said.split("resuming the snapshot after byte ").nth(1).unwrap_or_else(|| panic!("{said}"));
     let after: u64 = after.split_whitespace().next().unwrap().parse().unwrap();
     assert!(after > 256 << 10, "it began almost anew, at byte {after}");
     assert!(said.contains("fetched a snapshot"), "{said}");

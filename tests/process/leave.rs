@@ -77,7 +77,7 @@ fn a_follower_and_a_leader_leave_and_the_last_manager_stays() {
     let names = swarm.managers[last].json(&["config", "ls"]);
     assert_eq!(names.as_array().unwrap().len(), 2);
 
-    swarm.managers[last].skep(&["leave"]).refused_with_hint(3, &["cannot take node", "last"]);
+    swarm.managers[last].skep(&["leave"]).refused_with_hint(3, &["cannot remove node", "last"]);
     swarm.managers[last].create_config("still-here", b"x");
 
     // A newcomer takes a place of its own; the old directory moved away makes a newcomer.

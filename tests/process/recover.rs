@@ -114,7 +114,7 @@ fn two_of_three_managers_are_destroyed_and_the_third_goes_on_with_everything() {
         let said = returned.log_since(0);
         said.contains("former history").then_some(said)
     });
-    assert!(said.contains("the one you want?") && said.contains("start it with --join"), "{said}");
+    assert!(said.contains("To use that swarm") && said.contains("start it with --join"), "{said}");
     returned.kill();
     assert_eq!(swarm.managers[2].status().unwrap()["term"], term);
 
@@ -151,7 +151,9 @@ fn a_recovery_on_the_wrong_side_ends_nobody_who_still_has_a_majority() {
     swarm.votes(2);
     for place in 0..2 {
         let manager = &swarm.managers[place];
-        eventually("it has met the other history", || manager.log_since(0).contains("this node goes on").then_some(()));
+        eventually("it has met the other history", || {
+            manager.log_since(0).contains("this node keeps running").then_some(())
+        });
     }
     swarm.managers[2].create_config("there", b"x");
     // What the other history thinks of them is none of their business.
@@ -171,7 +173,7 @@ fn a_recovery_on_the_wrong_side_ends_nobody_who_still_has_a_majority() {
     swarm.managers[0].start();
     let manager = &swarm.managers[0];
     eventually("it has met the other history again", || {
-        manager.log_since(before).contains("this node goes on").then_some(())
+        manager.log_since(before).contains("this node keeps running").then_some(())
     });
     swarm.votes(0);
     swarm.managers[1].create_config("still-here", b"x");

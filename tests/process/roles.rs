@@ -217,7 +217,7 @@ fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
     swarm.votes(away);
     assert_eq!(swarm.leader(), place, "all four agree");
     let log = swarm.managers[place].log_since(before);
-    assert!(!log.contains("turned this node away"), "{log}");
+    assert!(!log.contains("rejected this node"), "{log}");
     swarm.managers[away].create_config("after", b"x");
 }
 

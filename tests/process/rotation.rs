@@ -163,7 +163,7 @@ fn a_skipped_worker_that_is_connected_loses_its_connection_when_the_rotation_end
     });
     assert!(warnings(&status).contains("join again on an empty data directory"), "{status}");
     let log = swarm.managers[0].log_since(0);
-    assert!(log.contains("no root that is trusted now vouches for its certificate"), "{log}");
+    assert!(log.contains("no longer signed by a trusted root"), "{log}");
     swarm.managers[0].stop();
 }
 
@@ -175,7 +175,7 @@ fn a_worker_that_a_rotation_went_on_without_hears_that_it_must_join_again() {
     worker.stop();
     let manager = &swarm.managers[0];
     let nobody = manager.skep(&["ca", "rotate", "--skip", "w1"]);
-    nobody.refused_with_hint(3, &["no node is waited for"]);
+    nobody.refused_with_hint(3, &["no node to skip"]);
     manager.skep(&["ca", "rotate"]).ok();
     let hinted = manager.skep(&["ca", "rotate", "--wait", "--skip", "w1"]);
     assert!(hinted.stderr.contains("hint: a skipped node"), "{hinted:?}");

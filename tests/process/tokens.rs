@@ -94,7 +94,7 @@ fn a_token_for_one_node_admits_one_and_labels_it() {
 
     let second = swarm.join_with(&token);
     let said = swarm.turned_away(second, 0);
-    assert!(said.contains("as many nodes as it was made for") && said.contains("skep token create"), "{said}");
+    assert!(said.contains("has no uses left") && said.contains("skep token create"), "{said}");
     assert_eq!(swarm.nodes().len(), 2);
     // The same directory, with a token that admits.
     let another = swarm.managers[0].skep(&["token", "create", "--role", "manager", "--uses", "1"]).ok();
@@ -147,7 +147,7 @@ fn a_node_that_must_be_approved_waits_and_joins_when_it_is() {
     });
     swarm.managers[0].skep(&["node", "rm", "--force", &id]).ok();
     let said = swarm.turned_away(refused, 0);
-    assert!(said.contains("was not let in: it was removed while it waited"), "{said}");
+    assert!(said.contains("was removed while it waited"), "{said}");
     swarm.managers[0].skep(&["node", "approve", "nobody"]).refused_with_hint(3, &["not found", "skep node ls"]);
     swarm.converge();
 }
@@ -171,9 +171,7 @@ fn as_many_join_at_once_with_a_token_as_it_was_made_for_and_no_more() {
         let mut in_touch = 0;
         for worker in &mut workers {
             let admitted = eventually("it is in touch with a manager, or turned away", || {
-                // Before it is counted, or after others were.
-                let words = ["as many nodes as it was made for", "the join token admits nobody any more"];
-                let turned_away = words.iter().any(|words| worker.log_since(0).contains(words));
+                let turned_away = worker.log_since(0).contains("has no uses left");
                 let is_ready = worker.status().is_some_and(|status| status["state"] == "ready");
                 (turned_away || is_ready).then_some(is_ready)
             });

@@ -220,5 +220,5 @@ fn a_revision_that_was_never_reached_is_no_place_to_watch_from() {
     swarm.managers[0].create_config("one", b"x");
     swarm.managers[0]
         .skep(&["watch", "--from", "99999999"])
-        .refused_with_hint(3, &["not reached yet", "the newest is"]);
+        .refused_with_hint(3, &["does not exist yet", "the newest is"]);
 }

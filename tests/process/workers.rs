@@ -64,7 +64,7 @@ fn a_worker_is_run_by_the_same_command_and_says_what_it_is() {
     let place = swarm.managers.iter().position(|m| m.json(&["status"])["node_id"] == manager.as_str()).unwrap();
     swarm.managers[place].kill();
     eventually("it takes another manager", || (in_touch(&worker)["manager"][0] != manager.as_str()).then_some(()));
-    assert!(worker.log_since(before).contains("in touch with manager"));
+    assert!(worker.log_since(before).contains("connected to manager"));
     swarm.managers[place].start();
     swarm.votes(place);
     worker.stop();

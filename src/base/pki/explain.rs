@@ -15,15 +15,15 @@ pub fn explain(error: &Error) -> (String, String) {
         Error::NoCertificatesPresented => ("the other side showed no certificate", JOIN),
         Error::NoApplicationProtocol => ("the other side does not speak the protocol skep/1", PORT),
         Error::InvalidMessage(_) => ("the other side does not speak TLS", PORT),
-        Error::PeerIncompatible(_) => ("the other side does not offer TLS 1.3 with a cipher that we have", PORT),
+        Error::PeerIncompatible(_) => ("the other side does not offer TLS 1.3 with a supported cipher", PORT),
         Error::InappropriateMessage { .. }
         | Error::InappropriateHandshakeMessage { .. }
         | Error::PeerMisbehaved(_)
-        | Error::PeerSentOversizedRecord => ("the other side breaks the rules of TLS", PORT),
-        Error::DecryptError => ("data was damaged on its way", "something between the nodes changes their traffic"),
+        | Error::PeerSentOversizedRecord => ("the other side violates the TLS protocol", PORT),
+        Error::DecryptError => ("data was corrupted in transit", "something between the nodes modifies their traffic"),
         Error::InconsistentKeys(_) => ("the private key does not belong to the certificate", ""),
         Error::FailedToGetCurrentTime => ("this machine's clock cannot be read", CLOCKS),
-        Error::FailedToGetRandomBytes => ("this machine gives no random numbers", ""),
+        Error::FailedToGetRandomBytes => ("this machine's random number generator failed", ""),
         Error::General(text) => return (format!("TLS failed: {text}"), String::new()),
         _ => ("TLS failed", ""),
     };
@@ -102,7 +102,7 @@ fn explain_certificate(bad: &Bad) -> (String, String) {
         Bad::NotValidForName => ("another node answers at this address".to_owned(), ADDRESS),
         Bad::BadEncoding => ("the other side's certificate is malformed".to_owned(), PORT),
         Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. } => {
-            ("the other side's certificate is not made for nodes".to_owned(), PORT)
+            ("the other side's certificate is not a node certificate".to_owned(), PORT)
         }
         Bad::Revoked => ("the other side's certificate is revoked".to_owned(), SWARM),
         Bad::UnsupportedSignatureAlgorithmContext { .. }
@@ -111,7 +111,7 @@ fn explain_certificate(bad: &Bad) -> (String, String) {
         }
         // What is left are chains that no authority of ours makes: a node's certificate that signs another, a root in
         // place of a node's certificate, unknown critical extensions.
-        _ => ("the other side's certificate chain breaks the rules for certificates".to_owned(), SWARM),
+        _ => ("the other side's certificate chain is invalid".to_owned(), SWARM),
     };
     (message, hint.to_owned())
 }
@@ -120,17 +120,17 @@ const fn explain_alert(alert: Alert) -> (&'static str, &'static str) {
     match alert {
         Alert::UnknownCA | Alert::DecryptError => (UNKNOWN_THERE, SKIPPED),
         Alert::CertificateExpired => ("the other side says that our certificate is expired or not yet valid", CLOCKS),
-        Alert::CertificateRequired => ("the other side wants a certificate, and this node has none", JOIN),
+        Alert::CertificateRequired => ("the other side requires a certificate, and this node has none", JOIN),
         Alert::BadCertificate | Alert::UnsupportedCertificate | Alert::CertificateUnknown | Alert::AccessDenied => {
             ("the other side refuses our certificate: it is of another swarm, or names no node that it expects", SWARM)
         }
         Alert::CertificateRevoked => ("the other side says that our certificate is revoked", JOIN),
         Alert::NoApplicationProtocol => ("the other side does not speak the protocol skep/1", PORT),
         Alert::ProtocolVersion | Alert::HandshakeFailure | Alert::InsufficientSecurity => {
-            ("the other side does not offer TLS 1.3 with a cipher that we have", PORT)
+            ("the other side does not offer TLS 1.3 with a supported cipher", PORT)
         }
         Alert::UnrecognisedName => ("the other side is another node than the one dialled", ADDRESS),
-        _ => ("the other side broke off the handshake", PORT),
+        _ => ("the other side aborted the handshake", PORT),
     }
 }
 
@@ -151,7 +151,7 @@ pub const CLOCKS: &str = "compare the clocks of both machines (`date -u`)";
 const SWARM: &str = "check that the address is that of a manager of the swarm that this node belongs to";
 const SKIPPED: &str = "if it is the right swarm (`skep ca show` there), this node was skipped when the root was rotated: remove \
                        it there with `skep node rm --force NODE`, and join again on an empty data directory with a token";
-const ADDRESS: &str = "check the addresses with `skep members`: one may have been given to another machine";
+const ADDRESS: &str = "check the addresses with `skep members`: one may now belong to another machine";
 const PORT: &str = "check that the address and port are those of a skep manager";
 const JOIN: &str = "join the swarm first: `skep run --join HOST:PORT --token TOKEN`";
 
@@ -185,18 +185,18 @@ mod tests {
         check(Bad::Expired, "expired", "clocks");
         check(Bad::NotValidYet, "not valid yet", "clocks");
         check(Bad::NotValidForName, "another node", "skep members");
-        check(Bad::InvalidPurpose, "not made for nodes", "skep manager");
+        check(Bad::InvalidPurpose, "not a node certificate", "skep manager");
         check(Bad::Revoked, "revoked", "");
         check(Bad::BadEncoding, "malformed", "skep manager");
-        check(Bad::UnhandledCriticalExtension, "breaks the rules", "");
+        check(Bad::UnhandledCriticalExtension, "chain is invalid", "");
         check(Bad::Other(OtherError(Arc::new(PkiError::OtherSwarm))), "of another swarm", "manager of the swarm");
-        check(Bad::Other(OtherError(Arc::new(std::fmt::Error))), "breaks the rules", "");
+        check(Bad::Other(OtherError(Arc::new(std::fmt::Error))), "chain is invalid", "");
         check(Error::NoCertificatesPresented, "no certificate", "--join");
         check(Error::NoApplicationProtocol, "skep/1", "skep manager");
         check(InvalidMessage::InvalidContentType, "does not speak TLS", "port");
         check(PeerIncompatible::Tls12NotOffered, "TLS 1.3", "port");
-        check(PeerMisbehaved::TooManyEmptyFragments, "breaks the rules of TLS", "port");
-        check(Error::DecryptError, "damaged", "");
+        check(PeerMisbehaved::TooManyEmptyFragments, "violates the TLS protocol", "port");
+        check(Error::DecryptError, "corrupted", "");
         check(Error::General("reason".to_owned()), "TLS failed: reason", "");
         check(Error::HandshakeNotComplete, "TLS failed", "");
         check(Error::FailedToGetCurrentTime, "clock", "clocks");
@@ -234,10 +234,10 @@ mod tests {
         let check = |alert, words, advice| check(Error::AlertReceived(alert), words, advice);
         check(Alert::UnknownCA, "does not know the root", "skipped when the root was rotated");
         check(Alert::CertificateExpired, "expired or not yet valid", "clocks");
-        check(Alert::CertificateRequired, "wants a certificate", "--join");
+        check(Alert::CertificateRequired, "requires a certificate", "--join");
         check(Alert::CertificateUnknown, "refuses our certificate", "check that the address");
         check(Alert::NoApplicationProtocol, "skep/1", "port");
         check(Alert::ProtocolVersion, "TLS 1.3", "port");
-        check(Alert::InternalError, "broke off", "port");
+        check(Alert::InternalError, "aborted", "port");
     }
 }

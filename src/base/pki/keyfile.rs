@@ -203,9 +203,9 @@ impl Locked {
         let mut body = Zeroizing::new(self.body.clone());
         let contents = derive(key, &self.salt)
             .open_in_place(nonce(), Aad::from(self.head.as_bytes()), &mut body)
-            .map_err(|_| KeyFileError::Damaged("its contents do not match their seal"))?;
+            .map_err(|_| KeyFileError::Damaged("its contents fail authentication"))?;
         let lock = Lock { key: Some(key.clone()), version: self.version };
-        KeyFile::from_contents(contents, lock).ok_or(KeyFileError::Damaged("its contents make no sense"))
+        KeyFile::from_contents(contents, lock).ok_or(KeyFileError::Damaged("its contents are invalid"))
     }
 }
 
@@ -222,7 +222,7 @@ pub enum KeyFileError {
         min_reader: u32,
     },
     /// It is sealed under another unlock key.
-    #[error("this is not the unlock key that its keys are sealed under")]
+    #[error("this is not the unlock key that its keys are encrypted with")]
     WrongKey,
 }
 
@@ -253,7 +253,7 @@ pub fn read(text: &str) -> Result<Read, KeyFileError> {
                 return Err(damaged("it does not match its checksum"));
             }
             let lock = Lock { key: None, version: headers.version };
-            let file = KeyFile::from_contents(contents, lock).ok_or(damaged("its contents make no sense"))?;
+            let file = KeyFile::from_contents(contents, lock).ok_or(damaged("its contents are invalid"))?;
             Ok(Read::Open(file))
         }
     }
@@ -266,7 +266,7 @@ struct Headers {
 
 impl Headers {
     fn read(head: &str) -> Result<Self, KeyFileError> {
-        let malformed = KeyFileError::Damaged("its headers make no sense");
+        let malformed = KeyFileError::Damaged("its headers are invalid");
         let mut lines = head.split('\n');
         let mut next = |name: &str| {
             let line = lines.next()?;

@@ -120,7 +120,7 @@ pub enum PkiError {
     #[error("the root certificate may not sign other certificates")]
     NotAnAuthority,
     /// A root that may sign nodes only cannot sign its successor.
-    #[error("the root certificate may sign nodes only, not the root that is to follow it (path length 0)")]
+    #[error("the root certificate has path length 0, so it could not sign its successor")]
     NoSuccessor,
     /// Certificates of a given root would be refused by nodes.
     #[error("nodes would not accept certificates that this root signs: {0}")]
@@ -168,11 +168,9 @@ impl PkiError {
             Self::Unreadable { what: "signing request" } | Self::RequestSignature => {
                 "send a PKCS#10 request in PEM form, signed with its own key, as `skep run --join` makes it".to_owned()
             }
-            Self::Unreadable { .. } => {
-                "give PEM text that begins with `-----BEGIN`, whole and as it was made".to_owned()
-            }
-            Self::TooLarge { what, .. } => format!("check what was given: a {what} is much smaller than that"),
-            Self::KeyMismatch { .. } => "give the certificate and the key that were made together".to_owned(),
+            Self::Unreadable { .. } => "give complete, unmodified PEM text that begins with `-----BEGIN`".to_owned(),
+            Self::TooLarge { what, .. } => format!("check the file: a {what} is much smaller than that"),
+            Self::KeyMismatch { .. } => "give a certificate and its matching key".to_owned(),
             Self::NotAnAuthority => "give a CA certificate (basic constraints CA:TRUE, key usage certSign)".to_owned(),
             Self::NoSuccessor => "give a CA certificate without a path length, or with 1 or more".to_owned(),
             Self::UnfitRoot(_) => "give a CA certificate without name constraints and other limits".to_owned(),

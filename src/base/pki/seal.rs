@@ -70,7 +70,7 @@ impl fmt::Debug for DataKey {
 
 /// The bytes are not what was sealed, or were sealed with another key, number or associated data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the contents do not match their seal")]
+#[error("the contents fail authentication")]
 pub struct SealBroken;
 
 /// The key of one sealed file.

@@ -62,7 +62,7 @@ fn digits(text: &str) -> Option<u128> {
 
 /// The text is not an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an id is 25 characters of 0-9 and a-z")]
+#[error("an id must be 25 characters of 0-9 and a-z")]
 pub struct ParseIdError;
 
 macro_rules! id {

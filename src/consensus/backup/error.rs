@@ -24,13 +24,13 @@ pub enum BackupError {
         ours: u16,
     },
     /// It is sealed, and no passphrase was given.
-    #[error("it is sealed with a passphrase, and none was given")]
+    #[error("it is encrypted with a passphrase, and none was given")]
     Sealed,
     /// It is sealed with another passphrase.
-    #[error("the passphrase is not the one that it was sealed with")]
+    #[error("the passphrase is wrong")]
     WrongPassphrase,
     /// A passphrase was given, and it is not sealed: it cannot be the file that was meant.
-    #[error("it is not sealed, and a passphrase was given")]
+    #[error("it is not encrypted, but a passphrase was given")]
     NotSealed,
     /// It is not what was written.
     #[error("it is damaged at byte {offset}: {what}")]
@@ -44,7 +44,7 @@ pub enum BackupError {
     #[error("its content cannot be used: {0}")]
     Content(#[from] SnapshotError),
     /// What it says of itself is not what it holds.
-    #[error("its content is not what its header says: {0} differs")]
+    #[error("its content does not match its header: {0} differs")]
     Mismatch(&'static str),
 }
 
@@ -53,11 +53,11 @@ impl BackupError {
     pub const fn hint(&self) -> &'static str {
         match self {
             Self::Io(_) => "",
-            Self::NotABackup => "name a file that `skep backup save` has written",
+            Self::NotABackup => "give a file that `skep backup save` wrote",
             Self::Newer { .. } => "use the version of skep that wrote it, or a newer one",
-            Self::Sealed => "name the file that holds the passphrase with --passphrase-file",
-            Self::WrongPassphrase => "try another passphrase; without the right one the backup is of no use",
-            Self::NotSealed => "leave the passphrase out if this is the file that you mean",
+            Self::Sealed => "give the file that holds the passphrase with --passphrase-file",
+            Self::WrongPassphrase => "try another passphrase; the backup cannot be read without the right one",
+            Self::NotSealed => "check that this is the right file, and leave the passphrase out",
             Self::Damaged { .. } | Self::Content(_) | Self::Mismatch(_) => "use another copy of it, or another backup",
         }
     }

@@ -76,7 +76,7 @@ impl Preamble {
             return Ok(Self { seal: None });
         }
         if rounds == 0 || rounds > MAX_ROUNDS {
-            return Err(damaged("no backup has so many rounds of key derivation"));
+            return Err(damaged("the number of key derivation rounds is out of range"));
         }
         let mut salt = [0; SALT_BYTES];
         salt.copy_from_slice(&bytes[24..24 + SALT_BYTES]);

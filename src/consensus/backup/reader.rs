@@ -88,7 +88,7 @@ impl<R: Read> Reader<R> {
             (RecordKind::Header, _) => Err(damaged(at, "it has a second header")),
             (RecordKind::End, sum) => {
                 if before.finish().as_ref() != sum {
-                    return Err(damaged(at, "the sum over all of it is another one than its end says"));
+                    return Err(damaged(at, "the checksum of the whole file does not match its end record"));
                 }
                 let mut more = [0];
                 if read_some(&mut self.input, &mut more)? != 0 {

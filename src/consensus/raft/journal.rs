@@ -150,10 +150,10 @@ impl fmt::Display for Happened {
         match self {
             Self::Campaigned { term, cause } => {
                 let why = match cause {
-                    Cause::Timeout => "no leader was heard of for an election timeout",
+                    Cause::Timeout => "no leader was heard from for an election timeout",
                     Cause::LeaderGone => "the leader's process is gone",
-                    Cause::Refused => "the campaign before came to nothing",
-                    Cause::MajorityBack => "a majority is there again, and no leader",
+                    Cause::Refused => "the previous campaign elected no leader",
+                    Cause::MajorityBack => "a majority is reachable again, and there is no leader",
                     Cause::Alone => "it is the only voter",
                 };
                 write!(f, "asked for votes in term {term}: {why}")

@@ -80,7 +80,7 @@ pub enum RecoverError {
         source: SnapshotError,
     },
     /// A snapshot's content is of another place or group than its header says.
-    #[error("the snapshot at log index {index} holds another state than its header says")]
+    #[error("the state in the snapshot at log index {index} does not match its header")]
     Mismatch {
         /// Its index.
         index: Index,

@@ -207,7 +207,7 @@ impl Handle {
 
     fn queue_report(&self, input: Input) {
         if self.internal.try_send(Box::new(input)).is_err() {
-            thread::abort("the raft thread does not take what the log and apply report: it is stuck");
+            thread::abort("the raft thread is stuck: it does not take reports from the log and apply");
         }
     }
 

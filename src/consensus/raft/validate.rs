@@ -33,7 +33,7 @@ pub enum Invalid {
     #[error("it acknowledges entries that this member never had")]
     AcknowledgesTooMuch,
     /// Its snapshot names nobody, not us, somebody twice, or a position that cannot be.
-    #[error("its snapshot makes no sense")]
+    #[error("its snapshot is invalid")]
     Snapshot,
     /// A read request without its one context.
     #[error("its read context is malformed")]

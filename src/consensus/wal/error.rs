@@ -48,7 +48,7 @@ pub enum WalError {
         ours: u16,
     },
     /// The file was sealed with another data key.
-    #[error("{file} is sealed with data key {found:016x}, and the key at hand is {expected:016x}")]
+    #[error("{file} is encrypted with data key {found:016x}, but the available key is {expected:016x}")]
     WrongKey {
         /// The file's name.
         file: String,
@@ -76,7 +76,7 @@ pub enum WalError {
         limit: u64,
     },
     /// An earlier write failed; nothing may be written until the log was opened anew.
-    #[error("the log failed before and takes no more writes")]
+    #[error("the log failed earlier and accepts no more writes")]
     Failed,
 }
 
@@ -85,20 +85,18 @@ impl WalError {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull => {
-                "make room on the disk; the log needs two segments more than it holds, or shrink it with \
-                 `skep cluster update --snapshot-bytes SIZE --keep-bytes SIZE`"
+                "make room on the disk: the log needs space for two more segments; or shrink it with `skep cluster \
+                 update --snapshot-bytes SIZE --keep-bytes SIZE`"
             }
             Self::Damaged { .. } => {
-                "`skep wal repair DIR --dry-run` tells whether cutting the damage off would lose anything, and \
-                 `skep wal inspect DIR` shows all of it; with a majority of the others alive, remove this member there \
-                 (`skep node rm --force NODE`), move the data directory aside and join anew with `skep run --join`"
+                "`skep wal repair DIR --dry-run` shows whether a repair would lose data, and `skep wal inspect DIR` \
+                 shows all damage; with a majority of the others alive, remove this member there (`skep node rm \
+                 --force NODE`), move the data directory aside and join again with `skep run --join`"
             }
             Self::Newer { .. } => "start the version of skep that wrote it, or a newer one",
-            Self::WrongKey { .. } => "put back the key file that belongs to this data directory",
+            Self::WrongKey { .. } => "restore the key file that belongs to this data directory",
             Self::ForeignLineage { .. } => "this file comes from another swarm or from before a restore: move it aside",
-            Self::Io { .. } => {
-                "look at the disk (`df`, `dmesg`) and at who may read and write there, and give the same command again"
-            }
+            Self::Io { .. } => "check the disk (`df`, `dmesg`) and the permissions, then run the same command again",
             Self::EntryTooLarge { .. } | Self::Failed => "",
         }
     }
@@ -113,7 +111,7 @@ impl WalError {
     /// system says that is damaged itself: its own tools come first.
     pub(super) fn of_read(file: &str, path: &Path, offset: u64, source: io::Error) -> Self {
         if Errno::from_io_error(&source) == Some(Errno::IO) {
-            return Self::damaged(file, offset, format!("the disk cannot deliver what stands there: {source}"));
+            return Self::damaged(file, offset, format!("the disk cannot read that part: {source}"));
         }
         Self::Io { doing: "read", path: path.to_owned(), source }
     }

@@ -139,13 +139,13 @@ impl SegmentHeader {
                 && header.bytes.is_multiple_of(SECTOR)
                 && header.bytes / SECTOR < u64::from(u32::MAX)
         };
-        read().filter(makes_sense).ok_or_else(|| damaged("the segment's header makes no sense"))
+        read().filter(makes_sense).ok_or_else(|| damaged("the segment's header is invalid"))
     }
 }
 
 /// Checks the magic and the two versions that every file begins with.
 pub(super) fn check_versions(file: &str, magic: [u8; 8], ours: u16, cursor: &mut Cursor<'_>) -> Result<(), WalError> {
-    let damaged = || WalError::damaged(file, 0, "it does not begin as a file of its kind does");
+    let damaged = || WalError::damaged(file, 0, "it does not begin with the expected magic bytes");
     if cursor.take(8).ok_or_else(damaged)? != magic {
         return Err(damaged());
     }

@@ -159,7 +159,7 @@ impl Iterator for Inspect<'_> {
                 self.at_end = true;
                 self.check_begin(None);
                 if self.rests_on > self.newest_snapshot {
-                    let error = WalError::damaged("", 0, "the snapshot that the log rests on is missing");
+                    let error = WalError::damaged("", 0, "the snapshot that the log depends on is missing");
                     self.problem(snapshot::name(self.rests_on), 0, error);
                 }
             } else {
@@ -269,7 +269,7 @@ impl Inspect<'_> {
         if self.is_followed()
             && let Some(at) = segment.unreadable(offset)?
         {
-            let what = format!("the disk cannot deliver byte {at}, but nothing was written there");
+            let what = format!("the disk cannot read byte {at}, but nothing was written there");
             self.ready.push_back(problem(file, offset, &WalError::damaged("", offset, what), true));
             return Ok(());
         }
@@ -278,8 +278,8 @@ impl Inspect<'_> {
         let what = match next {
             Some(Next::Batch(next)) => format!("{why}; the next batch begins at byte {next}"),
             _ if unread.is_some() => why.to_owned(),
-            Some(Next::Unreadable(at)) => format!("{why}, and the disk cannot deliver byte {at}"),
-            None if is_zero => format!("the log ends here, and up to byte {used} stands what is no batch"),
+            Some(Next::Unreadable(at)) => format!("{why}, and the disk cannot read byte {at}"),
+            None if is_zero => format!("the log ends here, and the data up to byte {used} is not a batch"),
             None => format!("{why}, and no batch follows"),
         };
         let error = WalError::damaged("", offset, what);
@@ -334,7 +334,7 @@ impl Inspect<'_> {
             return Ok(None);
         }
         let records: Result<Vec<_>, _> = Records::new(segment.batch(offset)?.2).collect();
-        records.map(Some).map_err(|_| WalError::damaged("", offset, "the records of the batch make no sense"))
+        records.map(Some).map_err(|_| WalError::damaged("", offset, "the records of the batch are invalid"))
     }
 
     fn snapshot(&mut self, index: Index) -> Result<(), WalError> {

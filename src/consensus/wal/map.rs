@@ -127,9 +127,10 @@ pub fn report_media_errors() -> io::Result<()> {
             line.text(" at byte ");
             line.number(offset, 1);
             line.text(
-                ": the disk failed\nhint: `skep wal repair DIR --dry-run` tells whether cutting that part off would \
-                 lose anything; with a majority of the others alive, replace the disk, remove this member there \
-                 (`skep node rm --force NODE`) and join anew on an empty data directory with `skep run --join`\n",
+                ": the disk failed\n\
+                 hint: `skep wal repair DIR --dry-run` shows whether a repair would lose data; with a majority of \
+                 the others alive, replace the disk, remove this member there (`skep node rm --force NODE`) and \
+                 join again on an empty data directory with `skep run --join`\n",
             );
             let _ = rustix::io::write(std::io::stderr().as_fd(), &line.bytes[..line.len]);
             signal_hook::low_level::exit(5);

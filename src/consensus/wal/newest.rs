@@ -71,7 +71,7 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, WalError>
     let mut cursor = Cursor(body);
     format::check_versions(NEWEST, MAGIC, VERSION, &mut cursor)?;
     let sequence = cursor.take(4).and_then(|_| cursor.u64());
-    sequence.map(Some).ok_or_else(|| WalError::damaged(NEWEST, 0, "the file makes no sense"))
+    sequence.map(Some).ok_or_else(|| WalError::damaged(NEWEST, 0, "the file is invalid"))
 }
 
 /// What to say when the segments end with `last` (zero for none) and should not.

@@ -138,7 +138,7 @@ impl Preallocator {
             match worker.made.recv() {
                 Some(Ok(file)) => return Ok(file),
                 Some(Err(error)) => {
-                    log::warn!(target: LOG_TARGET, "the next log segment could not be made ahead: {error}")
+                    log::warn!(target: LOG_TARGET, "cannot preallocate the next log segment: {error}")
                 }
                 None => {}
             }
@@ -336,7 +336,7 @@ impl Maker {
     fn stay(&self, sequence: u64, doing: &str, path: &Path, error: &io::Error) {
         self.old.fetch_max(sequence, Relaxed);
         if self.stuck.swap(sequence, Relaxed) != sequence {
-            log::warn!(target: LOG_TARGET, "old log segments stay: cannot {doing} {}: {error}", path.display());
+            log::warn!(target: LOG_TARGET, "keeping old log segments: cannot {doing} {}: {error}", path.display());
         }
     }
 }

@@ -131,7 +131,7 @@ impl State {
                 && let Some(at) = segment.unreadable(offset)?
             {
                 log::warn!(
-                    "the disk cannot deliver byte {at} of {}: nothing was written there, but more may fail (`dmesg`)",
+                    "the disk cannot read byte {at} of {}: nothing was written there, but more may fail (`dmesg`)",
                     segment.name
                 );
                 break;
@@ -176,9 +176,9 @@ impl State {
         if segment::is_zero(&sector) {
             let what = match segment.next(offset + SECTOR)? {
                 Some(Next::Batch(follows)) => {
-                    format!("a batch is missing: nothing stands here, and the batch at byte {follows} follows")
+                    format!("a batch is missing: this part is empty, and a batch follows at byte {follows}")
                 }
-                Some(Next::Unreadable(at)) => format!("nothing stands here, and the disk cannot deliver byte {at}"),
+                Some(Next::Unreadable(at)) => format!("this part is empty, and the disk cannot read byte {at}"),
                 None => {
                     let is_torn = is_last && segment.last_used(offset)? > offset;
                     return Ok(if is_torn { Step::Torn } else { Step::End });
@@ -206,7 +206,7 @@ impl State {
         }
         let effect = self
             .take(Records::new(segment.unseal(offset, &header, payload)?), each)
-            .ok_or_else(|| segment.damaged(offset, "the records of a batch make no sense"))?;
+            .ok_or_else(|| segment.damaged(offset, "the records of a batch are invalid"))?;
         self.catalog.append(offset, header.on_disk(), effect);
         (self.next_number, self.previous) = (header.number + 1, crc);
         Ok(Step::Batch(header.on_disk()))
@@ -310,7 +310,7 @@ fn forget_old_ends(disk: &dyn Disk, lost: &Path) {
     names.retain(|name| name.starts_with(TORN));
     for old in names.iter().rev().skip(TORN_KEPT) {
         if let Err(error) = disk.remove(&lost.join(old)) {
-            log::warn!("{old} stays in {}, where nobody needs it: {error}", lost.display());
+            log::warn!("cannot remove the unused {old} from {}: {error}", lost.display());
         }
     }
 }
@@ -337,7 +337,7 @@ pub(super) fn cut(disk: &dyn Disk, dir: &Path, segment: &Segment, offset: u64, p
     let mut bytes = vec![0; usize::try_from(end - offset).map_err(io::Error::other).doing("read", &segment.path)?];
     if let Some(at) = segment.salvage(offset, &mut bytes)? {
         log::warn!(
-            "the disk cannot deliver all of {} from byte {at} on: the copy in {LOST} has bytes of {FILLER:#x} instead",
+            "the disk cannot read all of {} from byte {at} on: the copy in {LOST} has bytes of {FILLER:#x} instead",
             segment.name
         );
     }

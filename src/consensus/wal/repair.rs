@@ -72,7 +72,7 @@ pub enum RepairError {
     #[error(transparent)]
     Wal(#[from] WalError),
     /// What would be left is not a log that opens.
-    #[error("{file} is damaged at byte {offset}: {what}; {why}, so that no part of the log stands by itself")]
+    #[error("{file} is damaged at byte {offset}: {what}; {why}, so no part of the log is usable")]
     Hopeless {
         /// The file that is damaged first.
         file: String,
@@ -330,7 +330,7 @@ fn cut_from(disk: &dyn Disk, dir: &Path, sequences: &[u64], plan: &mut Plan) -> 
     let stays = sequences.iter().filter(|sequence| **sequence < damaged).count() + plan.cuts.len() - whole;
     match sequences.get(stays.wrapping_sub(1)).filter(|_| stays > 0) {
         Some(sequence) => plan.sequence = *sequence,
-        None => return Err(plan.hopeless("nothing of the log stands before that")),
+        None => return Err(plan.hopeless("no part of the log precedes the damage")),
     }
     Ok(())
 }
@@ -361,13 +361,13 @@ fn check_snapshot(
             Some(plan) => plan.hopeless(&format!("what comes before that needs {file}: {error}")),
             None => match error {
                 WalError::Damaged { file, offset, what } => {
-                    RepairError::Hopeless { file, offset, what, why: "the log rests on that snapshot".to_owned() }
+                    RepairError::Hopeless { file, offset, what, why: "the log depends on that snapshot".to_owned() }
                 }
                 error => RepairError::Hopeless {
                     file,
                     offset: 0,
                     what: error.to_string(),
-                    why: "the log rests on that snapshot".to_owned(),
+                    why: "the log depends on that snapshot".to_owned(),
                 },
             },
         }

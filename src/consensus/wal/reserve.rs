@@ -76,8 +76,8 @@ impl Reserve {
             } else {
                 if refused.pause == 0 {
                     log::warn!(
-                        "{target} bytes cannot be kept for a full disk at {}, though {free} bytes are said to be free: is \
-                         there a quota?",
+                        "cannot reserve {target} bytes at {}, although {free} bytes are reported free: check for a \
+                         quota",
                         dir.display()
                     );
                 }
@@ -142,7 +142,7 @@ pub fn release(disk: &dyn Disk, dir: &Path) -> bool {
     }
     // Some file systems give space away only when the removal is on the disk.
     let _ = disk.sync_dir(dir);
-    log::warn!("the disk of {} is full: using the {bytes} bytes kept for that", dir.display());
+    log::warn!("the disk of {} is full: using the {bytes} reserved bytes", dir.display());
     true
 }
 

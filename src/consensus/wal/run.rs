@@ -92,13 +92,13 @@ pub fn spawn<R: Send + 'static>(
         let pulse = wal.pulse();
         if let Err(error) = run(wal, &inbox, &counts, on_durable) {
             if pulse.0.given_up.load(Relaxed) {
-                log::warn!("stopped while the log could not go on, so that its last writes are not in it: {error}");
+                log::warn!("stopped while the log was blocked, so the last writes are not in it: {error}");
                 return;
             }
             // Nobody knows what the disk holds now, and a second attempt would be answered with a success that means
             // nothing (LWN 752063, "PostgreSQL's fsync() surprise"). The next start reads it from the disk.
             thread::abort(&format!(
-                "the log failed and this manager stops, to find out at its next start what the disk holds: {error}"
+                "the log failed, so this manager stops; the next start checks what the disk holds: {error}"
             ));
         }
     })

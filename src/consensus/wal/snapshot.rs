@@ -100,7 +100,10 @@ impl Header {
         let mut bytes = vec![0; HEADER];
         source.read(0, &mut bytes)?;
         if !bytes.starts_with(&MAGIC) {
-            return Err(damaged("it does not begin as a snapshot does: it is another file, or its beginning is lost"));
+            return Err(damaged(
+                "it does not begin with a snapshot's magic bytes: it is another kind of file, or its \
+                 beginning is lost",
+            ));
         }
         let (body, crc) = bytes.split_at(HEADER - 4);
         if crc32fast::hash(body).to_le_bytes() != crc {
@@ -118,7 +121,7 @@ impl Header {
                 cursor.u32()?,
             ))
         };
-        let (mut header, len, crc) = fixed().ok_or_else(|| damaged("the snapshot's header makes no sense"))?;
+        let (mut header, len, crc) = fixed().ok_or_else(|| damaged("the snapshot's header is invalid"))?;
         if u64::from(len) > source.len - HEADER as u64 {
             return Err(damaged("the file ends within the list of members"));
         }
@@ -130,7 +133,7 @@ impl Header {
         let mut cursor = Cursor(&configuration);
         let mut lists = || Some(Configuration { voters: members(&mut cursor)?, learners: members(&mut cursor)? });
         header.configuration =
-            lists().ok_or_else(|| source.damaged(HEADER as u64, "the list of members makes no sense"))?;
+            lists().ok_or_else(|| source.damaged(HEADER as u64, "the list of members is invalid"))?;
         bytes.extend_from_slice(&configuration);
         Ok((header, bytes))
     }
@@ -270,7 +273,7 @@ impl Source {
             _ => false,
         };
         if !fits || rest < (HEAD + len) as u64 {
-            return Err(self.damaged(at, "the record's kind or length makes no sense here"));
+            return Err(self.damaged(at, "the record's kind or length is invalid here"));
         }
         Ok(head)
     }

@@ -33,8 +33,8 @@ pub fn choose(
         |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     if let Some(address) = advertise {
         if address.rsplit_once(':').is_some_and(|(host, _)| is_everywhere(host)) {
-            let why = format!("cannot advertise {address}: it stands for every address of a machine, and reaches none");
-            return Err(Failure::usage(why).with_hint("name the address that other managers reach this one at"));
+            let why = format!("cannot advertise {address}: other nodes cannot connect to a wildcard address");
+            return Err(Failure::usage(why).with_hint("give the address at which other managers reach this one"));
         }
         return Ok(Some(address.to_owned()));
     }
@@ -47,7 +47,8 @@ pub fn choose(
     let mut alone = "to try skep on this machine alone, run `skep run --listen 127.0.0.1:4242`".to_owned();
     if !host.starts_with('[') {
         if found.iter().any(IpAddr::is_ipv6) {
-            alone = format!("it has an IPv6 address: to listen there too, run `skep run --listen [::]:{port}`");
+            alone =
+                format!("this machine has an IPv6 address: to listen on it too, run `skep run --listen [::]:{port}`");
         }
         // `0.0.0.0` listens on no other: while a machine starts, an IPv6 address may be there before the one that counts.
         found.retain(IpAddr::is_ipv4);
@@ -64,14 +65,17 @@ pub fn choose(
         [IpAddr::V4(ip)] => Ok(Some(format!("{ip}:{port}"))),
         [IpAddr::V6(ip)] => Ok(Some(format!("[{ip}]:{port}"))),
         // It may have one in a moment.
-        [] => Err(Failure::refused(Code::Unavailable, "this machine has no address that others could reach it at")
+        [] => Err(Failure::refused(Code::Unavailable, "this machine has no address that other nodes can reach")
             .with_hint(alone)),
         several => {
             let names: Vec<String> = several.iter().map(IpAddr::to_string).collect();
-            let why = format!("this machine has several addresses ({}): which one do others reach?", names.join(", "));
+            let why = format!(
+                "this machine has several addresses ({}), and skep cannot tell which one to advertise",
+                names.join(", ")
+            );
             // The one that it had may come back.
             let failure = if had_one { Failure::refused(Code::Unavailable, why) } else { Failure::usage(why) };
-            Err(failure.with_hint(format!("name that one: `--advertise ADDRESS:{port}`")))
+            Err(failure.with_hint(format!("choose one: `--advertise ADDRESS:{port}`")))
         }
     }
 }

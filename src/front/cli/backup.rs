@@ -60,7 +60,7 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
     }
     if is_stream(&args.file) && io::stdout().is_terminal() {
         return Err(Failure::refused(Code::InvalidArgument, "standard output is a terminal")
-            .with_hint("name a file, or send it on to another command"));
+            .with_hint("give a file name, or pipe the output to another command"));
     }
     if !is_stream(&args.file)
         && let Ok(there) = args.file.symlink_metadata()
@@ -72,7 +72,8 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
     }
     if passphrase.is_none() && !out.json {
         tell(
-            "warning: the backup holds the swarm's root key and all secrets in the clear; seal it with --passphrase-file",
+            "warning: the backup holds the swarm's root key and all secrets unencrypted; encrypt it with \
+             --passphrase-file",
         );
     }
     let context = CommandContext::open(common, Output::new(Box::new(io::sink()), out.json))?;
@@ -102,7 +103,7 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
             info.cluster_id,
             args.file.display(),
             summary.bytes,
-            if passphrase.is_some() { "sealed" } else { "not sealed" }
+            if passphrase.is_some() { "encrypted" } else { "not encrypted" }
         ))?;
     }
     out.flush()?;
@@ -124,12 +125,12 @@ pub(super) fn check_replaced(there: &std::fs::Metadata) -> Result<(), Failure> {
     if there.is_file() {
         return Ok(());
     }
-    Err(Failure::refused(Code::AlreadyExists, "what has this name is no regular file, and is not replaced")
+    Err(Failure::refused(Code::AlreadyExists, "the path is not a regular file, so it is not replaced")
         .with_hint("choose another name, or `-` for standard output"))
 }
 
 fn exists() -> Failure {
-    Failure::refused(Code::AlreadyExists, "there is a file of this name").with_hint("choose another, or give --force")
+    Failure::refused(Code::AlreadyExists, "the file already exists").with_hint("choose another name, or add --force")
 }
 
 /// From the manager to the file, a part at a time.
@@ -137,7 +138,7 @@ fn copy<W: Write>(mut stream: client::Backup, to: W, passphrase: Option<&[u8]>) 
     let write = |error: io::Error| Failure::internal(format!("cannot write: {error}"));
     // An older manager may send what it has before it has anything: that must not take the place of a good backup.
     if stream.info().members.is_empty() || stream.info().revision == Revision(0) {
-        return Err(Failure::refused(Code::FailedPrecondition, "the manager has no data of the swarm yet")
+        return Err(Failure::refused(Code::FailedPrecondition, "the manager has not received the swarm's data yet")
             .with_hint("take the backup from another manager"));
     }
     let mut writer = Writer::begin(to, stream.info(), passphrase, &mut OsEntropy).map_err(write)?;
@@ -160,7 +161,7 @@ struct Target {
 impl Target {
     fn create(path: &Path) -> Result<Self, Failure> {
         let Some(name) = path.file_name() else {
-            return Err(Failure::usage(format!("{} is no name for a file", path.display())));
+            return Err(Failure::usage(format!("{} is not a file name", path.display())));
         };
         let name = name.to_string_lossy();
         remove_remains(directory(path), &name);
@@ -188,7 +189,7 @@ impl Target {
     }
 
     fn finish(mut self, replace: bool) -> Result<(), Failure> {
-        let failed = |error: io::Error| Failure::internal(format!("cannot make it durable: {error}"));
+        let failed = |error: io::Error| Failure::internal(format!("cannot sync the file to disk: {error}"));
         self.file.sync_all().map_err(failed)?;
         if !self.named {
             let path = self.path.clone();
@@ -277,7 +278,7 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
             .with_hint("add --yes"));
     }
     if is_stream(&args.file) && !args.yes && !args.dry_run {
-        return Err(Failure::usage("the backup comes from standard input, so that nobody can answer there")
+        return Err(Failure::usage("cannot ask for confirmation while reading the backup from standard input")
             .with_hint("add --yes"));
     }
     let dir = data_dir(common)?;
@@ -291,14 +292,14 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
         if out.json {
             out.document(&opened.report())?;
         } else {
-            out.line(&format!("dry run: it could be restored to {}; nothing was changed", dir.display()))?;
+            out.line(&format!("dry run: the backup can be restored to {}; nothing was changed", dir.display()))?;
         }
         out.flush()?;
         return Ok(Exit::Done);
     }
     let question = format!(
-        "This begins the swarm again in {}, with a new history. Do it only when its managers are gone for good, or are to \
-         be replaced: if they still run, there will be two swarms.",
+        "This restores the swarm in {}, with a new history. Do it only if the old managers are gone for good or will \
+         be replaced. If they still run, there will be two swarms.",
         dir.display()
     );
     question::ask(&question, args.yes, out.json, io::stdin().lock())?;
@@ -314,8 +315,8 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
     let locks = opened.state.cluster().is_some_and(|cluster| cluster.unlock_key().is_some());
     let lock = match locks {
         true => {
-            "5. managers lock with the unlock key of the backup's time: write down what `skep unlock-key show` prints, before \
-             this one is started a second time\n"
+            "5. autolock is on, with the unlock key from the time of the backup: save what `skep unlock-key show` \
+             prints before you restart this manager\n"
         }
         false => "",
     };
@@ -336,12 +337,14 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
             "{dir} holds the swarm now: manager {}, lineage {}, revision {}.\n\
              Next:\n\
              1. start it: `skep run --data-dir {dir}{with}`\n\
-             2. on other managers' machines: move old data directories away, and join with `skep run --join HOST:PORT \
-             --token-file FILE`; the tokens are those of the backup, and `skep token show --role manager` prints them\n\
-             3. workers keep their directories and find this manager where one was before: if there was none, start each again \
-             with `--peer HOST:PORT`; those that joined after the backup was made join anew, and all do if the root \
-             certificate was replaced since\n\
-             4. nodes that were removed since the backup are members again: `skep node rm --force NODE`\n{lock}",
+             2. on each other manager: move the old data directory away, and join with `skep run --join HOST:PORT \
+             --token-file FILE`; `skep token show --role manager` prints the token, which is the one in the backup\n\
+             3. workers keep their data directories and reconnect if this manager has the address of an old one; \
+             otherwise restart them with `--peer HOST:PORT`. Workers that joined after the backup must join again, \
+             and all must if the root certificate was rotated since\n\
+             4. nodes that were removed after the backup are members again: remove them with `skep node rm --force \
+             NODE`\n\
+             {lock}",
             restored.node_id,
             restored.lineage,
             restored.revision,
@@ -439,7 +442,7 @@ impl Opened {
             clean(&info.version),
             info.lineage,
             self.bytes,
-            if self.sealed { "sealed" } else { "not sealed" },
+            if self.sealed { "encrypted" } else { "not encrypted" },
         );
         for member in &info.members {
             text.push_str(&format!("  member    {} at {}\n", member.node_id, clean(&member.addr)));

@@ -87,7 +87,7 @@ fn create(path: &Path, force: bool) -> Result<std::fs::File, Failure> {
     }
     // Never through a link, and never into what is there.
     std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => Failure::refused(Code::AlreadyExists, "the file is there already")
+        io::ErrorKind::AlreadyExists => Failure::refused(Code::AlreadyExists, "the file already exists")
             .with_hint("choose another name, or replace it with --force"),
         _ => Failure::internal(error_text(&error)),
     })
@@ -133,7 +133,7 @@ fn collect(common: &Common) -> Result<Vec<(String, Vec<u8>)>, Failure> {
         Ok(told) => {
             match &told.status {
                 Some(status) => bundle.json("status.json", &json!(status)),
-                None => bundle.missing("status.json", "the manager does not tell"),
+                None => bundle.missing("status.json", "the manager reports no diagnostics"),
             }
             bundle.json("members.json", &json!(told.members));
             bundle.json("raft.json", &json!(told.diagnosis.raft));
@@ -146,7 +146,7 @@ fn collect(common: &Common) -> Result<Vec<(String, Vec<u8>)>, Failure> {
         }
         Err(why) => match &facts.worker {
             Some(status) => bundle.json("status.json", &json!(status)),
-            None => bundle.missing("what the manager tells", &why.to_string()),
+            None => bundle.missing("the manager's diagnostics", &why.to_string()),
         },
     }
     if let Some(process) = facts.process {
@@ -174,7 +174,7 @@ fn cluster(common: &Common, socket: &Path) -> Result<Value, String> {
     let id = client.hello().cluster_id.to_string();
     match client.query(QueryKind::Inspect(Kind::Cluster, id), true, common.timeout) {
         Ok(Answer::Object(object)) => Ok(objects::document(&object)),
-        Ok(_) => Err("the manager answered something else".to_owned()),
+        Ok(_) => Err("the manager sent an unexpected answer".to_owned()),
         Err(error) => Err(error.into_status().message),
     }
 }

@@ -65,13 +65,13 @@ fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> End
     let written = context.write(&args.write, write).map_err(|failure| failure.while_attempting(attempted))?;
     if !args.skip.is_empty() && !context.out.json {
         tell(
-            "hint: a skipped node that has no new certificate when the rotation ends is cut off: it has to join again, on \
-             an empty data directory with a new token",
+            "hint: a skipped node without a new certificate is cut off when the rotation ends; it must join again, \
+             with an empty data directory and a new token",
         );
     }
     // What was asked for may have been asked for before under the same id, with another root: the store tells.
     let report = report(context).map_err(|failure| {
-        failure.while_attempting(|| "the change was made, but cannot show it".to_owned()).with_hint(GOES_ON)
+        failure.while_attempting(|| "the change was applied, but cannot show the result".to_owned()).with_hint(GOES_ON)
     })?;
     let target = report.rotation.as_ref().map_or(&report.digest, |rotation| &rotation.root.digest).clone();
     if args.wait {
@@ -83,9 +83,10 @@ fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> End
     } else {
         context.out.line(&target)?;
         if let Some(rotation) = &report.rotation {
-            tell(&format!("{}; `skep ca show` tells more", progress(rotation)));
+            tell(&format!("{}; see `skep ca show`", progress(rotation)));
             tell(
-                "hint: when it has ended all join tokens are new ones: `skep token show`; make those with conditions again",
+                "hint: the rotation replaces all join tokens when it ends: print them with `skep token show`, and \
+                 repeat any `skep token create`",
             );
         }
     }
@@ -111,15 +112,12 @@ fn wait(context: &mut CommandContext, mut report: RootCaReport, target: &str) ->
             }
             None => {
                 return Err(superseded(&format!(
-                    "the rotation was ended, and the root certificate is {}",
+                    "the rotation was cancelled, and the root certificate is {}",
                     report.digest
                 )));
             }
             Some(rotation) if rotation.root.digest != target => {
-                return Err(superseded(&format!(
-                    "the rotation was turned towards another root, {}",
-                    rotation.root.digest
-                )));
+                return Err(superseded(&format!("the rotation now targets another root, {}", rotation.root.digest)));
             }
             Some(rotation) => match context.out.json {
                 true => progress_json(rotation, target).to_string(),
@@ -136,9 +134,11 @@ fn wait(context: &mut CommandContext, mut report: RootCaReport, target: &str) ->
             told = Some(now);
         }
         if deadline.is_some_and(|deadline| monotonic() >= deadline) {
-            return Err(
-                Failure::refused(Code::DeadlineExceeded, "not all nodes have moved in that time").with_hint(GOES_ON)
-            );
+            return Err(Failure::refused(
+                Code::DeadlineExceeded,
+                "not all nodes got a new certificate before the timeout",
+            )
+            .with_hint(GOES_ON));
         }
         std::thread::sleep(LOOK);
         report = self::report(context).map_err(|failure| {
@@ -162,12 +162,12 @@ fn wait_for_root_file(context: &mut CommandContext, target: &str) {
 
 const ROOT_FILE_PATIENCE: Duration = Duration::from_secs(10);
 
-const GOES_ON: &str = "the rotation goes on without this command: `skep ca show` tells how far it is";
+const GOES_ON: &str = "the rotation continues in the background: `skep ca show` shows its progress";
 
 fn superseded(why: &str) -> Failure {
     Failure::refused(Code::Aborted, why)
         .while_attempting(|| "cannot wait for the rotation to end".to_owned())
-        .with_hint("`skep ca show` tells what is under way")
+        .with_hint("`skep ca show` shows the current rotation")
 }
 
 fn report(context: &mut CommandContext) -> Result<RootCaReport, Failure> {
@@ -219,8 +219,8 @@ fn words(node: &RotationNode) -> String {
     match node.standing {
         Standing::NotAsked => "not told to renew yet",
         Standing::Asked => "told to renew",
-        Standing::Signing => "its certificate is being made",
-        Standing::Issued => "its certificate is made and not in use yet",
+        Standing::Signing => "its certificate is being issued",
+        Standing::Issued => "its certificate is issued but not in use yet",
         Standing::Failed => return format!("refused: {}", clean(&node.error)),
         Standing::Converged => "done",
     }
@@ -257,7 +257,10 @@ fn shown(report: &RootCaReport) -> String {
         text.push_str(&format!("\nwaiting for {}:\n{}", count(*waiting), nodes(waiting_for)));
     }
     if !skipped.is_empty() {
-        text.push_str(&format!("\nnot waited for; cut off at the end, and then to join again:\n{}", nodes(skipped)));
+        text.push_str(&format!(
+            "\nskipped; these nodes are cut off when the rotation ends, and must join again:\n{}",
+            nodes(skipped)
+        ));
     }
     text
 }

@@ -227,8 +227,8 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
                 return DONE;
             }
             tell(
-                "hint: this is the unlock key: keep it apart from the managers. In a moment each of them is sealed, and waits for \
-                 it from its next start on (`skep unlock`); any manager that runs prints it again: `skep unlock-key show`",
+                "hint: this is the unlock key; store it away from the managers. From its next start, each manager \
+                 waits for this key (`skep unlock`). `skep unlock-key show` prints it again on any running manager",
             );
             DONE
         }

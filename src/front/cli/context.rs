@@ -82,8 +82,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The answer is of another kind than the question.
 pub fn unexpected() -> Failure {
-    Failure::internal("the manager answered something else than was asked")
-        .with_hint("use the `skep` that the manager runs")
+    Failure::internal("the manager sent an unexpected answer").with_hint("use the same version of skep as the manager")
 }
 
 /// Where a manager keeps its state unless it is told.
@@ -92,7 +91,10 @@ pub fn data_dir(common: &Common) -> Result<PathBuf, Failure> {
         return Ok(dir.clone());
     }
     default_data_dir(rustix::process::geteuid().is_root(), |name| std::env::var_os(name).map(PathBuf::from)).ok_or_else(
-        || Failure::usage("there is no HOME to keep state in").with_hint("name a directory with --data-dir"),
+        || {
+            Failure::usage("HOME is not set, so there is no default data directory")
+                .with_hint("name a directory with --data-dir")
+        },
     )
 }
 
@@ -120,11 +122,9 @@ pub fn read_data(path: &Path, limit: usize) -> Result<Vec<u8>, Failure> {
     result.map_err(|error| {
         let failure = Failure::internal(format!("cannot read {shown}: {error}"));
         match error.kind() {
-            ErrorKind::NotFound => failure.with_hint("name a file that is there, or `-` for standard input"),
+            ErrorKind::NotFound => failure.with_hint("give an existing file, or `-` for standard input"),
             ErrorKind::IsADirectory => failure.with_hint("name a file, or `-` for standard input"),
-            ErrorKind::PermissionDenied => {
-                failure.with_hint("if you may become somebody who can: `sudo cat FILE | skep ... -`")
-            }
+            ErrorKind::PermissionDenied => failure.with_hint("to read it as root: `sudo cat FILE | skep ... -`"),
             _ => failure,
         }
     })?;

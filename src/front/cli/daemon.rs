@@ -130,8 +130,8 @@ impl Daemon for Node {
             node::Stopped::Outlived(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "is the swarm that began anew the one you want? then move {} away and start with --join HOST:PORT and \
-                     a token of it; if not, stop its managers and start this one again",
+                    "to use the recovered swarm, move {} away and start with --join HOST:PORT and one of its tokens; \
+                     otherwise stop that swarm's managers and start this one again",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,
@@ -139,8 +139,8 @@ impl Daemon for Node {
             node::Stopped::Outvoted(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "the others go on; `skep run` again makes the state anew from the log; if it stops for this once more, \
-                     move {} away and join again with a token to take it from the others",
+                    "the other managers are not affected; `skep run` rebuilds the state from the log; if this \
+                     happens again, move {} away and join again with a token to copy the state from the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,
@@ -148,9 +148,10 @@ impl Daemon for Node {
             node::Stopped::Fenced(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "the others go on; to come back, move {} away and join anew with `skep run --join`, after `skep node rm \
-                     --force NODE` on another manager if this node runs nowhere else; if too few are left to go on, keep it: it may \
-                     have what they lack (`skep recover`)",
+                    "the other managers are not affected; to rejoin, run `skep node rm --force NODE` on another \
+                     manager (unless this node also runs elsewhere), move {} away and join again with `skep run \
+                     --join`; if the others have no majority, keep the directory for `skep recover`: it may hold \
+                     changes that they lack",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,
@@ -158,8 +159,9 @@ impl Daemon for Node {
             node::Stopped::Twice(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "the other process goes on; if this is a copy of its data directory, do not start it again, or it may take the \
-                     other's place: delete {}, and join with an empty one and a token to have another manager",
+                    "the other process keeps running; if this is a copy of its data directory, do not start it \
+                     again, or it may replace the original: delete {}, and add a manager by joining with an empty \
+                     directory and a token",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,
@@ -167,8 +169,8 @@ impl Daemon for Node {
             node::Stopped::Rotten(why) => Stopped {
                 reason: format!("{why}: faulty memory is likely"),
                 hint: format!(
-                    "test this machine's memory; then `skep run` again makes the state anew from its disk, or move {} \
-                     away and join again with a token to take it from the others",
+                    "test this machine's memory; then `skep run` rebuilds the state from disk, or move {} away and \
+                     join again with a token to copy the state from the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,

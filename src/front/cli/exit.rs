@@ -192,13 +192,16 @@ impl From<ClientError> for Failure {
         match error {
             ClientError::OutcomeUnknown { id, status } => {
                 let shown = parse::show_write_id(id);
-                let message = format!("the change {shown} may have been carried out: {}", status.message);
+                let message = format!("the change {shown} may or may not have been applied: {}", status.message);
                 // A manager that knows that asking again is of no use says what is.
                 let is_told = status.code == Code::Unknown && status.hopeless && !status.hint.is_empty();
                 let hint = match is_told {
                     true => status.hint,
                     false => {
-                        format!("give {SAME_COMMAND} again with `--change-id {shown}`: it is carried out at most once")
+                        format!(
+                            "run {SAME_COMMAND} again with `--change-id {shown}`: the change is applied at most \
+                             once"
+                        )
                     }
                 };
                 let mut failure = Self::refused(Code::Unknown, message).with_hint(hint);

@@ -95,8 +95,11 @@ impl<W: Write + AsFd> Write for Lines<W> {
     /// Takes a whole line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.left_out > 0 && self.has_room() {
-            let text =
-                format!("{} WARN  -: {} lines were left out: nobody took them\n", Timestamp(wall_ms()), self.left_out);
+            let text = format!(
+                "{} WARN  -: {} lines were dropped because standard error was blocked\n",
+                Timestamp(wall_ms()),
+                self.left_out
+            );
             if self.put(text.as_bytes()) {
                 self.left_out = 0;
             }
@@ -135,7 +138,7 @@ mod tests {
         assert!(read.by_ref().take(written - 3).all(|line| line.len() == 999));
         lines.write_all(&b"y".repeat(9999)).unwrap();
         let told = read.next().unwrap();
-        assert!(told.ends_with("3 lines were left out: nobody took them"), "{told}");
+        assert!(told.ends_with("3 lines were dropped because standard error was blocked"), "{told}");
         let long = read.next().unwrap();
         assert!(long.len() == LONGEST - 1 && long.ends_with("y..."), "{}", long.len());
     }

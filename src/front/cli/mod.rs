@@ -81,7 +81,7 @@ use service::CommandError;
 pub fn main() -> ExitCode {
     // `run` reads its log through a map.
     if let Err(error) = crate::wal::report_media_errors() {
-        output::tell(&format!("skep: cannot tell a failing disk from other faults: {error}"));
+        output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let cli = match Cli::read(&arguments) {
@@ -219,13 +219,13 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     }
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
-    let text = text.replace("For more information, try '--help'.", "hint: add --help to see what can be given");
+    let text = text.replace("For more information, try '--help'.", "hint: add --help to see the usage");
     // What the environment gives is taken for a part of what has to be typed.
     let text = text.replace(" --socket <PATH>", "").replace(" --data-dir <DIR>", "");
     if arguments.iter().any(|argument| argument == "--json") {
         // What is missing, or does not go together, stands below the first line.
         let first: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-        complain(&Failure::usage(first.join(" ")).with_hint("add --help to see what can be given").into(), true);
+        complain(&Failure::usage(first.join(" ")).with_hint("add --help to see the usage").into(), true);
     } else if text.starts_with("skep")
         || error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     {

@@ -187,7 +187,7 @@ fn role_of(node: String, role: Role) -> Write {
 /// Asks the same of several nodes, one after the other, and waits for each if that is wanted.
 fn each_node(context: &mut CommandContext, args: &NodesArgs, verb: &str, request: impl Fn(String) -> Write) -> Ended {
     if args.write.change_id.is_some() && args.nodes.len() > 1 {
-        return Err(Failure::usage("--change-id asks about one change; give the one node that it is about"));
+        return Err(Failure::usage("--change-id repeats one change, so give only one node"));
     }
     let mut rows = Vec::new();
     let before = managers(context, args);
@@ -255,12 +255,11 @@ fn wait_for_role(context: &mut CommandContext, id: &str) -> Result<(), Failure> 
             return Ok(());
         }
         if left <= WAIT_PAUSE {
-            let message = format!("it was asked for, and is not done yet: {phase}");
-            return Err(Failure::refused(Code::DeadlineExceeded, message)
-                .with_hint(format!(
-                    "it goes on by itself: `skep node inspect {id}` shows how far it is, and `skep status` on that node and on \
-                     the leader what holds it up"
-                )));
+            let message = format!("the change was requested but has not finished yet: {phase}");
+            return Err(Failure::refused(Code::DeadlineExceeded, message).with_hint(format!(
+                "the change continues in the background: `skep node inspect {id}` shows its progress, and `skep \
+                     status` on that node and on the leader shows what delays it"
+            )));
         }
         std::thread::sleep(WAIT_PAUSE);
     }
@@ -269,8 +268,8 @@ fn wait_for_role(context: &mut CommandContext, id: &str) -> Result<(), Failure> 
 /// What was asked of the node is written, whatever became of the waiting.
 fn untold(id: &str, failure: Failure) -> Failure {
     failure
-        .while_attempting(|| format!("it was asked of node {id}, but cannot tell whether it is done"))
-        .with_hint(format!("it goes on by itself: `skep node inspect {id}` shows how far it is"))
+        .while_attempting(|| format!("the change of node {id} was requested, but cannot tell whether it has finished"))
+        .with_hint(format!("the change continues in the background: `skep node inspect {id}` shows its progress"))
 }
 
 /// Whether the node that answers is this one, and a worker.

@@ -63,7 +63,7 @@ impl Notify {
         if let Some((socket, address)) = &self.socket
             && let Err(error) = socket.send_to_addr(message.as_bytes(), address)
         {
-            log::warn!("the service manager cannot be told {:?}: {error}", message.trim_end());
+            log::warn!("cannot send {:?} to the service manager: {error}", message.trim_end());
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 pub fn payload_size(text: &str) -> Result<u64, String> {
     match size(text)? {
         size if size < MAX_CONFIG_BYTES as u64 => Ok(size),
-        _ => Err(format!("a payload is smaller than {MAX_CONFIG_BYTES} bytes")),
+        _ => Err(format!("the payload must be smaller than {MAX_CONFIG_BYTES} bytes")),
     }
 }
 
@@ -84,7 +84,7 @@ pub fn pair(text: &str) -> Result<(String, String), String> {
 
 /// A revision, as `version` in JSON shows it.
 pub fn revision(text: &str) -> Result<Revision, String> {
-    text.parse().map(Revision).map_err(|_| "a revision is a number, as `inspect` shows it".to_owned())
+    text.parse().map(Revision).map_err(|_| "expected a number, such as the version that `inspect` shows".to_owned())
 }
 
 /// A kind of object.
@@ -100,7 +100,7 @@ pub fn token(text: &str) -> Result<Sensitive, std::convert::Infallible> {
 
 /// `ID@REV`.
 pub fn write_id(text: &str) -> Result<WriteId, String> {
-    let bad = || "expected ID@REV as the error of the earlier attempt printed it".to_owned();
+    let bad = || "expected ID@REV, as printed in the error of the earlier attempt".to_owned();
     let (id, after) = text.split_once('@').ok_or_else(bad)?;
     let change: ChangeId = id.parse().map_err(|_| bad())?;
     Ok(WriteId { change, after: Revision(after.parse().map_err(|_| bad())?) })
@@ -156,7 +156,7 @@ pub fn filters(terms: &[FilterTerm]) -> Result<Filter, Failure> {
                 if let (Some(one), Some(other)) = (&*wanted, &value)
                     && one != other
                 {
-                    return Err(Failure::usage(format!("nothing has the label {key} twice, as {one} and as {other}")));
+                    return Err(Failure::usage(format!("the label {key} cannot be both {one} and {other}")));
                 }
                 // That it has a value says that it is there.
                 *wanted = value.or(wanted.take());

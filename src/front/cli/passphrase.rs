@@ -36,7 +36,8 @@ impl Passphrase {
         let passphrase = Self::decode(bytes);
         if passphrase.raw.is_empty() || passphrase.raw.len() > MAX_BYTES {
             let message = format!("{shown} holds no passphrase: one has 1 to {MAX_BYTES} bytes");
-            return Err(Failure::refused(Code::InvalidArgument, message).with_hint("put it into the file, on one line"));
+            return Err(Failure::refused(Code::InvalidArgument, message)
+                .with_hint("write the passphrase into the file, on one line"));
         }
         Ok(Some(passphrase))
     }

@@ -14,15 +14,15 @@ pub fn ask(question: &str, assumed: bool, json: bool, mut input: impl BufRead) -
     }
     if json {
         return Err(Failure::refused(Code::FailedPrecondition, "this cannot be undone; nothing was changed")
-            .with_hint("read the question without --json, or give --yes"));
+            .with_hint("run the command without --json to confirm, or add --yes"));
     }
     // Whoever does not see the question does not answer it either.
-    tell(&format!("{question}\nType `yes` to go on:"));
+    tell(&format!("{question}\nType `yes` to continue:"));
     let mut answer = String::new();
     match input.read_line(&mut answer) {
         Ok(_) if answer.trim() == "yes" => Ok(()),
-        _ => Err(Failure::refused(Code::FailedPrecondition, "it was not answered with yes; nothing was changed")
-            .with_hint("answer `yes`, or give --yes")),
+        _ => Err(Failure::refused(Code::FailedPrecondition, "the answer was not `yes`; nothing was changed")
+            .with_hint("answer `yes`, or add --yes")),
     }
 }
 

@@ -34,12 +34,12 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
         }
         RaftCommand::RotateKey => {
             context.admin(&Admin::RotateDataKey).map_err(|error| {
-                Failure::of_order(error, "it may have begun; to give the command again does no harm")
+                Failure::of_order(error, "the rotation may have started; it is safe to run the command again")
                     .while_attempting(|| "cannot replace the data key".to_owned())
             })?;
             match context.out.json {
                 true => context.out.document(&json!({ "begun": true }))?,
-                false => context.out.line("begun: what is written from now on is sealed with a new key")?,
+                false => context.out.line("started: new data is encrypted with a new key")?,
             };
             DONE
         }
@@ -47,7 +47,7 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
             let request = Admin::Transfer { to: to.as_deref().map(|node| resolve_self(context, node)).transpose()? };
             let answer = context.admin(&request).map_err(|error| {
                 Failure::of_order(error, "leadership may have moved: `skep status` shows who leads")
-                    .while_attempting(|| "cannot hand leadership over".to_owned())
+                    .while_attempting(|| "cannot transfer leadership".to_owned())
             })?;
             let Answer::Leader(leader) = answer else { return Err(unexpected()) };
             match context.out.json {
@@ -134,7 +134,7 @@ fn wait_until_ended(context: &CommandContext) {
 /// `skep leave`.
 pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     let node = context.client.hello().node_id;
-    let attempted = || format!("cannot take node {node} out of the swarm");
+    let attempted = || format!("cannot remove node {node} from the swarm");
     match context.admin(&Admin::Leave { force: args.force }) {
         Ok(Answer::Done) => wait_until_ended(context),
         Ok(_) => return Err(unexpected()),
@@ -148,7 +148,7 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
         false => context.out.line(&format!("node {node} left the swarm"))?,
     };
     if args.force && !context.out.json {
-        tell("hint: if it still stands in `skep members` on another manager, it counts towards the majority there");
+        tell("hint: if `skep members` on another manager still lists it, it still counts towards the majority");
     }
     DONE
 }

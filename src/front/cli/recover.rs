@@ -66,19 +66,19 @@ fn describe(found: &Found, dir: &str) -> String {
     text.push_str(&format!("  {taken} {}, term {}; revision {}\n", found.last.index, found.last.term, found.revision));
     if let Some(end) = found.left_out {
         text.push_str(&format!(
-            "            the log goes on to index {end} at least; what it holds after the snapshot, which may have been \
-             acknowledged,\n            is left out\n"
+            "            the log continues to index {end} at least; its entries after the snapshot may have been \
+             acknowledged,\n            and are left out\n"
         ));
     }
     if found.uncommitted > 0 {
         text.push_str(&format!(
-            "            {} of these entries were not known to be committed; they are kept, because they may have been \
-             acknowledged,\n            and what they wrote gets new versions\n",
+            "            {} of these entries were not known to be committed; they are kept, because they may have \
+             been acknowledged,\n            and the objects that they wrote get new versions\n",
             found.uncommitted
         ));
     }
     if found.unfinished {
-        text.push_str("            an unfinished last write, of which nothing was acknowledged, is left out\n");
+        text.push_str("            an unfinished last write, which was never acknowledged, is left out\n");
     }
     let objects: Vec<String> = found.objects.iter().map(|(kind, count)| format!("{count} {}", kind.name())).collect();
     text.push_str(&format!("  objects   {}\n", objects.join(", ")));
@@ -88,17 +88,18 @@ fn describe(found: &Found, dir: &str) -> String {
     text
 }
 
-const WHICH_ONE: &str = "Run `skep recover --dry-run` on every directory that is left first, and take the one with the higher \
-                         last term, then the higher index: those that join anew lose what only they have.";
+const WHICH_ONE: &str = "If several managers survive, first run `skep recover --dry-run` on each, and pick the one \
+     with the highest last term; on a tie, the highest index. Changes that only the others have are lost.";
 
 fn warning(found: &Found, dir: &str) -> String {
     let others = others(found);
     let rest = if others.is_empty() {
-        "It was the only one already; this still begins a new history.".to_owned()
+        "It was already the only manager; this still starts a new history.".to_owned()
     } else {
         format!(
-            "Do this only when {} are gone for good: what they acknowledged and this one never received is lost, and if \
-             they still run, there will be two swarms. Can they be started again? Then start them instead. {WHICH_ONE}",
+            "Do this only if {} are gone for good; if they can be started, start them instead. Changes that they \
+             acknowledged and this manager never received are lost. If they still run, there will be two swarms. \
+             {WHICH_ONE}",
             others.join(" and ")
         )
     };
@@ -107,7 +108,10 @@ fn warning(found: &Found, dir: &str) -> String {
     let rest =
         if learner { format!("This manager is a learner: it may lack acknowledged changes. {rest}") } else { rest };
     let rest = if found.from_snapshot {
-        format!("Changes that are in its log only are lost for ever; `skep wal repair` may save more of them. {rest}")
+        format!(
+            "Changes that are only in its log are lost permanently; `skep wal repair` may save more of them. \
+             {rest}"
+        )
     } else {
         rest
     };
@@ -117,47 +121,48 @@ fn warning(found: &Found, dir: &str) -> String {
 fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str>) -> String {
     let start = match advertise {
         Some(addr) => format!(
-            "start this manager with the options it had, and `--advertise {}` (a service: in its unit): `skep run --data-dir \
-             {dir} --advertise {}`",
+            "start this manager with its usual options and `--advertise {}` (under systemd, edit the unit): `skep \
+             run --data-dir {dir} --advertise {}`",
             clean(addr),
             clean(addr)
         ),
-        None => format!("start this manager with the options it always had: `skep run --data-dir {dir}`"),
+        None => format!("start this manager with its usual options: `skep run --data-dir {dir}`"),
     };
     let lock = match recovered.relocked {
         true => {
-            "5. the managers' lock had just been changed, and the change is in force: if `skep unlock-key show` prints a key, \
-             write it down before the next start\n"
+            "5. a recent change to autolock is now in effect: if `skep unlock-key show` prints a key, save it before \
+             the next start\n"
         }
         false => "",
     };
     let older = match is_older {
         true => {
-            "Also: what came after the data that is left has not happened: nodes that were removed are back (`skep node rm --force \
-             NODE`), and tokens and roots that were replaced are in force (`skep token rotate`, `skep ca rotate`)\n"
+            "Also: changes made after the recovered data are undone. Removed nodes are back (`skep node rm --force \
+             NODE`), and replaced tokens and roots are valid again (`skep token rotate`, `skep ca rotate`)\n"
         }
         false => "",
     };
     let workers = match recovered.rerooted {
         true => {
-            "the recovered data is from before the swarm's last root certificate, which is lost: workers cannot come back with \
-             theirs; move the data directory of each away and join it anew, with the token that `skep token show --role \
-             worker` prints here"
+            "the recovered data predates the last root certificate, which is lost, so workers cannot reconnect: move \
+             each worker's data directory away and join again, with the token that `skep token show --role worker` \
+             prints here"
         }
         false => {
-            "workers keep their directories and find this manager where it was: if it moved, start each again with `--peer \
-             HOST:PORT`"
+            "workers keep their data directories and reconnect to this manager; if its address changed, restart them \
+             with `--peer HOST:PORT`"
         }
     };
     format!(
         "This manager is a swarm of its own now: lineage {}, revision {}.\n\
-         The old log is kept in {}; remove it when all is well.\n\
+         The old log is kept in {}; remove it once the swarm works.\n\
          Next:\n\
          1. {start}\n\
-         2. on each other machine, before its manager is started again: move its data directory away\n\
-         3. there, join anew: `skep run --join {} --token-file FILE`, with the token that `skep token show --role manager` \
-         prints here; the tokens are the ones from before\n\
-         4. the managers that are gone stay in `skep node ls` as down: `skep node rm NODE` removes them; {workers}\n{lock}{older}",
+         2. on each other manager, before it starts again: move its data directory away\n\
+         3. join it again: `skep run --join {} --token-file FILE`, with the token that `skep token show --role \
+         manager` prints here; the tokens are unchanged\n\
+         4. the lost managers stay in `skep node ls` as down: `skep node rm NODE` removes them; {workers}\n\
+         {lock}{older}",
         recovered.lineage,
         recovered.revision,
         recovered.aside.display(),

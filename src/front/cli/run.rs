@@ -143,7 +143,7 @@ fn serve(
         let now = monotonic();
         if stopping.is_some_and(|limit| now >= limit) {
             log::warn!(
-                "still not stopped after {} s: ending anyway, what was acknowledged is on disk",
+                "still not stopped after {} s: exiting anyway; all acknowledged writes are on disk",
                 STOP_LIMIT.as_secs()
             );
             return Ok(Exit::Done);
@@ -156,7 +156,7 @@ fn serve(
                 notify.alive();
             } else {
                 log::warn!(
-                    "no progress for {} s: the service manager is not told that all is well",
+                    "no progress for {} s: not sending the watchdog signal to the service manager",
                     interval.as_secs()
                 );
             }

@@ -32,8 +32,8 @@ pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ende
         None => None,
     };
     let Some(keys) = keys else {
-        let message = format!("it is sealed with data key {:016x}, and no key is at hand", opened.key_id);
-        let hint = "name the data directory of the manager that wrote it with --data-dir";
+        let message = format!("it is encrypted with data key {:016x}, which is not available", opened.key_id);
+        let hint = "give the data directory of the manager that wrote it with --data-dir";
         return Err(Failure::refused(Code::FailedPrecondition, message).with_hint(hint).while_attempting(attempted));
     };
     let header = json!({
@@ -57,7 +57,7 @@ pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ende
     let same =
         state.applied() == meta.position && state.configuration() == meta.configuration && state.lineage() == lineage;
     if !same {
-        return Err(broken("it holds another state than its header says".to_owned()));
+        return Err(broken("its state does not match its header".to_owned()));
     }
     show(out, header, &state)?;
     Ok(Exit::Done)
@@ -88,7 +88,7 @@ fn show(out: &mut Output, mut value: Value, state: &State) -> Result<(), Failure
     let text = |key: &str| value[key].to_string().trim_matches('"').to_owned();
     let mut lines = vec![
         format!("{}  index {}, term {}, {} bytes", text("file"), text("index"), text("term"), text("bytes")),
-        format!("lineage {}, sealed with data key {}", text("lineage"), text("key_id")),
+        format!("lineage {}, encrypted with data key {}", text("lineage"), text("key_id")),
         format!("revision {}, state hash {}, which is right", text("revision"), text("hash")),
     ];
     lines.extend(state.members().values().map(|member| {

@@ -26,7 +26,7 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
         TokenCommand::Rotate { role, write: args } => {
             let role = role.map(Role::from);
             if role.is_none() && args.change_id.is_some() {
-                let failure = Failure::usage("--change-id asks about one token, and no --role says which");
+                let failure = Failure::usage("--change-id repeats the rotation of one token, so it needs --role");
                 return Err(failure.with_hint("add `--role manager` or `--role worker`"));
             }
             let roles = role.map_or_else(|| BOTH.to_vec(), |role| vec![role]);
@@ -50,7 +50,7 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
             }
             // What the swarm has now: another may have rotated at the same time, or an earlier attempt made it.
             show(context, role).map_err(|failure| {
-                let done = "what was to be replaced is replaced, but cannot show the new tokens";
+                let done = "the rotation succeeded, but cannot show the new tokens";
                 failure.while_attempting(|| done.to_owned()).with_hint("print them later: `skep token show`")
             })?;
         }
@@ -68,14 +68,14 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
                 let (message, hint) = match written.id {
                     ObjectId(0) => (
                         format!(
-                            "the earlier attempt made a token at revision {}, whose text is lost",
+                            "the earlier attempt created a token at revision {}, which cannot be shown again",
                             written.revision
                         ),
                         "find it with `skep token ls`, remove it with `skep token rm ID`, and create another"
                             .to_owned(),
                     ),
                     id => (
-                        format!("the earlier attempt made token {id}, whose text is lost"),
+                        format!("the earlier attempt created token {id}, which cannot be shown again"),
                         format!("`skep token rm {id}`, then create another"),
                     ),
                 };

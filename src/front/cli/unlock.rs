@@ -63,7 +63,7 @@ fn ask() -> Result<UnlockKey, Failure> {
     let _ = io::stderr().flush();
     let typed = {
         let _quiet = Quiet::begin(&stdin)
-            .map_err(|error| Failure::internal(format!("cannot make the terminal hide what is typed: {error}")))?;
+            .map_err(|error| Failure::internal(format!("cannot turn off the terminal's echo: {error}")))?;
         type_line(&mut stdin.lock())
     };
     let _ = writeln!(io::stderr());
@@ -138,7 +138,7 @@ fn parse(text: &[u8], shown: &str) -> Result<UnlockKey, Failure> {
     };
     let message = format!("{shown} holds no unlock key: {why}");
     Err(Failure::refused(Code::InvalidArgument, message)
-        .with_hint(format!("it is what `skep unlock-key show` prints: {UNLOCK_KEY_PREFIX}…")))
+        .with_hint(format!("give the key that `skep unlock-key show` prints: {UNLOCK_KEY_PREFIX}…")))
 }
 
 /// `skep unlock`: `key` was read before the manager was asked anything.
@@ -152,7 +152,7 @@ pub fn unlock(context: &mut CommandContext, key: &UnlockKey) -> Ended {
     }
     match context.out.json {
         true => context.out.document(&json!({ "unlocked": true }))?,
-        false => context.out.line("unlocked: the manager starts; `skep status` shows how far it is")?,
+        false => context.out.line("unlocked: the manager is starting; `skep status` shows its progress")?,
     };
     Ok(Exit::Done)
 }
@@ -208,7 +208,7 @@ pub fn in_doubt(failure: Failure, args: &WriteArgs, key: &Sensitive, unless: &st
 pub fn perhaps(failure: Failure, args: &WriteArgs, key: &Sensitive, unless: &str) -> Failure {
     // The key of a command that is given again is another one, and the first counts.
     let Some(key) = UnlockKey::from_bytes(&key.0).filter(|_| args.change_id.is_none()) else { return failure };
-    let told = format!("if the change was made, the unlock key is {} from now on{unless}", key.to_text().as_str());
+    let told = format!("if the change was applied, the unlock key is now {}{unless}", key.to_text().as_str());
     let hint = if failure.hint.is_empty() { told } else { format!("{told}; {}", failure.hint) };
     failure.with_hint(hint)
 }
@@ -218,8 +218,8 @@ pub fn show(context: &mut CommandContext) -> Ended {
     let (key, version) = current(context, context.stale)
         .map_err(|failure| failure.while_attempting(|| "cannot show the unlock key".to_owned()))?;
     let Some(key) = key else {
-        return Err(Failure::refused(Code::FailedPrecondition, "managers do not lock: there is no unlock key")
-            .with_hint("`skep cluster update --autolock` makes them lock"));
+        return Err(Failure::refused(Code::FailedPrecondition, "autolock is off: there is no unlock key")
+            .with_hint("turn it on with `skep cluster update --autolock`"));
     };
     let text = key.to_text();
     match context.out.json {
@@ -235,8 +235,8 @@ pub fn parting(context: &mut CommandContext) -> Result<Option<String>, Failure> 
     let (key, _) = current(context, false)?;
     Ok(key.map(|key| {
         format!(
-            "the unlock key until now is {}; no manager can show it after this change, and it opens those that are down \
-             meanwhile; keep it until all have started again",
+            "the current unlock key is {}; no manager can show it after this change, and managers that are down \
+             still need it; keep it until all managers have restarted",
             key.to_text().as_str()
         )
     }))
@@ -293,7 +293,7 @@ mod tests {
         commands::cluster(&mut context, lock).unwrap();
         let key = current(&mut context, false).unwrap().0.unwrap();
         let said = parting(&mut context).unwrap().unwrap();
-        assert!(said.contains(key.to_text().as_str()) && said.contains("until all have started again"), "{said}");
+        assert!(said.contains(key.to_text().as_str()) && said.contains("until all managers have restarted"), "{said}");
         node.stop(std::time::Duration::from_secs(5));
     }
 

@@ -84,21 +84,24 @@ fn mend(out: &mut Output, dir: &Path, yes: bool, dry_run: bool, args: &UnlockArg
         return Ok(Exit::Damaged);
     }
     let question = if plan.covered {
-        format!("{shown}\nNothing is lost by it, and this manager goes on as the member it is.")
+        format!("{shown}\nThe repair loses nothing, and this manager stays a member of its swarm.")
     } else {
         format!(
             "{shown}\n\
-             What is cut off may have been acknowledged to clients: those changes are lost for ever.\n\
-             If a majority of the other managers is alive, do not do this: remove this member there (`skep node rm --force \
-             NODE`), move the data directory aside and join anew with `skep run --join`, and nothing is lost.\n\
-             After it this manager never takes part in its swarm again; its data is good for a swarm of its own."
+             The entries that are cut off may have been acknowledged to clients; those changes are lost \
+             permanently.\n\
+             If a majority of the other managers is alive, do not do this: remove this member there (`skep node rm \
+             --force NODE`), move the data directory aside and join again with `skep run --join`. That loses \
+             nothing.\n\
+             After the repair this manager cannot rejoin its swarm; its data can only be used with `skep recover`."
         )
     };
     question::ask(&question, yes, out.json, std::io::stdin().lock())
         .map_err(|failure| failure.while_attempting(|| format!("cannot repair the log in {}", dir.display())))?;
     repair.carry_out()?;
     let next = next(dir, plan.covered);
-    let said = format!("the log in {} was cut off; what was cut is in raft/lost+found\nNext: {next}", dir.display());
+    let said =
+        format!("the log in {} was cut off; the removed part is in raft/lost+found\nNext: {next}", dir.display());
     report(out, plan_row(&plan, true), &said)?;
     Ok(Exit::Done)
 }
@@ -110,8 +113,8 @@ fn next(dir: &Path, covered: bool) -> String {
         return format!("start the manager with `skep run --data-dir {dir}`");
     }
     format!(
-        "with a majority of the other managers alive: remove this member there (`skep node rm --force NODE`), move the \
-         directory aside and join anew with `skep run --join`; without one: make it a swarm of its own with \
+        "with a majority of the other managers alive: remove this member there (`skep node rm --force NODE`), move \
+         the directory aside and join again with `skep run --join`; without one: make it a swarm of its own with \
          `skep recover --data-dir {dir}`"
     )
 }
@@ -127,7 +130,7 @@ fn shown(plan: &Plan) -> String {
         text.push_str(&format!("  cut off: {}, {part}, {} bytes\n", cut.file, cut.bytes));
     }
     if plan.cuts.is_empty() {
-        text.push_str("  what is missing stays missing: the log goes on without it\n");
+        text.push_str("  the missing part is not restored: the log continues without it\n");
     }
     text.push_str(&match plan.last.0 {
         last if plan.covered => {
@@ -136,7 +139,7 @@ fn shown(plan: &Plan) -> String {
                 plan.snapshot
             )
         }
-        0 => "  what stays: no entries; a snapshot that is whole is still good for `skep recover`".to_owned(),
+        0 => "  what stays: no entries; `skep recover` can still use an intact snapshot".to_owned(),
         last => format!("  what stays: entries up to {last}, snapshot {}", plan.snapshot),
     });
     text
@@ -252,7 +255,7 @@ fn line(found: &Found) -> String {
             meta.configuration.learners.len()
         ),
         Found::Problem { file, offset, what, harmless: true } => {
-            format!("  at {offset:>9}  nothing acknowledged is lost in {file}, and the next start copes: {what}")
+            format!("  at {offset:>9}  nothing acknowledged is lost in {file}, and the next start handles it: {what}")
         }
         Found::Problem { file, offset, what, harmless: false } => {
             format!("  at {offset:>9}  problem in {file}: {what}")

@@ -62,9 +62,9 @@ fn check_reached(context: &mut CommandContext, from: Revision) -> Result<(), Fai
     if from <= status.revision {
         return Ok(());
     }
-    let message = format!("revision {from} is not reached yet: the newest is {}", status.revision);
+    let message = format!("revision {from} does not exist yet: the newest is {}", status.revision);
     Err(Failure::refused(Code::OutOfRange, message)
-        .with_hint("take it from what a command or a watch of this very swarm has printed"))
+        .with_hint("use a revision that a command or a watch printed for this swarm"))
 }
 
 /// The name of an object, and the state of a service or a task.

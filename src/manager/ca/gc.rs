@@ -143,7 +143,7 @@ impl Janitor {
         let since = if waits { node.meta.created_at } else { node.meta.created_at.max(node.meta.updated_at) };
         let at_ms = since.0.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
         self.remove_at(at_ms, now_ms, || {
-            log::info!(target: LOG_TARGET, "node {} asked for a certificate and was not heard of since: it is forgotten", node.id);
+            log::info!(target: LOG_TARGET, "removing node {}: it requested a certificate and never connected", node.id);
             // Its certificate is somewhere, and a manager's would be taken for one that is not known here yet.
             let revoke = node.revoked_until().map(|until| Operation::Revoke { node: node.id, until });
             let remove = Operation::Remove { kind: Kind::Node, id, version: Some(node.meta.version) };

@@ -76,7 +76,7 @@ pub fn issue(
     permit: Permit<'_>,
 ) -> Result<Decision, Status> {
     if request.csr.is_empty() {
-        let status = Status::new(Code::InvalidArgument, "a signing request is needed, and this one is empty");
+        let status = Status::new(Code::InvalidArgument, "the signing request is empty");
         return Err(status.with_hint("use the same version of skep on both sides"));
     }
     check_description(&request.description)?;
@@ -155,9 +155,9 @@ fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status
     if now_ms <= expires_at.0 && in_use {
         let message = format!("node {id} uses a newer certificate than this one, which has expired");
         let hint = format!(
-            "compare the clocks of both machines first (`date -u`): one that is fast takes a good certificate for expired; \
-             if the node itself asks, because it lost the newer one: `skep node approve {id}` on a manager lets it back in; \
-             if not, somebody has an old key of it: remove the node and join it again"
+            "first compare the clocks of both machines (`date -u`): a fast clock makes a valid certificate look \
+             expired; if the node has lost its newer certificate, run `skep node approve {id}` on a manager; \
+             otherwise someone has an old key of the node: remove the node and join it again"
         );
         return Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
@@ -165,11 +165,11 @@ fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status
         return Ok(());
     }
     let message = format!(
-        "the certificate of node {id} expired at {expires_at}, longer ago than the {} that this swarm allows",
+        "the certificate of node {id} expired at {expires_at}, longer ago than the grace period of {}",
         in_days(grace_ms)
     );
     let hint =
-        format!("to let it back in: `skep node approve {id}` on a manager, within 24 hours of the node's next start");
+        format!("to let it back in, run `skep node approve {id}` on a manager, and start the node within 24 hours");
     Err(Status::new(Code::FailedPrecondition, message).with_hint(hint))
 }
 
@@ -267,7 +267,7 @@ fn admission(state: &State, cluster: &Cluster, given: &Sensitive, now_ms: u64) -
     let unknown = || {
         let message = "A valid join token is necessary to join this cluster";
         Status::new(Code::InvalidArgument, message)
-            .with_hint("print them on any manager with `skep token show`; tokens change when rotated")
+            .with_hint("print the tokens on any manager with `skep token show`; they change when rotated")
     };
     let parsed = std::str::from_utf8(&given.0).ok().and_then(|text| text.parse::<JoinToken>().ok());
     let parsed = parsed.filter(|token| token.digest() == cluster.root_ca.digest).ok_or_else(unknown)?;
@@ -286,21 +286,20 @@ fn admission(state: &State, cluster: &Cluster, given: &Sensitive, now_ms: u64) -
 fn spent(role: Role, end: TokenEnd) -> Status {
     let message = match end {
         TokenEnd::Expired(at) => format!("the join token expired at {at}"),
-        TokenEnd::UsedUp => "the join token has admitted as many nodes as it was made for".to_owned(),
+        TokenEnd::UsedUp => "the join token has no uses left".to_owned(),
     };
     let role = role.name();
-    let hint = format!("make another on any manager with `skep token create --role {role}`");
+    let hint = format!("create another on any manager with `skep token create --role {role}`");
     Status::new(Code::FailedPrecondition, message).with_hint(hint)
 }
 
 /// Why the change of a [`Decision`] was refused by apply, for the caller.
 pub fn in_words(refused: &Refusal) -> Status {
     match refused {
-        Refusal::TokenSpent { .. } | Refusal::NotFound { kind: Kind::Token, .. } => Status::new(
-            Code::FailedPrecondition,
-            "the join token admits nobody any more: others were faster, or it was removed",
-        )
-        .with_hint("make another on any manager with `skep token create --role ROLE`"),
+        Refusal::TokenSpent { .. } | Refusal::NotFound { kind: Kind::Token, .. } => {
+            Status::new(Code::FailedPrecondition, "the join token has no uses left, or was removed")
+                .with_hint("create another on any manager with `skep token create --role ROLE`")
+        }
         Refusal::NotFound { kind: Kind::Node, id } => removed((*id).into()),
         _ => Status::new(Code::Aborted, "the certificate was not issued, because the swarm's state changed meanwhile")
             .with_hint("try again"),

@@ -111,8 +111,8 @@ pub fn status(state: &State, node_id: NodeId) -> Result<Answer, Status> {
         IssuanceState::Failed => {
             let message = format!("no certificate was issued to node {node_id}: {error}");
             Err(Status::new(Code::FailedPrecondition, message).with_hint(
-                "a node that was never in the swarm: start it again on an empty data directory; one that was: start it \
-                 again, and it sends another request",
+                "if the node was never in the swarm, start it again with an empty data directory; otherwise just \
+                 restart it, and it sends a new request",
             ))
         }
         _ if node.spec.membership == MembershipState::Pending => Err(awaits_approval(node_id)),
@@ -332,7 +332,7 @@ fn is_complete(state: &State, node: &Node) -> bool {
 fn check_description(description: &NodeDescription) -> Result<(), Status> {
     match description.problem() {
         Some(problem) => Err(Status::new(Code::InvalidArgument, problem).with_hint(
-            "set another host name with `skep run --name NODE`, and give the node fewer and plain engine labels",
+            "set another host name with `skep run --name NODE`, and give the node fewer and simpler engine labels",
         )),
         None => Ok(()),
     }

@@ -62,10 +62,10 @@ impl Gate {
         let (place, most) = place(role);
         if self.under_way[place] >= most {
             let message =
-                format!("{most} {}s have asked to join and have not come: nobody else is let in", role.name());
+                format!("{most} {}s have asked to join and have not connected: no more are admitted", role.name());
             let after =
-                if role == Role::Worker { "two minutes" } else { "an hour, or a day if they wait to be let in" };
-            let hint = format!("such nodes are forgotten after {after}; {LEAKED}");
+                if role == Role::Worker { "two minutes" } else { "an hour, or a day if they wait for approval" };
+            let hint = format!("such nodes are removed after {after}; {LEAKED}");
             return Err(Status::new(Code::ResourceExhausted, message).with_hint(hint));
         }
         self.permits -= 1000;
@@ -92,8 +92,8 @@ impl Gate {
         if permits < 1000 {
             let message = format!("node {node} renews its certificate or reports too often");
             let hint = format!(
-                "it may again in a moment; if it goes on, its key may be in the wrong hands: `skep node rm --force {node}` \
-                 ends that"
+                "try again in a moment; if this continues, its key may be stolen: remove the node with `skep node rm \
+                 --force {node}`"
             );
             return Err(Status::new(Code::ResourceExhausted, message).with_hint(hint));
         }

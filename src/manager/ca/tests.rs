@@ -302,7 +302,7 @@ fn a_bad_request_is_the_callers_fault_and_leaves_nothing() {
     let labels = BTreeMap::from([("k".to_owned(), "v".repeat(17 << 10))]);
     let wordy = NodeDescription { engine_labels: labels, ..description("a") };
     for (bad, words) in [
-        (IssueRequest { csr: String::new(), ..good.clone() }, "a signing request is needed"),
+        (IssueRequest { csr: String::new(), ..good.clone() }, "the signing request is empty"),
         (IssueRequest { csr: "x".repeat(20_000), ..good.clone() }, "larger than 16384 bytes"),
         (IssueRequest { csr: swarm.root_pem(), ..good.clone() }, "no readable signing request"),
         (IssueRequest { csr: "\u{0}\u{ff}".to_owned(), ..good.clone() }, "no readable signing request"),
@@ -445,7 +445,7 @@ fn an_expired_certificate_renews_within_the_grace_and_after_approval_once() {
     let late_ms = swarm.node(id).certificate.expires_at.0 + 30 * DAY_MS + 1;
     let refusal = swarm.ask_as(&expired, &request(""), 12, late_ms);
     assert!(refusal.as_ref().unwrap_err().hint.contains(&format!("skep node approve {id}")), "{refusal:?}");
-    check_refusal(refusal, Code::FailedPrecondition, "longer ago than the 30 days that this swarm allows");
+    check_refusal(refusal, Code::FailedPrecondition, "longer ago than the grace period of 30 days");
     // A token does not help a node that has an identity, and a certificate in force needs no grace.
     check_refusal(
         swarm.ask_as(&expired, &request(&swarm.tokens().worker), 13, late_ms),

@@ -68,9 +68,11 @@ impl Backup {
             match self.encoder.0.next() {
                 Some(Ok(chunk)) => self.pending = chunk.into(),
                 Some(Err(error)) => {
-                    log::error!("a backup was given up: {error}");
-                    let status = Status::new(Code::Internal, format!("the backup was given up: {error}"));
-                    return Pull::End(status.with_hint("take it from another manager, and look at this one's log"));
+                    log::error!("a backup was aborted: {error}");
+                    let status = Status::new(Code::Internal, format!("the backup was aborted: {error}"));
+                    return Pull::End(
+                        status.with_hint("take the backup from another manager, and check this manager's log"),
+                    );
                 }
                 None => return Pull::Done,
             }

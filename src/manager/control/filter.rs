@@ -11,8 +11,8 @@ const MAX_VALUES: usize = 1000;
 pub(super) fn check_size(filter: &Filter) -> Result<(), Status> {
     let values = values(filter);
     if values > MAX_VALUES {
-        let message = format!("a filter may have {MAX_VALUES} values, and this one has {values}");
-        return Err(Status::new(Code::InvalidArgument, message).with_hint("ask with a part of them at a time"));
+        let message = format!("a filter may have at most {MAX_VALUES} values, and this one has {values}");
+        return Err(Status::new(Code::InvalidArgument, message).with_hint("split the values over several requests"));
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub fn http(path: &str, context: &Context, store: &Store, metrics: &Metrics) -> 
             Some(why) => (503, TEXT, format!("{why}\n")),
         },
         "/metrics" => (200, METRICS, metrics.render() + &gauges(context, store)),
-        _ => (404, TEXT, "not found: there are /healthz, /readyz and /metrics\n".to_owned()),
+        _ => (404, TEXT, "not found: use /healthz, /readyz or /metrics\n".to_owned()),
     }
 }
 

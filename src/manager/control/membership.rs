@@ -23,11 +23,11 @@ pub(super) fn admin(state: &State, context: &Context, request: &Incoming, admin:
         Admin::Snapshot => Step::Raft(Order::Snapshot),
         // Passed on, it would take out the leader and not the manager that was asked.
         Admin::Leave { .. } if request.forwarded => {
-            Step::Refuse(Status::new(Code::InvalidArgument, "a manager can be told to leave only where it runs"))
+            Step::Refuse(Status::new(Code::InvalidArgument, "the request to leave must be made on the manager itself"))
         }
         Admin::RotateDataKey => Step::Refuse(Status::new(
             Code::InvalidArgument,
-            "a manager can be told to change its data key only where it runs",
+            "the request to rotate the data key must be made on the manager itself",
         )),
         Admin::Leave { force } => Step::Raft(Order::Leave { node_id: context.node_id, force, for_good: true }),
     }
@@ -60,10 +60,8 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
     };
     let level = state.cluster().map_or(0, |cluster| cluster.feature_level);
     if join.feature_level < level {
-        let message = format!(
-            "the swarm's data is written in format {level}, and this manager understands up to {}",
-            join.feature_level
-        );
+        let message =
+            format!("the swarm's data has format {level}, and this manager supports up to {}", join.feature_level);
         let hint = "install the version that the other managers run, and start it again";
         return Step::RefuseIfConfirmed(Status::new(Code::FailedPrecondition, message).with_hint(hint));
     }
@@ -79,7 +77,7 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
 pub(super) fn leave(request: &Incoming, leave: LeaveRequest) -> Step<Feed> {
     match request.caller.node_id() {
         Some(caller) if caller != leave.node_id => {
-            Step::Refuse(Status::new(Code::PermissionDenied, "a manager may take out only itself"))
+            Step::Refuse(Status::new(Code::PermissionDenied, "a manager may remove only itself"))
         }
         _ => Step::Raft(Order::Leave { node_id: leave.node_id, force: leave.force, for_good: true }),
     }
@@ -110,7 +108,7 @@ pub(super) fn resolve_address(state: &State, which: ResolveAddress) -> Step<Feed
 fn advertised(advertise: &str, observed: &str) -> Result<String, Status> {
     let bad = |why: &str| {
         Status::new(Code::InvalidArgument, format!("the advertised address {advertise:?} cannot be used: {why}"))
-            .with_hint("give one that the other managers reach: `--advertise HOST:PORT`")
+            .with_hint("give an address that the other managers can reach: `--advertise HOST:PORT`")
     };
     if let Ok(socket) = advertise.parse::<SocketAddr>() {
         if socket.port() == 0 {

@@ -223,7 +223,7 @@ impl Control {
                     Step::Refuse(Status::new(Code::Unavailable, why).with_hint("take the backup from another manager"))
                 }
                 Ok(BackupRequest { .. }) if Arc::strong_count(&self.backups) > MAX_BACKUPS => {
-                    let why = format!("this manager is making {MAX_BACKUPS} backups already");
+                    let why = format!("this manager is already making {MAX_BACKUPS} backups");
                     let hint = "wait until one of them is done, or take this one from another manager with --socket";
                     Step::Refuse(Status::new(Code::ResourceExhausted, why).with_hint(hint))
                 }
@@ -266,9 +266,10 @@ impl Control {
                 Status::new(Code::FailedPrecondition, "this manager is not locked")
                     .with_hint("`skep status` shows its state"),
             ),
-            Call::Diagnose => {
-                Step::Refuse(Status::new(Code::Unimplemented, "the node that this service belongs to tells that"))
-            }
+            Call::Diagnose => Step::Refuse(Status::new(
+                Code::Unimplemented,
+                "this request is answered by the node, not by the control service",
+            )),
             Call::GetRoot | Call::Issue | Call::CertificateStatus => {
                 Step::Refuse(Status::new(Code::Unimplemented, "this manager offers no certificate authority"))
             }
@@ -346,6 +347,6 @@ pub fn encode(answer: &Answer) -> Bytes {
 fn decode<T: serde::de::DeserializeOwned>(request: &Incoming) -> Result<T, Status> {
     envelope::decode(&request.body, request.body.len()).map_err(|error| {
         Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"))
-            .with_hint("use a command line of the same version as the manager")
+            .with_hint("use the same version of skep as the manager")
     })
 }

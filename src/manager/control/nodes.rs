@@ -29,16 +29,14 @@ pub(super) fn update(
 ) -> Result<Vec<Operation>, Reject> {
     let Wanted { role, availability, set, remove } = *wanted;
     if role.is_none() && availability.is_none() && set.is_empty() && remove.is_empty() {
-        let status = Status::new(Code::InvalidArgument, "nothing is named, so nothing would change");
+        let status = Status::new(Code::InvalidArgument, "no change was given");
         return Err(Reject::Invalid(status.with_hint("`skep node update --help` lists what can be changed")));
     }
     let mut node = of(stored)?.clone();
     let name = refusal::name(state, Kind::Node, node.id.into());
     if node.spec.membership == MembershipState::Leaving {
         let status = Status::new(Code::FailedPrecondition, format!("node {name} is being removed"));
-        return Err(Reject::Precondition(
-            status.with_hint(format!("`skep node inspect {name}` shows how far that is")),
-        ));
+        return Err(Reject::Precondition(status.with_hint(format!("`skep node inspect {name}` shows the progress"))));
     }
     let mut operations = Vec::new();
     if role == Some(Role::Worker) && node.spec.desired_role == Role::Manager {
@@ -75,13 +73,15 @@ pub(super) fn remove(
             "node {name} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before \
              removal"
         );
-        let hint =
-            format!("`skep node demote {name}`, or `skep node rm --force {name}` does both, also when it is down");
+        let hint = format!(
+            "run `skep node demote {name}` first, or `skep node rm --force {name}`, which demotes and \
+                 removes it even if it is down"
+        );
         return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     if !force && node.status.state == NodeState::Ready {
         let message = format!("node {name} is not down and can't be removed");
-        let hint = format!("stop it first, or remove it as it is: `skep node rm --force {name}`");
+        let hint = format!("stop it first, or remove it anyway: `skep node rm --force {name}`");
         return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
     }
     if !is_member {
@@ -138,6 +138,6 @@ fn guard(state: &State, node: &Node, attempted: &str, reachable: &[NodeId]) -> R
 fn of(stored: &Stored) -> Result<&Node, Reject> {
     match &stored.object {
         Object::Node(node) => Ok(node),
-        _ => Err(Reject::Invalid(Status::new(Code::Internal, "a node was looked up, and something else was found"))),
+        _ => Err(Reject::Invalid(Status::new(Code::Internal, "the object found is not a node"))),
     }
 }

@@ -130,7 +130,7 @@ fn show(stored: &Stored) -> Answer {
 fn token(state: &State, role: Role) -> Result<Answer, Status> {
     let cluster = state.cluster().ok_or_else(|| {
         Status::new(Code::FailedPrecondition, "the swarm has no join tokens yet")
-            .with_hint("`skep status` shows how far this manager is")
+            .with_hint("`skep status` shows this manager's progress")
     })?;
     let tokens = &cluster.root_ca.join_tokens;
     let token = match role {
@@ -143,8 +143,8 @@ fn token(state: &State, role: Role) -> Result<Answer, Status> {
 /// What managers seal their keys under, with the version of the settings that say so.
 pub(super) fn unlock_key(state: &State) -> Result<Answer, Status> {
     let cluster = state.cluster().ok_or_else(|| {
-        Status::new(Code::Unavailable, "the swarm's settings are not there yet")
-            .with_hint("`skep status` shows how far this manager is")
+        Status::new(Code::Unavailable, "the swarm has no settings yet")
+            .with_hint("`skep status` shows this manager's progress")
     })?;
     Ok(Answer::UnlockKey { key: cluster.unlock_key().cloned(), version: cluster.meta.version })
 }

@@ -79,8 +79,8 @@ pub(super) fn out_of_sequence(kind: Kind, what: &str, expected: Option<Revision>
     };
     let hint = match kind {
         // There is but one.
-        Kind::Cluster => "look at it again: `skep cluster inspect`, then use the version it shows".to_owned(),
-        _ => format!("look at it again: `skep {kind} inspect {what}`, then use the version it shows"),
+        Kind::Cluster => "read it again with `skep cluster inspect`, and use the version shown".to_owned(),
+        _ => format!("read it again with `skep {kind} inspect {what}`, and use the version shown"),
     };
     Status::new(Code::Aborted, message).with_hint(hint)
 }
@@ -100,7 +100,7 @@ pub(super) fn in_use(kind: Kind, name: &str, by: Kind, users: &[String]) -> Stat
 /// The outcome is out of the ring's reach: asking again cannot change that.
 pub(super) fn forgotten() -> Status {
     let mut status = Status::new(Code::Unknown, FORGOTTEN)
-        .with_hint("look whether it took effect, and type the command again without `--change-id` if not");
+        .with_hint("check whether the change took effect; if not, run the command again without `--change-id`");
     status.hopeless = true;
     status
 }
@@ -109,8 +109,10 @@ pub(super) fn forgotten() -> Status {
 pub(super) fn other(refusal: &Refusal) -> Status {
     match refusal {
         Refusal::Invalid(cause) => Status::new(Code::InvalidArgument, cause.to_string()),
-        Refusal::TokenSpent { .. } => Status::new(Code::FailedPrecondition, "the join token admits nobody any more")
-            .with_hint("make another on any manager with `skep token create --role ROLE`"),
+        Refusal::TokenSpent { .. } => {
+            Status::new(Code::FailedPrecondition, "the join token has no uses left, or was removed")
+                .with_hint("create another on any manager with `skep token create --role ROLE`")
+        }
         Refusal::TermChanged => Status::new(Code::Aborted, "leadership changed while the change was made"),
         Refusal::Exists { kind, id } | Refusal::NameConflict { kind, holder: id } => {
             Status::new(Code::AlreadyExists, format!("{kind} {id} already exists"))

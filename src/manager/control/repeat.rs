@@ -77,8 +77,8 @@ pub(super) fn mistaken(store: &Store, request: &WriteRequest, revision: Revision
     };
     let object = &first.object.object;
     let which = object.name().map_or_else(|| object.id().to_string(), str::to_owned);
-    let message = format!("the change {} was another one: it {done} {} {which}", request.change, object.kind());
-    let hint = "--change-id only asks what became of an earlier attempt of the very same command; leave it out";
+    let message = format!("the change {} was a different one: it {done} {} {which}", request.change, object.kind());
+    let hint = "--change-id only repeats an earlier attempt of exactly the same command; leave it out";
     Some(Status::new(Code::InvalidArgument, message).with_hint(hint))
 }
 

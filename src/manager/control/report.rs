@@ -150,15 +150,15 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     let dir = &context.data_dir;
     let hint = if context.notices.iter().any(|notice| notice.starts_with(OUTLIVED)) {
         format!(
-            "if the swarm that turns this manager away is the one you want: stop this manager, move {dir} away and join \
-             that swarm with `skep run --join HOST:PORT --token-file FILE`; if not: stop the managers of that one and \
-             bring back those of this one; until then reads work with `--stale`"
+            "to use the swarm that rejects this manager: stop this manager, move {dir} away and join with `skep run \
+             --join HOST:PORT --token-file FILE`; otherwise stop that swarm's managers and restart those of this \
+             one; until then reads work with `--stale`"
         )
     } else {
         format!(
-            "start {lost} again, each with its own data directory (one that is locked waits for `skep unlock`), or look at the \
-             network between them; until then reads work with `--stale`; only if they are gone for good: stop this manager and make it a swarm of its own with \
-             `skep recover --data-dir {dir}`"
+            "start {lost} again, each with its own data directory (a locked manager waits for `skep unlock`), or \
+             check the network between them; until then reads work with `--stale`; only if they are gone for good: \
+             stop this manager and make it a swarm of its own with `skep recover --data-dir {dir}`"
         )
     };
     Some(Status { hopeless: true, ..Status::new(Code::Unavailable, message).with_hint(hint) })
@@ -173,7 +173,7 @@ fn no_majority_with_room(state: &State, context: &Context) -> Option<Status> {
     }
     let lost = places(state, context, |member| !is_reachable(context, member));
     let message = format!(
-        "this manager was elected and cannot begin to lead: the disk of {short} is full, and without it there is no majority"
+        "this manager was elected but cannot lead: the disk of {short} is full, and without it there is no majority"
     );
     let start = if lost.is_empty() { String::new() } else { format!(", or start {lost} again") };
     let hint = format!("free space there{start}; until then reads work with `--stale`");
@@ -241,7 +241,7 @@ fn waiting_warnings(state: &State) -> Vec<String> {
     let pending = state.find(Kind::Node, &[Selector::Membership(MembershipState::Pending)]);
     if let Some(first) = pending.first() {
         let (count, id) = (pending.len(), first.object.id());
-        warnings.push(format!("{count} node(s) wait to be let in, such as {id}: `skep node approve {id}`"));
+        warnings.push(format!("{count} node(s) wait for approval, such as {id}: `skep node approve {id}`"));
     }
     let waits = |stored: &&std::sync::Arc<crate::store::Stored>| match &stored.object {
         Object::Node(node) => {
@@ -274,7 +274,10 @@ fn clock_warning(name: &str, link: &LinkReport) -> Option<String> {
 pub fn clock_words(name: &str, offset: i64) -> Option<String> {
     (offset.unsigned_abs() > CLOCK_WARNING_MS).then(|| {
         let direction = if offset > 0 { "ahead of" } else { "behind" };
-        format!("the clock of {name} is {} {direction} this one: set both by NTP", seconds(offset.unsigned_abs()))
+        format!(
+            "the clock of {name} is {} {direction} this one: synchronize both with NTP",
+            seconds(offset.unsigned_abs())
+        )
     })
 }
 
@@ -299,7 +302,7 @@ pub fn certificate_warning(certificate: Option<&CertificateReport>, now_ms: u64)
     if now_ms > expires_at.0 {
         return Some(format!("this node's certificate expired at {expires_at}, and it has no new one yet{why}"));
     }
-    (!trouble.is_empty()).then(|| format!("this node gets no new certificate, and its own ends at {expires_at}{why}"))
+    (!trouble.is_empty()).then(|| format!("this node cannot renew its certificate, which expires at {expires_at}{why}"))
 }
 
 /// [`certificate_warning`] of a manager: without a leader one whose certificate is over has nobody to ask.
@@ -307,9 +310,9 @@ pub fn certificate_warnings(certificate: &CertificateReport, has_leader: bool, n
     let mut warnings: Vec<String> = certificate_warning(Some(certificate), now_ms).into_iter().collect();
     if !has_leader && now_ms > certificate.expires_at.0 {
         warnings.push(
-            "without a leader nobody can renew: start the other managers, and all of them renew by themselves; only if their \
-             certificates ended longer ago than the swarm allows (a year, unless that was changed): stop them, and go on from \
-             one with `skep recover`"
+            "renewal needs a leader: start the other managers, and all renew by themselves; only if their \
+             certificates expired longer ago than the grace period (a year by default): stop them, and run `skep \
+             recover` on one"
                 .to_owned(),
         );
     }
@@ -321,7 +324,10 @@ pub fn root_warning(end_ms: u64, now_ms: u64) -> Option<String> {
     const HALF_A_YEAR_MS: u64 = 182 * 86_400_000;
     (now_ms.saturating_add(HALF_A_YEAR_MS) > end_ms).then(|| {
         let end = Timestamp(end_ms);
-        format!("the root certificate ends at {end}, and every node's with it: `skep ca rotate` makes a new one before")
+        format!(
+            "the root certificate expires at {end}, and all node certificates with it: replace it before then \
+             with `skep ca rotate`"
+        )
     })
 }
 
@@ -338,11 +344,11 @@ fn disk_warning(disk: &DiskSpace) -> Option<String> {
     let consequence = match level {
         DiskLevel::Ok => return None,
         DiskLevel::Low => "it takes no changes while it leads",
-        DiskLevel::Full => "it takes nothing new into its log",
+        DiskLevel::Full => "it appends nothing to its log",
     };
     Some(format!(
-        "the disk of this manager is almost full, {free_bytes} bytes are free at {dir}: {consequence} until {needed_bytes} \
-         bytes more are"
+        "the disk of this manager is almost full, {free_bytes} bytes are free at {dir}: {consequence} until \
+         {needed_bytes} more bytes are free"
     ))
 }
 

@@ -37,8 +37,8 @@ pub(super) fn rotate(
     let skip = nodes(state, skip)?;
     if resume {
         // The last one may have ended a moment ago, perhaps because the very node came back: another one would cut it off.
-        let message = "the root certificate is not being replaced, so no node is waited for";
-        let hint = "see `skep ca show`; `skep ca rotate` begins, and once it is under way `--skip` leaves a node out";
+        let message = "no root rotation is in progress, so there is no node to skip";
+        let hint = "see `skep ca show`; start a rotation with `skep ca rotate`, then use `--skip` to leave a node out";
         let none = || Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint));
         let rotation = cluster.root_ca.rotation.as_mut().ok_or_else(none)?;
         rotation.skip.extend(skip);
@@ -50,7 +50,7 @@ pub(super) fn rotate(
     if current.iter().any(|current| current.pem == successor.facts.pem) {
         // The present root: a rotation ends where it began, and a key that was lost is there again.
         if !skip.is_empty() {
-            let message = "the present root certificate needs no rotation, so there is nobody to skip";
+            let message = "the current root certificate needs no rotation, so there is no node to skip";
             return Err(Reject::Precondition(
                 Status::new(Code::InvalidArgument, message).with_hint("leave out --skip"),
             ));
@@ -61,7 +61,7 @@ pub(super) fn rotate(
     }
     successor.check_lifetime(now_ms)?;
     if current.iter().any(|current| current.issuer == successor.facts.issuer) {
-        return Err(Reject::Precondition(identical_key("the present root certificate")));
+        return Err(Reject::Precondition(identical_key("the current root certificate")));
     }
     if let Some(rotation) = &mut cluster.root_ca.rotation {
         if rotation.certificate == successor.facts.pem {
@@ -109,25 +109,27 @@ fn successor(root: &NewRoot) -> Result<Successor, Status> {
             return Err(invalid(message).with_hint("`skep ca rotate --cert FILE --key FILE` takes both"));
         }
         (false, true) => {
-            let message = "the CA certificate comes without its key: certificate authorities outside the swarm are not \
-                           supported, so the swarm must hold the key";
+            let message = "the CA certificate was given without its key: external certificate authorities are not \
+                 supported, so the swarm needs the key";
             return Err(invalid(message).with_hint("`skep ca rotate --cert FILE --key FILE` takes both"));
         }
         (true, true) => {
-            return Err(invalid("no root certificate is given").with_hint("`skep ca rotate` makes one by itself"));
+            return Err(
+                invalid("no root certificate is given").with_hint("`skep ca rotate` without --cert generates one")
+            );
         }
     }
     let facts = pki::root_facts(&root.certificate).map_err(Status::from)?;
     let Ok([facts]) = <[RootFacts; 1]>::try_from(facts) else {
         let message = "the desired CA certificate cannot contain multiple certificates";
-        return Err(invalid(message).with_hint("give the root alone, without the certificates above or below it"));
+        return Err(invalid(message).with_hint("give only the root certificate, without the rest of its chain"));
     };
     let loaded = load(&facts.pem, &root.key)?;
     let key = Sensitive(loaded.key().to_pem().as_bytes().to_vec());
     let successor = Successor { facts, key, suits_older_nodes: loaded.suits_older_nodes() };
     if successor.facts.path_length == Some(0) {
-        let message = "the CA certificate may sign nodes only, not the root that is to follow it (path length 0): the \
-                       swarm could never leave it";
+        let message = "the CA certificate has path length 0, so it could not sign its successor: the swarm could \
+             never rotate away from it";
         return Err(invalid(message).with_hint(PkiError::NoSuccessor.hint()));
     }
     Ok(successor)
@@ -144,12 +146,12 @@ impl Successor {
         let (message, hint) = if begin.0 > now_ms {
             (
                 format!("the CA certificate is not valid before {begin}, and it is {}", Timestamp(now_ms)),
-                "compare the clocks of the manager and of the machine that it was made on (`date -u`)",
+                "compare the clocks of the manager and of the machine that created the certificate (`date -u`)",
             )
         } else if end.0 < now_ms.saturating_add(MIN_LIFETIME_MS) {
             (
                 format!("CA certificate expires too soon: at {end}, and it must last for a year"),
-                "make it for 20 years, as `skep ca rotate` alone does",
+                "create it with a validity of 20 years, as `skep ca rotate` does by default",
             )
         } else {
             return Ok(());
@@ -168,9 +170,8 @@ fn cross_signed(cluster: &Cluster, successor: &Successor, change: ChangeId, now_
     let cross_signed = match current.cross_sign(&next, entropy) {
         Ok(cross_signed) => cross_signed,
         Err(PkiError::NoSuccessor) => {
-            let message = "the present root certificate may sign nodes only, not the root that is to follow it (path \
-                           length 0)";
-            let hint = "begin a new swarm with `skep run` on an empty data directory, and let the nodes join it";
+            let message = "the current root certificate has path length 0, so it cannot sign its successor";
+            let hint = "create a new swarm with `skep run` on an empty data directory, and join the nodes to it";
             return Err(Reject::Precondition(Status::new(Code::FailedPrecondition, message).with_hint(hint)));
         }
         Err(error) => return Err(Reject::Precondition(error.into())),
@@ -196,7 +197,7 @@ fn check_majority(state: &State, skip: &BTreeSet<NodeId>) -> Result<(), Reject> 
     }
     let (left, majority) = (all - lost, all / 2 + 1);
     let message = format!(
-        "skipping {lost} of {all} managers that vote would leave {left}, and {majority} are needed: the swarm would stop"
+        "skipping {lost} of {all} voting managers would leave {left}, and {majority} are needed: the swarm would stop"
     );
     Err(Reject::Precondition(
         Status::new(Code::FailedPrecondition, message).with_hint("start those managers again, and skip fewer"),
@@ -229,24 +230,23 @@ fn checked_tokens(tokens: &JoinTokens, root_pem: &str) -> Result<JoinTokens, Sta
         return Ok(tokens.clone());
     }
     let message = "the request does not hold two different join tokens for the new root";
-    Err(Status::new(Code::InvalidArgument, message).with_hint("use a command line of the same version as the manager"))
+    Err(Status::new(Code::InvalidArgument, message).with_hint("use the same version of skep as the manager"))
 }
 
 fn identical_key(whose: &str) -> Status {
     Status::new(Code::InvalidArgument, format!("Cannot update to a cert with an identical key: it is that of {whose}"))
-        .with_hint("make a new key with the new certificate")
+        .with_hint("create a new key for the new certificate")
 }
 
 fn broken(error: &PkiError) -> Status {
-    let message =
-        format!("the swarm's root key or certificate is unusable, so that it cannot sign its successor: {error}");
+    let message = format!("the swarm's root key or certificate is unusable, so it cannot sign its successor: {error}");
     Status::new(Code::FailedPrecondition, message)
-        .with_hint("`skep ca rotate --cert FILE --key FILE` with the present certificate gives the swarm its key again")
+        .with_hint("`skep ca rotate --cert FILE --key FILE` with the current certificate restores the swarm's key")
 }
 
 fn not_yet() -> Status {
     Status::new(Code::FailedPrecondition, "the swarm has no root certificate yet")
-        .with_hint("`skep status` shows how far this manager is")
+        .with_hint("`skep status` shows this manager's progress")
 }
 
 /// What `skep ca show` tells.
@@ -286,8 +286,8 @@ pub(super) fn warning(state: &State, context: &Context) -> Option<String> {
     }
     let waiting = if names.is_empty() { String::new() } else { format!(", waiting for {}", names.join(", ")) };
     Some(format!(
-        "the root certificate is being replaced since {}: {} of {} nodes have certificates of the new one{waiting}; `skep \
-         ca show` tells more",
+        "a root rotation has been in progress since {}: {} of {} nodes have certificates of the new root{waiting}; \
+         see `skep ca show`",
         rotation.started_at, progress.converged, progress.total
     ))
 }

@@ -21,10 +21,10 @@ pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, Rejec
     })?;
     let Some(cluster) = state.cluster() else {
         let status = Status::new(Code::FailedPrecondition, "the swarm has no root certificate yet");
-        return Err(Reject::Precondition(status.with_hint("`skep status` shows how far this manager is")));
+        return Err(Reject::Precondition(status.with_hint("`skep status` shows this manager's progress")));
     };
     if token.digest() != cluster.root_ca.digest {
-        let message = "the token was made for another root certificate than the swarm has";
+        let message = "the token does not match the swarm's root certificate";
         return Err(Reject::Precondition(
             Status::new(Code::FailedPrecondition, message).with_hint("run the command again"),
         ));
@@ -39,12 +39,12 @@ pub(super) fn text(state: &State, given: &Sensitive) -> Result<String, Reject> {
 
 pub(super) fn conditions(ttl_ms: Option<u64>, uses: Option<u32>) -> Result<(), Status> {
     if ttl_ms.is_some_and(|ttl| ttl == 0 || ttl > MAX_TTL_MS) {
-        let status = Status::new(Code::InvalidArgument, "a token lives longer than nothing and at most 100 years");
+        let status = Status::new(Code::InvalidArgument, "--ttl must be more than 0 and at most 100 years");
         return Err(status.with_hint("write it as `--ttl 1h` or `--ttl 30d`"));
     }
     if uses == Some(0) {
-        let status = Status::new(Code::InvalidArgument, "a token that admits no node is of no use");
-        return Err(status.with_hint("give `--uses` a number from 1 on, or leave it out for no limit"));
+        let status = Status::new(Code::InvalidArgument, "--uses must be at least 1");
+        return Err(status.with_hint("leave `--uses` out for no limit"));
     }
     Ok(())
 }

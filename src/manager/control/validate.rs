@@ -68,7 +68,7 @@ pub(super) fn secret_data(data: &[u8]) -> Result<(), Status> {
 pub(super) fn unlock_key(key: &[u8]) -> Result<(), Status> {
     match UnlockKey::from_bytes(key) {
         Some(_) => Ok(()),
-        None => Err(invalid("an unlock key has 32 bytes")),
+        None => Err(invalid("an unlock key must have 32 bytes")),
     }
 }
 
@@ -90,8 +90,8 @@ pub(super) fn payload(data: &[u8]) -> Result<(), Status> {
 
 fn sized(data: &[u8]) -> String {
     match data.len() {
-        0 => "the file is empty: name one with content, or `-` for standard input".to_owned(),
-        length => format!("this one has {length} bytes: keep large files elsewhere and store where they are"),
+        0 => "the file is empty: give a file with content, or `-` for standard input".to_owned(),
+        length => format!("the data has {length} bytes: keep large files elsewhere, and store their location"),
     }
 }
 

@@ -313,10 +313,10 @@ fn shows(wanted: &Filter, object: &Object) -> bool {
 fn over(error: &WatchError, from: Option<Revision>) -> Status {
     let message = match (error, from) {
         (WatchError::TooOld { oldest }, Some(from)) => {
-            format!("the events after revision {from} are no longer kept here; the oldest position kept is {oldest}")
+            format!("the events after revision {from} are no longer kept; the oldest position kept is {oldest}")
         }
         _ => error.to_string(),
     };
-    let hint = "look at what there is now (`skep config ls`, `skep resource ls`), and watch on without `--from`";
+    let hint = "list the current objects (`skep config ls`, `skep resource ls`), and watch again without `--from`";
     Status::new(Code::OutOfRange, message).with_hint(hint)
 }

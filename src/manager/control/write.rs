@@ -147,7 +147,7 @@ fn operations(
         }
         Write::UpdateLabels { kind, object, set, remove, .. } => {
             if !matches!(kind, Kind::Config | Kind::Secret) {
-                let message = format!("a {kind} cannot be changed by its labels alone");
+                let message = format!("the labels of a {kind} cannot be changed this way");
                 return Err(Reject::Invalid(Status::new(Code::InvalidArgument, message)));
             }
             update(state, request, *kind, object, |object| {
@@ -196,7 +196,7 @@ fn operations(
         } => {
             let numbers = [snapshot_bytes, keep_bytes, node_certificate_expiry_ms, expired_grace_ms];
             if numbers.iter().all(|number| number.is_none()) && approve_joins.is_none() && autolock.is_none() {
-                let status = Status::new(Code::InvalidArgument, "no setting is named, so nothing would change");
+                let status = Status::new(Code::InvalidArgument, "no setting was given");
                 return Err(Reject::Invalid(status.with_hint("`skep cluster update --help` lists the settings")));
             }
             snapshot_bytes.map_or(Ok(()), |bytes| validate::log_bytes("--snapshot-bytes", bytes))?;
@@ -235,8 +235,8 @@ fn operations(
             update(state, request, Kind::Cluster, &id, |object| {
                 let Object::Cluster(cluster) = object else { return Ok(()) };
                 if cluster.unlock_key().is_none() {
-                    let status = Status::new(Code::FailedPrecondition, "managers do not lock: there is no unlock key");
-                    return Err(status.with_hint("`skep cluster update --autolock` makes them lock"));
+                    let status = Status::new(Code::FailedPrecondition, "autolock is off: there is no unlock key");
+                    return Err(status.with_hint("turn it on with `skep cluster update --autolock`"));
                 }
                 cluster.set_unlock_key(Some(key));
                 Ok(())
@@ -380,7 +380,7 @@ pub(super) fn resolve(state: &State, kind: Kind, reference: &str) -> Result<std:
     // A short name of something that is gone is easily the beginning of another's id.
     if reference.len() < SHORTEST_ID && !stored.object.has_name(reference) {
         let status = refusal::not_found(kind, reference);
-        let hint = format!("to change {kind} {}, type {SHORTEST_ID} characters of its id at least", stored.object.id());
+        let hint = format!("to change {kind} {}, give at least {SHORTEST_ID} characters of its id", stored.object.id());
         return Err(Reject::Precondition(status.with_hint(hint)));
     }
     // A node chooses its host name, and could choose the beginning of another's id.
@@ -410,8 +410,8 @@ pub(super) fn expect_version(stored: &Stored, reference: &str, expected: Option<
 pub(super) fn cluster_id(state: &State) -> Result<ObjectId, Reject> {
     state.cluster().map(|cluster| cluster.id.into()).ok_or_else(|| {
         Reject::Precondition(
-            Status::new(Code::FailedPrecondition, "the swarm's settings are not there yet")
-                .with_hint("`skep status` shows how far this manager is"),
+            Status::new(Code::FailedPrecondition, "the swarm has no settings yet")
+                .with_hint("`skep status` shows this manager's progress"),
         )
     })
 }

@@ -84,7 +84,7 @@ pub fn session(
     let asked: Result<SessionRequest, Status> = decode(request);
     let node_id = match (asked, request.caller.node_id()) {
         (Err(status), _) => return Step::Refuse(status),
-        (Ok(_), None) => return Step::Refuse(Status::new(Code::PermissionDenied, "a session is for a node")),
+        (Ok(_), None) => return Step::Refuse(Status::new(Code::PermissionDenied, "only a node can open a session")),
         (Ok(_), Some(node_id)) => node_id,
     };
     if let Err(status) = store.view(|state| known(state, node_id).map(|_| ())) {
@@ -225,9 +225,9 @@ pub fn report<W>(store: &Store, request: &Incoming, confirmed: bool, now_ms: u64
 pub fn reported<W>(outcome: &Outcome) -> Step<W> {
     match outcome {
         Outcome::Committed(_) => Step::Answer(envelope::encode(&Answer::Done).into()),
-        Outcome::Refused(_) | Outcome::Forgotten => Step::Refuse(
-            Status::new(Code::Aborted, "the node's object was changed at the same moment").with_hint("report again"),
-        ),
+        Outcome::Refused(_) | Outcome::Forgotten => {
+            Step::Refuse(Status::new(Code::Aborted, "the node was updated concurrently").with_hint("report again"))
+        }
     }
 }
 
@@ -235,12 +235,13 @@ pub fn reported<W>(outcome: &Outcome) -> Step<W> {
 fn check(report: &ReportRequest) -> Result<(), Status> {
     let refuse = |message: String, hint: &str| Err(Status::new(Code::InvalidArgument, message).with_hint(hint));
     if let Some(problem) = report.description.problem() {
-        let hint = "set another host name with `skep run --name NODE`, and give the node fewer and plain engine labels";
+        let hint = "set another host name with `skep run --name NODE`, and give the node fewer and simpler engine \
+             labels";
         return refuse(problem, hint);
     }
     let is_word = |text: &str| text.len() <= MAX_WORD_BYTES && !text.chars().any(|c| c.is_control() || c == ' ');
     if !is_word(&report.addr) || !is_word(&report.issuer) {
-        let message = format!("an address and an issuer have at most {MAX_WORD_BYTES} bytes, without spaces");
+        let message = format!("an address or issuer must have at most {MAX_WORD_BYTES} bytes and no spaces");
         return refuse(message, "use the same version of skep on both sides");
     }
     Ok(())

@@ -299,8 +299,8 @@ const LOOKS_PER_ROUND: u64 = 5;
 type Says = (NodeState, &'static str);
 
 const SILENT: &str = "no manager has a session with it";
-const TWO_MACHINES: &str = "two machines use its certificate, as when a disk was copied: stop one of them, remove its data \
-                            directory, and join it anew";
+const TWO_MACHINES: &str = "two machines use its certificate, as when a disk was copied: stop one of them, remove \
+     its data directory, and join it again";
 
 #[cfg(test)]
 mod tests {

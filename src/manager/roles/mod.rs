@@ -142,7 +142,7 @@ impl Roles {
                     let token = self.begin(here, Step::HandOver);
                     effects.push(Effect::Transfer { token, to });
                 }
-                None => self.hold(now_ms, here, "no other manager that stays one can be reached".to_owned()),
+                None => self.hold(now_ms, here, "no other manager that remains a manager is reachable".to_owned()),
             }
         }
         effects
@@ -203,7 +203,7 @@ impl Roles {
                 self.held.remove(&node);
                 match step {
                     Step::SetRole(role) => log::info!("node {node} is a {} now", role.name()),
-                    Step::TakeOut => log::info!("node {node} is no member of the managers' group any more"),
+                    Step::TakeOut => log::info!("node {node} is no longer a member of the Raft group"),
                     Step::Forget => log::info!("node {node} is removed"),
                     Step::HandOver => {}
                 }
@@ -211,7 +211,7 @@ impl Roles {
             // It changed meanwhile, or the term is over.
             Ended::Refused(_) => {}
             Ended::Declined(status) => self.hold(now_ms, node, status.message),
-            Ended::Uncertain => self.hold(now_ms, node, "it is not known whether the last step was done".to_owned()),
+            Ended::Uncertain => self.hold(now_ms, node, "the outcome of the last step is unknown".to_owned()),
         }
     }
 }
@@ -240,7 +240,7 @@ impl Service for Roles {
             let hostname =
                 node(state, *id).map(|node| node.description.hostname.clone()).filter(|name| !name.is_empty());
             let name = hostname.unwrap_or_else(|| id.to_string());
-            format!("the role of node {name} cannot be changed yet, and this is tried again: {}", held.why)
+            format!("the role of node {name} cannot be changed yet, trying again: {}", held.why)
         };
         self.held.iter().map(notice).collect()
     }

@@ -127,7 +127,7 @@ impl Machine {
     fn ask(&mut self, now_ms: u64, index: usize, effects: Vec<Effect>, requests: &mut Vec<Request>) {
         for effect in effects {
             if self.under_way.values().filter(|(whose, _)| *whose == index).count() >= MAX_UNDER_WAY {
-                let status = Status::new(Code::ResourceExhausted, "too much is under way already");
+                let status = Status::new(Code::ResourceExhausted, "too many requests are in flight");
                 let outcome = Event::Outcome { token: effect.token(), result: Ended::Declined(status) };
                 // What it asks for now would be too much as well: it is heard at its next look.
                 let _ = self.services[index].step(now_ms, outcome);

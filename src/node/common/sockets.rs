@@ -67,7 +67,7 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
                 format!("another process listens there: see `ss -ltnp`, or choose another port with {flag}")
             }
             io::ErrorKind::AddrNotAvailable => {
-                format!("this machine has no such address: choose one of its own with {flag}")
+                format!("this machine has no such address: choose one of its addresses with {flag}")
             }
             io::ErrorKind::PermissionDenied => format!(
                 "ports below 1024 need CAP_NET_BIND_SERVICE (under systemd: in CapabilityBoundingSet=): choose another with {flag}"
@@ -104,13 +104,13 @@ fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
     let path = config.socket.clone().unwrap_or_else(|| config.data_dir.join("skep.sock"));
     let what = format!("cannot make the control socket {}", path.display());
     if config.socket_group.is_some() && path.starts_with(&config.data_dir) {
-        let why = "the data directory is closed to the group that --socket-group names";
+        let why = "the group of --socket-group has no access to the data directory";
         return Err(StartError::refused(what, why, "put the socket elsewhere, such as --socket /run/skep/skep.sock"));
     }
     match UnixStream::connect(reachable(&path)?.0) {
         Ok(_) => {
-            let hint = "talk to that one with --socket, or choose another path";
-            return Err(StartError::refused(what, "another process answers there", hint));
+            let hint = "connect to that process with --socket, or choose another path";
+            return Err(StartError::refused(what, "another process is listening on it", hint));
         }
         // Connecting to a file that is no socket is refused as well, and that file is somebody's.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_socket(&path) => {
@@ -121,9 +121,9 @@ fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
     let (reach, _dir) = reachable(&path)?;
     let listener = UnixListener::bind(&reach).map_err(|error| {
         let hint = match error.kind() {
-            io::ErrorKind::NotFound => "its directory does not exist: make it, or choose another with --socket",
+            io::ErrorKind::NotFound => "its directory does not exist: create it, or choose another path with --socket",
             io::ErrorKind::AddrInUse => {
-                "a file that is no socket stands there: move it, or choose another with --socket"
+                "a file that is not a socket is in the way: move it, or choose another path with --socket"
             }
             _ => "choose another path with --socket",
         };

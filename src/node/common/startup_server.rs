@@ -100,7 +100,7 @@ impl StartupHandler for Joiner {
             Ok(_) => Err(self.refusal()),
             Err(error) => {
                 let message = format!("the request cannot be read: {error}");
-                let hint = "use a command line of the same version as the manager";
+                let hint = "use the same version of skep as the manager";
                 Err(Status::new(Code::InvalidArgument, message).with_hint(hint))
             }
         }

@@ -32,8 +32,8 @@ pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
     if now_ms >= OLDEST_MS {
         return Ok(now_ms);
     }
-    let why = format!("this machine's clock says {}, which cannot be", Timestamp(now_ms));
-    let hint = "set it first (`date -s`, or NTP): the certificates would all be over on the day it is set";
+    let why = format!("this machine's clock says {}, which cannot be right", Timestamp(now_ms));
+    let hint = "set the clock first (`date -s`, or NTP); otherwise all certificates expire as soon as it is set";
     Err(StartError::new(StartFailure::Unavailable, what, why, hint))
 }
 

@@ -103,7 +103,8 @@ impl KeyStore {
         })?;
         if forget {
             log::info!(target: LOG_TARGET,
-                "this node's keys lie in the clear again, and no log that it had as a manager can be opened any more"
+                "this node's keys are stored unencrypted again, and its logs from when it was a manager can no \
+                 longer be opened"
             );
         }
         Ok(())
@@ -162,8 +163,8 @@ pub fn open(dir: &Path, key: Option<&UnlockKey>) -> Result<Option<KeyFile>, Star
         (Some(Read::Locked(locked)), Some(key)) => unlock(dir, &locked, key).map(Some),
         (Some(Read::Locked(_)), None) => {
             let what = format!("cannot use {}", dir.join(KEY_FILE).display());
-            let hint = "give the unlock key with --unlock-key-file FILE, or with --unlock-key-file - on standard input; any \
-                        manager that runs prints it: `skep unlock-key show`";
+            let hint = "give the unlock key with --unlock-key-file FILE, or with --unlock-key-file - on standard \
+                 input; `skep unlock-key show` prints it on any running manager";
             Err(StartError::refused(what, "the keys of this manager are locked", hint))
         }
     }
@@ -179,11 +180,11 @@ pub fn unlock(dir: &Path, locked: &Locked, key: &UnlockKey) -> Result<KeyFile, S
 }
 
 /// What to do about a wrong unlock key.
-pub const WRONG_KEY_HINT: &str = "`skep unlock-key show` prints the unlock key on a manager that runs; if it was rotated \
-                                  while this manager was down, the one from before opens this manager";
+pub const WRONG_KEY_HINT: &str = "`skep unlock-key show` prints the unlock key on a running manager; if the key was \
+     rotated while this manager was down, use the previous key";
 
 fn damaged(what: String, error: KeyFileError) -> StartError {
-    let hint = "put the file back from a backup; without it this node's log cannot be read";
+    let hint = "restore the file from a backup; without it this node's log cannot be read";
     match error {
         KeyFileError::Newer { .. } => StartError::refused(what, error, "install the newer skep again"),
         _ => StartError::new(StartFailure::Damaged, what, error, hint),

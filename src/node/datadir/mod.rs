@@ -165,11 +165,10 @@ const HARMLESS: [&str; 7] =
 const PLACEHOLDERS: [&str; 8] =
     [".keep", ".gitkeep", ".gitignore", ".placeholder", ".DS_Store", ".snapshot", ".snapshots", ".zfs"];
 /// After a file could not be read or written.
-const MEND: &str =
-    "look at the disk (`df`, `dmesg`) and at who may read and write there, and give the same command again";
+const MEND: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
 /// After `node.json` is missing or unreadable.
-const LOST: &str = "put node.json back as it was at the last start (an older one bars a manager), or move the whole directory aside \
-                    and join again; if it was a manager and no other is left: `skep recover`";
+const LOST: &str = "restore node.json as it was at the last start (a manager with an older copy is rejected), or \
+     move the whole directory aside and join again; if this was the last manager, use `skep recover`";
 const OURS: [&str; 5] = [NODE_FILE, "peers.json", "managers.json", "pki", "raft"];
 
 /// An open state directory, which no other process can open.
@@ -203,11 +202,11 @@ impl DataDir {
         match dir.settle().and_then(|()| dir.read()) {
             Ok(file) => Ok((dir, file)),
             Err(error) if error.failure == StartFailure::Damaged => {
-                let hint = "put the file back from a backup of the directory, or begin from one of the swarm: `skep backup \
-                            restore FILE`";
+                let hint = "restore the file from a copy of the directory, or restore the swarm with `skep backup \
+                     restore FILE`";
                 let file =
                     dir.member_by_its_log().ok_or_else(|| StartError { hint: hint.to_owned(), ..error.clone() })?;
-                log::warn!(target: LOG_TARGET, "{}: {}; the certificate and the log say who this manager is", error.what, error.why);
+                log::warn!(target: LOG_TARGET, "{}: {}; taking this manager's identity from its certificate and log", error.what, error.why);
                 Ok((dir, Some(file)))
             }
             Err(error) => Err(error),
@@ -232,7 +231,7 @@ impl DataDir {
         let what = || cannot_use(path);
         let fail = |error: io::Error| match error.kind() {
             io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-                let why = "it, or something above it, is a file and not a directory";
+                let why = "the path or one of its parents is not a directory";
                 StartError::refused(what(), why, "choose another directory with --data-dir")
             }
             io::ErrorKind::PermissionDenied => StartError::new(
@@ -261,7 +260,7 @@ impl DataDir {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => {
                 let why = "another skep process is using it";
-                let hint = "talk to that one (`skep status --data-dir ...`), or stop it first";
+                let hint = "query that process (`skep status --data-dir ...`), or stop it first";
                 // It may be about to end: killed, and held by a disk that does not answer.
                 return Err(StartError::new(StartFailure::Unavailable, what(), why, hint));
             }
@@ -289,12 +288,12 @@ impl DataDir {
         // Whatever else somebody put beside it. Others have directories for certificates too.
         let is_ours = |name: &str| OURS.contains(&name) && (name != "pki" || self.path.join(KEY_FILE).exists());
         if let Some(name) = names.iter().find(|name| is_ours(name)) {
-            let why = format!("it holds {name} but no node.json: somebody removed a part of it");
+            let why = format!("it holds {name} but no node.json: some of its files were removed");
             return Err(StartError::new(StartFailure::Damaged, what, why, LOST));
         }
         match names.iter().find(|name| !is_harmless(&self.path, name)) {
             Some(name) => {
-                let why = format!("it holds {name}, which is not skep's");
+                let why = format!("it holds {name}, which does not belong to skep");
                 Err(StartError::refused(what, why, "choose an empty directory with --data-dir"))
             }
             None => Ok(()),
@@ -309,7 +308,7 @@ impl DataDir {
             StartError::new(StartFailure::Internal, what, error, MEND)
         })?;
         if finished.is_some() {
-            log::warn!(target: LOG_TARGET, "a recovery of {} had been interrupted; it is finished now", self.path.display());
+            log::warn!(target: LOG_TARGET, "finished an interrupted recovery of {}", self.path.display());
         }
         // One that was interrupted before it was decided on leaves the log that it had begun.
         match std::fs::remove_dir_all(self.path.join(NEXT_LOG)) {
@@ -345,7 +344,7 @@ impl DataDir {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
-                return Err(damaged(format!("the disk cannot deliver it: {error}")));
+                return Err(damaged(format!("the disk cannot read it: {error}")));
             }
             Err(error) => return Err(StartError::new(StartFailure::Internal, what(), error, MEND)),
         };
@@ -360,7 +359,7 @@ impl DataDir {
             serde_json::from_value(value).map_err(|error| damaged(format!("it is malformed ({error})")))?;
         // The next start counts one further, and peers refuse a count that went back.
         if file.boot == u64::MAX {
-            return Err(damaged("it counts more starts than there can have been".to_owned()));
+            return Err(damaged("its boot counter is out of range".to_owned()));
         }
         Ok(Some(file))
     }
@@ -448,7 +447,7 @@ impl DataDir {
         };
         match agent::files::recover(self.disk.as_ref(), &self.path.join("pki"), belongs) {
             Ok(true) => {
-                log::info!(target: LOG_TARGET, "a new certificate was almost in place when the node ended: it is now")
+                log::info!(target: LOG_TARGET, "finished installing a new certificate, which the last stop had interrupted")
             }
             Ok(false) => {}
             Err(Unfinished::Key(error)) => return Err(error),
@@ -584,7 +583,7 @@ mod tests {
         dir.write(&file(u64::MAX)).unwrap();
         let error = dir.read().unwrap_err();
         assert_eq!(error.failure, StartFailure::Damaged);
-        assert!(error.to_string().contains("counts more starts than there can have been"), "{error}");
+        assert!(error.to_string().contains("boot counter is out of range"), "{error}");
     }
 
     #[test]

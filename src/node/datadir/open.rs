@@ -47,7 +47,7 @@ pub(in crate::node) fn read_keys(
     let damaged = |error: pki::PkiError| StartError::new(StartFailure::Damaged, what(), &error, error.hint());
     let identity = NodeIdentity::new(&chain, store.file().node_key).map_err(damaged)?;
     if file.node_id.is_some_and(|node_id| node_id != identity.identity().node_id) {
-        let hint = "put the files of pki/ back that belong to this node.json";
+        let hint = "restore the files of pki/ that belong to this node.json";
         return Err(StartError::new(StartFailure::Damaged, what(), "it names another node than node.json", hint));
     }
     // One that is over, or not yet valid by this machine's clock, is renewed.
@@ -63,7 +63,7 @@ pub(in crate::node) fn read_keys(
 }
 
 /// What to do about the roots that a node trusts.
-const ROOT_HINT: &str = "copy the file from any other manager: all have the same";
+const ROOT_HINT: &str = "copy the file from any other manager; it is the same on all";
 
 /// The certificate and keys of a node that is part of a swarm.
 pub(in crate::node) fn node_keys(
@@ -76,8 +76,8 @@ pub(in crate::node) fn node_keys(
         if !dir.path().join("pki/root.crt").exists() {
             return StartError::new(StartFailure::Damaged, what(), "pki/root.crt is missing", ROOT_HINT);
         }
-        let hint = "put back from a backup what is missing in pki/, but never an older node.key over one that is there: it alone \
-                    opens the log; or move the whole directory aside and join again";
+        let hint = "restore the missing files of pki/ from a backup, but never overwrite node.key with an older \
+             copy: only the current one opens the log; or move the whole directory aside and join again";
         StartError::new(StartFailure::Damaged, what(), "its certificate or key is missing", hint)
     })
 }
@@ -95,15 +95,14 @@ pub(in crate::node) fn member_keys(
         if let Some(aside) = dir.retired() {
             let why = format!("this node left the swarm or was removed from it; its log was moved to {aside}");
             let hint = format!(
-                "to join again, move the whole directory aside and start with --join HOST:PORT and a token; if no other manager \
-                 is left, move {aside} back to raft, and then `skep recover`"
+                "to join again, move the whole directory aside and start with --join HOST:PORT and a token; if no \
+                 other manager is left, move {aside} back to raft and run `skep recover`"
             );
             return Err(StartError::refused(what(), why, hint));
         }
-        let why =
-            "its log is gone (raft/ is missing or empty): a member that forgot what it acknowledged must not vote";
-        let hint = "is its disk mounted? else put raft/ back; or remove this member on another manager (`skep node rm --force NODE`), move the whole \
-                    directory aside and join anew with `skep run --join`";
+        let why = "its log is gone (raft/ is missing or empty): a member that lost acknowledged writes must not vote";
+        let hint = "check that its disk is mounted, or restore raft/; or remove this member on another manager \
+             (`skep node rm --force NODE`), move the whole directory aside and join again with `skep run --join`";
         return Err(StartError::refused(what(), why, hint));
     }
     Ok(keys)
@@ -130,7 +129,7 @@ pub(in crate::node) fn make_room(dir: &DataDir) {
     if has_log(dir)
         && let Err(error) = wal::remove_unfinished_snapshots(&RealDisk, &dir.raft())
     {
-        log::warn!(target: LOG_TARGET, "an unfinished snapshot stays: {error}");
+        log::warn!(target: LOG_TARGET, "cannot remove an unfinished snapshot: {error}");
     }
 }
 
@@ -142,7 +141,7 @@ pub(in crate::node) fn has_log(dir: &DataDir) -> bool {
 pub(in crate::node) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage, StartError> {
     file.lineage.ok_or_else(|| {
         let what = format!("cannot start from {}", dir.path().display());
-        StartError::new(StartFailure::Damaged, what, "node.json names no lineage", "put it back from a backup")
+        StartError::new(StartFailure::Damaged, what, "node.json names no lineage", "restore the file from a backup")
     })
 }
 

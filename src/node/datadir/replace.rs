@@ -41,7 +41,10 @@ pub fn replace_log(disk: &dyn Disk, path: &Path, file: &NodeFile, aside: &str) -
 pub fn finish(disk: &dyn Disk, path: &Path, file: &NodeFile) -> io::Result<Option<NodeFile>> {
     let Some(aside) = &file.replaced_log else { return Ok(None) };
     if Path::new(aside).file_name() != Some(aside.as_ref()) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("node.json names {aside}, which is no name")));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("node.json names {aside}, which is not a file name"),
+        ));
     }
     let (log, next, aside) = (path.join(LOG), path.join(NEXT_LOG), path.join(aside));
     // That it is there is durable before anything rests on it: the process that decided may have failed to make it so.

@@ -51,8 +51,8 @@ pub(super) fn unlock(
             // It was stored before the unlock key was replaced, perhaps on all managers, and a service that does not start
             // could not be given the other one.
             Err(KeyFileError::WrongKey) if while_waiting.is_some() => log::warn!(target: LOG_TARGET,
-                "the unlock key that this manager was started with does not open its keys: replace it where it is stored, and \
-                 give the right one now"
+                "the unlock key given at the start does not open this manager's keys: correct the stored key, and \
+                 run `skep unlock` with the right one"
             ),
             _ => {
                 keys::unlock(dir.path(), &locked, key)?;
@@ -81,7 +81,7 @@ pub(super) fn unlock(
     };
     let startup_server = StartupServer::open(&unix, of_group, http.as_ref(), waiting.clone()).map_err(internal)?;
     log::warn!(target: LOG_TARGET,
-        "the keys of this manager are locked: it waits for `skep unlock`, and does nothing else; its control socket is {}",
+        "the keys of this manager are locked: it waits for `skep unlock`; its control socket is {}",
         path.display()
     );
     let key = waiting.wait(while_waiting);
@@ -123,15 +123,12 @@ impl Waiting {
     fn unlock(&self, request: &Incoming) -> Result<Bytes, Status> {
         let UnlockRequest { key } = decode(request)?;
         let key = UnlockKey::from_bytes(&key.0)
-            .ok_or_else(|| Status::new(Code::InvalidArgument, "an unlock key has 32 bytes"))?;
+            .ok_or_else(|| Status::new(Code::InvalidArgument, "an unlock key must have 32 bytes"))?;
         self.locked.unlock(&key).map_err(|error| match error {
-            KeyFileError::WrongKey => Status::new(
-                Code::PermissionDenied,
-                "this is not the unlock key that the keys of this manager are sealed under",
-            )
-            .with_hint(WRONG_KEY_HINT),
+            KeyFileError::WrongKey => Status::new(Code::PermissionDenied, "this is not the unlock key of this manager")
+                .with_hint(WRONG_KEY_HINT),
             _ => {
-                let hint = "put pki/node.key back from a backup; without it this node's log cannot be read";
+                let hint = "restore pki/node.key from a backup; without it this node's log cannot be read";
                 Status::new(Code::Internal, format!("the key file cannot be used: {error}")).with_hint(hint)
             }
         })?;
@@ -161,12 +158,12 @@ impl StartupHandler for Arc<Waiting> {
     }
 
     fn refusal(&self) -> Status {
-        let hint = "give it with `skep unlock`; any manager that runs prints it: `skep unlock-key show`, with `--stale` while \
-                    there is no leader (where managers do not lock any more, it is the one from before)";
+        let hint = "run `skep unlock`; `skep unlock-key show` prints the key on any running manager (add `--stale` \
+             if there is no leader); if autolock was turned off meanwhile, use the previous key";
         Status {
             // Asking again does not help before somebody has acted.
             hopeless: true,
-            ..Status::new(Code::Unavailable, "this manager is locked: it has no state before it gets its unlock key")
+            ..Status::new(Code::Unavailable, "this manager is locked: it needs its unlock key to read its state")
                 .with_hint(hint)
         }
     }
@@ -182,7 +179,7 @@ impl StartupHandler for Arc<Waiting> {
 fn decode<T: serde::de::DeserializeOwned>(request: &Incoming) -> Result<T, Status> {
     envelope::decode(&request.body, request.body.len()).map_err(|error| {
         Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"))
-            .with_hint("use a command line of the same version as the manager")
+            .with_hint("use the same version of skep as the manager")
     })
 }
 

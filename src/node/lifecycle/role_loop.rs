@@ -259,7 +259,10 @@ impl RoleLoop {
         let begun = self.join(managers.into_iter().map(|(_, addr)| addr).collect());
         if let Err(error) = &begun {
             log::error!(target: LOG_TARGET, "{}: {}; {}", error.what, error.why, error.hint);
-            self.set_blocked_reason(format!("it is to be a manager, and is not let in: {}; {}", error.why, error.hint));
+            self.set_blocked_reason(format!(
+                "this node was promoted but cannot join the managers: {}; {}",
+                error.why, error.hint
+            ));
             self.file.phase = Phase::Worker;
             self.context.dir.write(&self.file)?;
             // A worker until the next attempt: what keeps it out, such as a port that is closed to the others, may last.

@@ -75,7 +75,7 @@ pub fn start(
         None => begin(&config, &dir)?,
     };
     if matches!(file.phase, Phase::Member | Phase::Worker) && config.join.is_some() {
-        log::info!(target: LOG_TARGET, "{} belongs to a member of a swarm already: --join and --token are ignored", dir.path().display());
+        log::info!(target: LOG_TARGET, "{} already belongs to a member of a swarm: --join and --token are ignored", dir.path().display());
     }
     if file.phase == Phase::Founding && config.join.is_some() {
         // A first start that was cut off left nothing worth keeping, and the operator has decided otherwise since.
@@ -99,9 +99,8 @@ pub fn start(
         }
         Phase::Restoring => {
             let what = format!("cannot start from {}", dir.path().display());
-            let hint =
-                format!("give the command again: `skep backup restore FILE --data-dir {}`", dir.path().display());
-            return Err(StartError::refused(what, "a restore of a backup to it was not finished", hint));
+            let hint = format!("run the restore again: `skep backup restore FILE --data-dir {}`", dir.path().display());
+            return Err(StartError::refused(what, "a restore of a backup into it did not finish", hint));
         }
         Phase::Joining => {
             let waiting = waits.then_some(&mut waiting as _);
@@ -167,17 +166,15 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
     let (failure, why) = match (&file.repaired, &file.fenced) {
         (Some(cut), _) => (
             StartFailure::Refused,
-            format!(
-                "its log was repaired ({cut}): what was cut off may have been acknowledged, and a member that forgot that \
-                 must not vote"
-            ),
+            format!("its log was repaired ({cut}): a member that may have lost acknowledged writes must not vote"),
         ),
         (None, Some(why)) => (StartFailure::Damaged, format!("it must not vote any more: {why}")),
         (None, None) => return None,
     };
     let hint = format!(
-        "with a majority of the other managers alive: remove this member there unless it runs elsewhere (`skep node rm --force NODE`), move the \
-         directory aside and join anew with `skep run --join`; without one: make it a swarm of its own with `skep recover --data-dir {}`",
+        "with a majority of the other managers alive: remove this member there unless it runs elsewhere (`skep node \
+         rm --force NODE`), move the directory aside and join again with `skep run --join`; without one: make it a \
+         swarm of its own with `skep recover --data-dir {}`",
         dir.path().display()
     );
     Some(StartError::new(failure, format!("cannot start from {}", dir.path().display()), why, hint))
@@ -205,10 +202,10 @@ fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
     let signed_ms = (identity.not_before_ms + pki::BACKDATED_MS).min(identity.not_after_ms);
     let floor_ms = known_ms.max(signed_ms);
     log::warn!(target: LOG_TARGET,
-        "this machine's clock says {}, which cannot be: going on from {} until it is set{}",
+        "this machine's clock says {}, which cannot be right: counting from {} until the clock is set{}",
         Timestamp(now_ms),
         Timestamp(floor_ms),
-        if is_young { "; if it is right, start skep again when the machine has run for ten minutes" } else { "" }
+        if is_young { "; if the clock is right, restart skep once the machine has been up for ten minutes" } else { "" }
     );
     distrust_before(possible_ms);
     set_floor(floor_ms);
@@ -231,8 +228,8 @@ fn sweep(dir: &DataDir, file: &NodeFile) {
 fn check_new(config: &Config, dir: &DataDir) -> Result<(), StartError> {
     if config.existing {
         let what = format!("cannot start from {}", dir.path().display());
-        let hint = "is its disk mounted? to join a swarm again, give `--join HOST:PORT --token-file FILE` in the place of --existing; \
-                    without either it begins a new swarm";
+        let hint = "check that its disk is mounted; to join a swarm again, replace --existing with `--join HOST:PORT \
+             --token-file FILE`; without either option, skep creates a new swarm";
         return Err(StartError::refused(what, "it is empty, and --existing was given", hint));
     }
     Ok(())
@@ -266,7 +263,7 @@ fn join_begin(
         None => {
             let addr = file.join.clone().unwrap_or_default();
             let description = describe(config.name.as_deref());
-            progress.say(format!("beginning to join {addr}"));
+            progress.say(format!("starting to join {addr}"));
             let joiner = Joiner {
                 node_id: NodeId(0),
                 cluster_id: ClusterId(0),

@@ -231,7 +231,8 @@ impl WorkerHandler {
         status.certificate = Some(self.own.report());
         status.warnings = Vec::new();
         if *self.in_doubt.lock().expect("no code panics while it holds this lock") {
-            let words = "this node was taken out of the group of managers, and asks whether it is a worker now";
+            let words = "this node was removed from the Raft group, and is asking the managers whether it is a \
+                 worker now";
             status.warnings.push(words.to_owned());
         }
         let blocked_reason = self.blocked_reason.lock().expect("no code panics while it holds this lock");
@@ -280,9 +281,11 @@ impl StartupHandler for WorkerHandler {
             Some((_, addr)) => {
                 format!("run the command on a manager, such as the one at {addr}; `skep status` works here")
             }
-            None => "run the command on a manager; `skep status` shows why this node is in touch with none".to_owned(),
+            None => {
+                "run the command on a manager; `skep status` shows why this node has no connection to one".to_owned()
+            }
         };
-        let message = "this node is a worker: it keeps no state of the swarm and takes no orders for it";
+        let message = "this node is a worker: it has no swarm state and cannot run this command";
         Status::new(Code::FailedPrecondition, message).with_hint(hint)
     }
 
@@ -292,7 +295,7 @@ impl StartupHandler for WorkerHandler {
             "/healthz" => (200, "text/plain", "ok\n".to_owned()),
             "/readyz" if link.manager.is_some() => (200, "text/plain", "ok\n".to_owned()),
             "/readyz" => (503, "text/plain", format!("no session with a manager: {}\n", link.trouble)),
-            _ => (404, "text/plain", "not found: there are /healthz and /readyz\n".to_owned()),
+            _ => (404, "text/plain", "not found: use /healthz or /readyz\n".to_owned()),
         }
     }
 }
@@ -303,7 +306,7 @@ impl WorkerHandler {
         let place =
             self.link.state().manager.map(|(_, addr)| format!(", such as the one at {addr}")).unwrap_or_default();
         let node = self.own.identity().node_id;
-        self.refusal().with_hint(format!("take it out on a manager{place}: `skep node rm --force {node}`"))
+        self.refusal().with_hint(format!("remove it on a manager{place}: `skep node rm --force {node}`"))
     }
 }
 

@@ -123,7 +123,7 @@ impl EventSink {
     fn send(&self, completion: Completion) {
         if self.net.send(completion).is_err() {
             // Answers must not be lost, and nobody can wait for room.
-            thread::abort("the net thread does not take what raft and apply report: it is stuck");
+            thread::abort("the net thread is stuck: it does not take reports from raft and apply");
         }
     }
 }

@@ -126,7 +126,7 @@ impl Greetings {
     /// # Errors
     /// When a newer skep wrote it in a format that this one does not understand.
     pub fn load(path: &Path) -> Result<Self, StartError> {
-        let forgotten = "which starts of peers were seen is forgotten";
+        let forgotten = "forgetting the boot counters of peers";
         let peers = match files::read(&RealDisk, path) {
             Ok(bytes) => match PeersFile::decode(&bytes) {
                 Ok(file) => file.peers,
@@ -170,8 +170,8 @@ impl Greetings {
         let Some(node) = caller.node_id() else { return Verdict::Welcome };
         let hello = greeting.hello;
         if hello.protocol != PROTOCOL {
-            let message = format!("protocol {} is spoken here, and the peer speaks {}", PROTOCOL, hello.protocol);
-            return refused(Code::FailedPrecondition, message, "run versions of skep that are next to each other");
+            let message = format!("this node speaks protocol {}, and the peer speaks {}", PROTOCOL, hello.protocol);
+            return refused(Code::FailedPrecondition, message, "run the same or consecutive versions of skep");
         }
         if let Err(status) = same_history(hello, lineage, state.revision()) {
             return Verdict::Refused(status);
@@ -215,9 +215,8 @@ impl Greetings {
                     }
                     self.suspects.insert(process, (floor, now));
                 }
-                let message =
-                    format!("the log of node {node} ended at {last} when it said so, and should reach {floor}");
-                refused(Code::Unavailable, message, "it connects again by itself")
+                let message = format!("node {node} reported a log that ends at {last}, but it should reach {floor}");
+                refused(Code::Unavailable, message, "it reconnects by itself")
             }
         }
     }
@@ -265,8 +264,8 @@ impl Greetings {
         if now.since(since) < UNDER_WAY {
             return refused(
                 Code::Unavailable,
-                format!("node {node} is there already: {both}"),
-                "it connects again by itself",
+                format!("node {node} is already running: {both}"),
+                "it reconnects by itself",
             );
         }
         refused(Code::FailedPrecondition, format!("node {node} {TWICE}: {both}"), TWICE_HINT)
@@ -334,7 +333,11 @@ pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(
     // Who has joined and has no data yet shows nothing of its history's age.
     let has_data = hello.revision > Revision(0) || hello.last.index > Index(0);
     let (words, hint) = if has_data && hello.revision.0 / ERA < ours.0 / ERA {
-        (OUTLIVED, "a recovery or a restore has begun a new one: start it on an empty data directory with a join token")
+        (
+            OUTLIVED,
+            "a recovery or restore started a new history: start the node with an empty data directory and a \
+             join token",
+        )
     } else {
         (
             FOREIGN,
@@ -345,7 +348,7 @@ pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(
 }
 
 const REMOVED_HINT: &str = "to join again, start it on an empty data directory with a join token";
-const TWICE_HINT: &str = "keep one of the two and delete the other's data directory";
+const TWICE_HINT: &str = "keep one of the two processes, and delete the other's data directory";
 const ROLLED_BACK_HINT: &str = "move its data directory away and start it on an empty one with --join and a token";
 
 fn refused(code: Code, message: String, hint: &str) -> Verdict {

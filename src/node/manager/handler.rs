@@ -444,7 +444,7 @@ impl Handler for NodeHandler {
         } else if self.moving == Some(token) {
             self.moving = None;
             if let Reply::Refused(status) = reply {
-                log::warn!(target: LOG_TARGET, "the swarm did not take this manager's new address: {status}");
+                log::warn!(target: LOG_TARGET, "the swarm did not accept this manager's new address: {status}");
             }
         }
     }

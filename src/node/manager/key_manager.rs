@@ -177,7 +177,7 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
                     // Once for each reason: the next look is soon.
                     let error = error.to_string();
                     if told.as_ref() != Some(&error) {
-                        log::error!(target: LOG_TARGET, "the key file cannot be kept as it should be: {error}; trying again");
+                        log::error!(target: LOG_TARGET, "cannot update the key file: {error}; trying again");
                         told = Some(error);
                     }
                 }
@@ -213,13 +213,14 @@ impl Environment {
                     self.keys.change(|file| file.follow(word.clone()))?;
                     match word.key {
                         Some(_) => {
-                            log::info!(target: LOG_TARGET, "the keys of this manager are locked from its next start on")
+                            log::info!(target: LOG_TARGET, "the keys of this manager are locked from its next start")
                         }
                         None => log::info!(target: LOG_TARGET, "the keys of this manager are not locked any more"),
                     }
                 }
                 Step::Contradiction(version) => log::error!(target: LOG_TARGET,
-                    "the swarm's settings of version {version} name another unlock key than before: they are not followed"
+                    "ignoring the swarm's settings of version {version}: they name a different unlock key than the \
+                     same version did before"
                 ),
                 Step::NewDataKey => {
                     let key = DataKey::generate(&mut OsEntropy);
@@ -229,7 +230,8 @@ impl Environment {
                         file.rotate = false;
                     })?;
                     log::info!(target: LOG_TARGET,
-                        "what is written from now on is sealed with data key {id:016x}; the one before goes when it can"
+                        "new data is encrypted with data key {id:016x}; the previous key is deleted when no file \
+                         needs it"
                     );
                     // What is being written at this moment may still be sealed with the one before: it is seen next time.
                     return Ok(());
@@ -247,7 +249,7 @@ impl Environment {
                     // A file that was removed must not come back after its key is gone.
                     self.disk.sync_dir(&self.dir.join("raft"))?;
                     self.keys.change(|file| forget(file, &kept))?;
-                    log::info!(target: LOG_TARGET, "the data keys before are forgotten: nothing is sealed with them any more");
+                    log::info!(target: LOG_TARGET, "deleted the previous data keys: no file is encrypted with them any more");
                 }
             }
         }

@@ -154,7 +154,7 @@ impl LeaderHandle {
     fn send(&self, token: u64, ended: Ended) {
         if self.outcomes.try_send((token, ended)).is_err() {
             // A service that never hears what became of its request would wait for it for ever.
-            thread::abort("the leader thread does not take what became of its requests: it is stuck");
+            thread::abort("the leader thread is stuck: it does not take the outcomes of its requests");
         }
     }
 }

@@ -156,7 +156,7 @@ impl LocalSwarm {
         // Whom a certificate that is over shuts out is for the leader to say: our own clock may be wrong.
         let expired = call == Call::Issue && self.own.identity().is_expired(wall_ms());
         let ask = Ask { call, body: body.clone(), deadline, expired, reply };
-        let busy = || Status::new(Code::Unavailable, "this manager is too busy to ask itself");
+        let busy = || Status::new(Code::Unavailable, "this manager is too busy to handle its own request");
         self.net.send(Completion::Ask(ask)).map_err(|_| busy())?;
         loop {
             let turn = (deadline + LOOK).min(monotonic() + Duration::from_millis(100));

@@ -111,11 +111,11 @@ impl Manager {
                 let voters = || report.members.iter().filter(|member| member.role == MemberRole::Voter);
                 let there = voters().filter(|member| report.reachable.contains(&member.node_id)).count();
                 if there <= voters().count() / 2 {
-                    log::info!("too few managers are there to elect another leader: nobody to hand over to");
+                    log::info!("not handing over leadership: too few managers are reachable to elect another leader");
                     break;
                 }
                 if monotonic() >= patience {
-                    log::warn!("no other manager took over within {} ms: stopping all the same", HAND_OVER.as_millis());
+                    log::warn!("no other manager took over within {} ms: stopping anyway", HAND_OVER.as_millis());
                     break;
                 }
                 std::thread::sleep(Duration::from_millis(self.timing.tick_ms / 10));

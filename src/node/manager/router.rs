@@ -127,7 +127,7 @@ fn issued(state: &State, caller: &Caller, request: &IssueRequest, outcome: &Outc
         Outcome::Forgotten => Step::Refuse(Status {
             // Asking again, here or elsewhere, gives the same answer.
             hopeless: true,
-            ..Status::new(Code::Unknown, ca::FORGOTTEN).with_hint("ask again: it will be a new request")
+            ..Status::new(Code::Unknown, ca::FORGOTTEN).with_hint("try again with a new request")
         }),
     }
 }

@@ -349,7 +349,7 @@ impl Mover {
                 self.send_on();
             }
             Ok(_) => {
-                let status = Status::new(Code::NotFound, "that snapshot is not here any more");
+                let status = Status::new(Code::NotFound, "that snapshot no longer exists");
                 self.report(Completion::NotServed { stream, status });
             }
             Err(error) => {
@@ -407,7 +407,7 @@ impl Mover {
         let position = mark.position;
         if monotonic() < self.no_room_until {
             // Its part file would take the last room from everybody on this disk again.
-            log::warn!(target: LOG_TARGET, "there was no room for the leader's snapshot in {}: waiting before another one", dir.display());
+            log::warn!(target: LOG_TARGET, "there was no room for the leader's snapshot in {}: waiting before the next attempt", dir.display());
             self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
             return self.report(Completion::FetchEnded(position));
         }
@@ -500,7 +500,7 @@ impl Mover {
         let position = mark.position;
         let finished = result.and_then(|state| {
             if state.applied() != position || state.lineage() != self.snapshots.lineage {
-                return Err("it is of another place or swarm than announced".to_owned());
+                return Err("its log position or swarm is not the announced one".to_owned());
             }
             let meta = writer.finish().map_err(|error| self.not_written(&error))?;
             Ok((state, meta))

@@ -66,7 +66,7 @@ pub fn spawn(
             }
             Err(error) => {
                 if !std::mem::replace(&mut failing, true) {
-                    log::warn!(target: LOG_TARGET, "cannot see how full the disk of the log is: {error}");
+                    log::warn!(target: LOG_TARGET, "cannot read the free space of the log's disk: {error}");
                 }
                 PAUSES.0
             }
@@ -125,11 +125,11 @@ fn tell(before: &DiskSpace, now: &DiskSpace) {
         }
         DiskLevel::Low => log::warn!(target: LOG_TARGET,
             "the disk of {dir} is almost full, {free_bytes} bytes are free: this manager takes no changes until \
-             {needed_bytes} bytes more are"
+             {needed_bytes} more bytes are free"
         ),
         DiskLevel::Full => log::error!(target: LOG_TARGET,
-            "the disk of {dir} is full, {free_bytes} bytes are free: this manager takes nothing new into its log until \
-             {needed_bytes} bytes more are"
+            "the disk of {dir} is full, {free_bytes} bytes are free: this manager appends nothing to its log until \
+             {needed_bytes} more bytes are free"
         ),
     }
 }

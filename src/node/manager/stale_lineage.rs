@@ -64,8 +64,8 @@ impl StaleLineage {
     pub fn notice(&self, now: Instant) -> Option<String> {
         let (_, why) = self.told.as_ref().filter(|(at, _)| now.since(*at) < FORGOTTEN)?;
         Some(format!(
-            "{OUTLIVED}: {why}; if that one is wanted, move this data \
-             directory away and join it; if not, stop its managers"
+            "{OUTLIVED}: {why}; to use that swarm, move this data directory away and join it; otherwise stop its \
+             managers"
         ))
     }
 }

@@ -122,25 +122,26 @@ impl Recovery {
     fn open_on(disk: Arc<dyn Disk>, path: &Path, basis: Basis, unlock: Option<&UnlockKey>) -> Result<Self, StartError> {
         let what = || format!("cannot recover {}", path.display());
         let nothing =
-            |why: &str| StartError::refused(what(), why, "name the data directory of a manager with --data-dir");
+            |why: &str| StartError::refused(what(), why, "give the data directory of a manager with --data-dir");
         // A directory that is missing is not made.
         if !path.is_dir() {
             return Err(nothing("there is no such directory"));
         }
         let (dir, file) = DataDir::rescue(disk.clone(), path)?;
-        let Some(mut file) = file else { return Err(nothing("no manager has kept anything there")) };
+        let Some(mut file) = file else { return Err(nothing("it holds no manager's data")) };
         if file.phase != Phase::Member {
             if let Some(aside) = dir.retired() {
-                let why = format!("its manager was made a worker; its log lies in {aside} and cannot be recovered");
+                let why = format!("its manager was demoted to a worker; its log is in {aside} and cannot be recovered");
                 let hint = format!(
-                    "name the data directory of a manager with --data-dir, or begin from a backup with `skep backup restore \
-                     FILE`; keep this one until either has worked: `skep wal inspect {}` shows how far its log goes",
+                    "give the data directory of a manager with --data-dir, or restore a backup with `skep backup \
+                     restore FILE`; keep this directory until one of these has worked: `skep wal inspect {}` shows \
+                     where its log ends",
                     path.join(aside).display()
                 );
                 return Err(StartError::refused(what(), why, hint));
             }
             let hint = match file.phase {
-                Phase::Restoring => "finish the restore that was begun there: `skep backup restore FILE`",
+                Phase::Restoring => "finish the interrupted restore: `skep backup restore FILE`",
                 Phase::Worker => return Err(nothing("its node is a worker")),
                 _ => "start it with `skep run`, or remove the directory",
             };
@@ -201,15 +202,15 @@ impl Recovery {
     fn carry_out_with(self, segment_bytes: u64, advertise: Option<String>) -> Result<Recovered, StartError> {
         let what = format!("cannot recover {}", self.dir.path().display());
         let failed = |why: &dyn std::fmt::Display| {
-            let hint = "nothing was lost: make room or mend the disk, and give the same command again";
+            let hint = "nothing was lost: make room or repair the disk, and run the same command again";
             StartError::new(StartFailure::Internal, &what, why, hint)
         };
         let Self { dir, file, keys, state, voted, known, found } = self;
         let log = dir.raft();
         if is_mount_point(&log) {
-            let why = format!("{} is a mount point, and the new log could not take its place", log.display());
-            let hint = "copy what is in it to a directory beside it, unmount it and take it out of /etc/fstab (mounted again, it \
-                        would cover the new log), and rename the copy as it was called";
+            let why = format!("{} is a mount point, so the new log cannot replace it", log.display());
+            let hint = "copy its contents to a directory beside it, unmount it, remove it from /etc/fstab (a later \
+                 mount would hide the new log), and give the copy the original name";
             return Err(StartError::refused(what, why, hint));
         }
         let mut entropy = OsEntropy;
@@ -253,8 +254,8 @@ impl Recovery {
             ReplaceError::Undecided(error) => give_up(&error),
             ReplaceError::Decided(error) => {
                 let what = format!("cannot finish the recovery of {}", dir.path().display());
-                let hint = "nothing is lost, and the new swarm is decided on: make room or mend the disk, and start the \
-                            manager with `skep run`, which does the rest; do not recover it a second time";
+                let hint = "nothing is lost, and the recovery is committed: make room or repair the disk, and start \
+                     the manager with `skep run`, which finishes the recovery; do not recover it a second time";
                 StartError::new(StartFailure::Internal, what, error, hint)
             }
         })?;
@@ -322,9 +323,9 @@ fn read_snapshot(dir: &DataDir, snapshots: &Snapshots) -> Result<Read, StartErro
     }
     let Some(state) = whole else {
         let what = format!("cannot recover {}", dir.path().display());
-        let hint = "look at each with `skep snapshot inspect FILE`, and at the other managers with `skep recover \
-                    --dry-run`; or begin from a backup with `skep backup restore FILE`";
-        return Err(StartError::new(StartFailure::Damaged, what, "it holds no snapshot that is whole", hint));
+        let hint = "check each with `skep snapshot inspect FILE`, and the other managers with `skep recover \
+             --dry-run`; or restore a backup with `skep backup restore FILE`";
+        return Err(StartError::new(StartFailure::Damaged, what, "it holds no intact snapshot", hint));
     };
     let (mut voted, mut end, mut unread) = (Term(0), Index(0), 0);
     let mut inspecting = wal::inspect(disk, &dir.raft(), Some(&snapshots.keys)).map_err(|found| error(&found))?;
@@ -408,16 +409,17 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
         Ok(signed) => signed,
         // The data can still be read, though nobody can join.
         Err(status) if in_force => {
-            log::warn!(target: LOG_TARGET, "the recovered swarm cannot make a certificate for this node, which keeps its own: {status}");
+            log::warn!(target: LOG_TARGET, "the recovered swarm cannot issue a certificate for this node, which \
+                 keeps its current one: {status}");
             return Ok(Renewed { rerooted, ..Renewed::default() });
         }
         Err(status) => {
-            let why = format!("its certificate is not in force, and no other can be made: {}", status.message);
-            let hint = "set this machine's clock, or begin from a backup: `skep backup restore FILE`";
+            let why = format!("its certificate is not valid, and a new one cannot be issued: {}", status.message);
+            let hint = "set this machine's clock, or restore a backup: `skep backup restore FILE`";
             return Err(StartError::refused("", why, hint));
         }
     };
-    log::warn!(target: LOG_TARGET, "this node gives itself another certificate: the one that it had is not in force, or of another root");
+    log::warn!(target: LOG_TARGET, "issuing a new certificate for this node: the old one is not valid, or has another root");
     let certificate = Issued { chain: identity.chain_pem().to_owned(), root: root.clone() };
     Ok(Renewed { node: Some(node), certificate: Some(certificate), rerooted })
 }
@@ -435,9 +437,9 @@ fn mendable(error: StartError) -> StartError {
     if error.failure != StartFailure::Damaged {
         return error;
     }
-    let hint = "look with `skep wal inspect DIR`; if no backup and no other manager has more, cut the log there with \
-                `skep wal repair DIR`, and give this command again; `skep recover --dry-run` on the other managers that \
-                are left tells what they have; with a backup: `skep backup restore FILE`";
+    let hint = "inspect the log with `skep wal inspect DIR`, and the other surviving managers with `skep recover \
+         --dry-run`; if neither they nor a backup (`skep backup restore FILE`) have more, cut the log with `skep \
+         wal repair DIR` and run this command again";
     StartError { hint: hint.to_owned(), ..error }
 }
 

@@ -41,20 +41,20 @@ impl Repair {
         }
         let (dir, file) = DataDir::rescue(Arc::new(RealDisk), path)?;
         let Some(file) = file.filter(|file| file.phase == Phase::Member) else {
-            return Err(StartError::refused(what(), "it belongs to no member of a swarm", ""));
+            return Err(StartError::refused(what(), "it does not belong to a member of a swarm", ""));
         };
         let keys = dir.open_keys(unlock)?.map(|store| store.keyring()).ok_or_else(|| {
-            let hint = "put pki/node.key back from a backup; without it this node's log cannot be read";
+            let hint = "restore pki/node.key from a backup; without it this node's log cannot be read";
             StartError::new(StartFailure::Damaged, what(), "its key is missing", hint)
         })?;
         let options = Options { segment_bytes: segment_bytes(file.profile), lineage: lineage(&dir, &file)? };
         let plan = repair::plan(&RealDisk, &dir.raft(), &keys, options).map_err(|error| match error {
             RepairError::Wal(error) => log_error(&dir, &error),
             error @ RepairError::Hopeless { .. } => {
-                let hint = "with a majority of the other managers alive: remove this member there (`skep node rm --force \
-                            NODE`), move the directory aside and join anew with `skep run --join`; without one: look at the others with `skep recover --dry-run`, at what \
-                            this one's newest whole snapshot holds with `skep recover --from-snapshot --dry-run`, or \
-                            begin from a backup with `skep backup restore FILE`";
+                let hint = "with a majority of the other managers alive: remove this member there (`skep node rm \
+                     --force NODE`), move the directory aside and join again with `skep run --join`; without one: \
+                     check the others with `skep recover --dry-run` and this manager's newest intact snapshot with \
+                     `skep recover --from-snapshot --dry-run`, or restore a backup with `skep backup restore FILE`";
                 StartError::new(StartFailure::Damaged, what(), error, hint)
             }
         })?;
@@ -74,10 +74,10 @@ impl Repair {
             Err(RepairError::Wal(error)) => return Err(log_error(&self.dir, &error)),
             _ => {
                 let dir = self.dir.path().display();
-                let hint = format!("look again: `skep wal repair {dir} --dry-run`");
+                let hint = format!("check again: `skep wal repair {dir} --dry-run`");
                 return Err(StartError::refused(
                     format!("cannot repair the log in {dir}"),
-                    "it does not read as it did when this was planned, and nothing was changed",
+                    "the log has changed since the repair was planned; nothing was repaired",
                     hint,
                 ));
             }

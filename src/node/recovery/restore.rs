@@ -89,7 +89,7 @@ fn restore_on(
 ) -> Result<Restored, StartError> {
     check(path, &state)?;
     let internal = |why: &dyn std::fmt::Display| {
-        let hint = "make room or mend the disk, and give the same command again";
+        let hint = "make room or repair the disk, and run the same command again";
         StartError::new(StartFailure::Internal, what(path), why, hint)
     };
     let unwritten = |error: StartError| match error.failure {
@@ -100,7 +100,7 @@ fn restore_on(
     match dir.read().map_err(unwritten)?.map(|file| file.phase) {
         None => {}
         Some(Phase::Restoring) => dir.wipe_unfinished().map_err(unwritten)?,
-        Some(_) => return Err(taken(path, "it holds a manager already")),
+        Some(_) => return Err(taken(path, "it already holds a manager")),
     }
     crate::node::datadir::bootstrap::time(what(path))?;
     let cluster = state.cluster().ok_or_else(|| internal(&"the backup holds no swarm"))?;
@@ -139,9 +139,9 @@ fn restore_on(
         if !decided {
             return Err(unwritten(error));
         }
-        let why = format!("its last write may not last: {}", error.why);
-        let hint = "mend the disk and start it with `skep run`; if that says that a restore was not finished, give the \
-                    same command again";
+        let why = format!("its last write may not be durable: {}", error.why);
+        let hint = "repair the disk and start it with `skep run`; if that says that a restore was not finished, run \
+             the same command again";
         return Err(StartError::new(StartFailure::Internal, what(path), why, hint));
     }
     Ok(Restored { node_id, raft_id, cluster_id, lineage, revision, addr: addr.to_owned() })
@@ -154,7 +154,7 @@ fn newcomer(
     name: Option<String>,
 ) -> Result<(crate::types::object::Node, crate::pki::NodeIdentity), StartError> {
     let refused = |status: Status| {
-        let hint = "the backup cannot be begun again by itself: use one of another time";
+        let hint = "this backup cannot start a swarm: use a backup from another time";
         StartError::refused(what(path), &status.message, hint)
     };
     let cluster = state.cluster().ok_or_else(|| {

@@ -74,7 +74,7 @@ impl Backup {
                 }
                 FrameKind::Error => return Err(ClientError::refusal(&body)),
                 FrameKind::Credit => {}
-                _ => return Err(ClientError::garbled("a frame that is no part of a backup")),
+                _ => return Err(ClientError::garbled("an unexpected frame in a backup")),
             }
         }
     }

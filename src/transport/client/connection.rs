@@ -250,7 +250,7 @@ impl Connection {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => silent(&self.peer),
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
                 Status::new(Code::Unavailable, format!("{} closed the connection before it answered", self.peer))
-                    .with_hint("see whether it still runs: `skep status`")
+                    .with_hint("check that it still runs: `skep status`")
             }
             _ => Status::new(Code::Unavailable, format!("the connection to {} broke: {error}", self.peer)),
         })
@@ -270,19 +270,19 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
             let status = Status::new(Code::Unavailable, format!("no manager answers at {shown}: is it running?"));
             if path.parent().is_some_and(|dir| dir.join("node.json").exists()) {
                 status.with_hint(
-                    "start it with the options it had (a service: `systemctl start skep`), or name the socket of a running one \
-                     with --socket",
+                    "start it with its usual options (or `systemctl start skep`), or give the socket of a running \
+                     manager with --socket",
                 )
             } else {
                 // Where a manager is missing, `skep run` begins another swarm.
                 status.with_hint(
-                    "start it (a service: `systemctl start skep`); or is it root's (`sudo`), its disk not mounted, or its socket \
-                     elsewhere (--socket)? `skep run` in an empty directory begins a new swarm",
+                    "start it (or `systemctl start skep`); if it already runs, try `sudo`, check that its disk is \
+                     mounted, or give --socket; note that `skep run` in an empty directory creates a new swarm",
                 )
             }
         }
         io::ErrorKind::PermissionDenied => {
-            Status::new(Code::PermissionDenied, format!("the control socket {shown} admits root and its owner only"))
+            Status::new(Code::PermissionDenied, format!("only root and its owner may use the control socket {shown}"))
                 .with_hint(
                     "run the command as that user or with sudo, or name the socket of your own manager with --socket",
                 )
@@ -336,7 +336,7 @@ fn dial(addr: &str, deadline: Instant) -> Result<TcpStream, ClientError> {
     let status = match last.kind() {
         io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => silent(addr),
         _ => Status::new(Code::Unavailable, format!("cannot reach {addr}: {last}"))
-            .with_hint("check that a manager listens there and that no firewall is between"),
+            .with_hint("check that a manager listens there and that no firewall blocks the port"),
     };
     Err(ClientError::Unreachable(status))
 }
@@ -348,7 +348,7 @@ fn handshake_failed(addr: &str, error: &io::Error, compares_clocks: bool) -> Cli
     let status = match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => silent(addr),
         _ => Status::new(Code::Unavailable, format!("the connection to {addr} broke during the handshake: {error}"))
-            .with_hint("check that the port is a skep manager's"),
+            .with_hint("check that the port belongs to a skep manager"),
     };
     ClientError::Unreachable(status)
 }

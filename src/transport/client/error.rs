@@ -107,11 +107,8 @@ impl ClientError {
     pub(super) fn undecodable(error: DecodeError) -> Self {
         match error {
             DecodeError::Newer { .. } => Self::Lost(
-                Status::new(
-                    Code::FailedPrecondition,
-                    "the manager speaks a newer format than this command understands",
-                )
-                .with_hint("use the `skep` that the manager runs"),
+                Status::new(Code::FailedPrecondition, "the manager uses a newer format than this command supports")
+                    .with_hint("use the same version of skep as the manager"),
             ),
             _ => Self::garbled(&error.to_string()),
         }
@@ -119,8 +116,8 @@ impl ClientError {
 
     pub(super) fn garbled(what: &str) -> Self {
         Self::Lost(
-            Status::new(Code::Internal, format!("the other side sent what no manager sends: {what}"))
-                .with_hint("check that the address or socket is a skep manager's, of this version"),
+            Status::new(Code::Internal, format!("the other side sent invalid data: {what}"))
+                .with_hint("check that the address or socket belongs to a skep manager of this version"),
         )
     }
 }

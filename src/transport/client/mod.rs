@@ -381,7 +381,7 @@ impl Client {
     /// An answer of another kind than the request demands.
     fn unexpected(&mut self) -> ClientError {
         self.connection = None;
-        ClientError::Lost(Status::new(Code::Internal, "the manager answered something else than was asked"))
+        ClientError::Lost(Status::new(Code::Internal, "the manager sent an unexpected answer"))
     }
 }
 
@@ -397,7 +397,7 @@ fn exchange(connection: &mut Connection, request: &[u8], deadline: Instant) -> R
             FrameKind::Answer if header.flags & END != 0 => return Ok(body),
             FrameKind::Error => return Err(ClientError::refusal(&body)),
             FrameKind::Credit => {}
-            _ => return Err(ClientError::garbled("a frame that no answer begins with")),
+            _ => return Err(ClientError::garbled("an unexpected frame at the start of an answer")),
         }
     }
 }

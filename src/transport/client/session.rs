@@ -65,11 +65,11 @@ impl Session {
                 self.heard = now;
             }
             if now.since(self.heard) > 3 * self.period {
-                return Err(lost("the manager has fallen silent"));
+                return Err(lost("the manager has stopped responding"));
             }
             let stream = self.stream;
             let Some(connection) = self.client.connection.as_mut() else {
-                return Err(lost("the connection of the session is gone"));
+                return Err(lost("the session's connection was closed"));
             };
             if now >= self.ping_at {
                 let ping = Ping { sent_ns: now.as_nanos(), wall_ms: wall_ms(), ..Ping::default() };
@@ -105,7 +105,7 @@ impl Session {
                 }
                 FrameKind::Error => return Err(ClientError::refusal(&body)),
                 FrameKind::Credit => {}
-                _ => return Err(ClientError::garbled("a frame that is no part of a session")),
+                _ => return Err(ClientError::garbled("an unexpected frame in a session")),
             }
         }
     }

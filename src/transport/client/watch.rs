@@ -130,7 +130,7 @@ impl Watch {
         let stream = self.stream;
         let connection =
             self.client.connection.as_mut().ok_or_else(|| {
-                ClientError::Lost(Status::new(Code::Unavailable, "the connection of the watch is gone"))
+                ClientError::Lost(Status::new(Code::Unavailable, "the watch's connection was closed"))
             })?;
         loop {
             let (header, body) = connection.receive(deadline)?;
@@ -155,7 +155,7 @@ impl Watch {
                 }
                 FrameKind::Error => return Err(ClientError::refusal(&body)),
                 FrameKind::Credit => {}
-                _ => return Err(ClientError::garbled("a frame that is no part of a watch")),
+                _ => return Err(ClientError::garbled("an unexpected frame in a watch")),
             }
         }
     }
@@ -163,8 +163,8 @@ impl Watch {
     /// Connects again and continues after the position, if the caller's deadline allows it.
     fn resume(&mut self, deadline: Option<Instant>) -> Result<(), ClientError> {
         if self.mid_snapshot {
-            let status = Status::new(Code::Unavailable, "the connection broke within the snapshot")
-                .with_hint("begin the watch again: a part of a snapshot has no position to resume from");
+            let status = Status::new(Code::Unavailable, "the connection broke during the snapshot")
+                .with_hint("start the watch again: a partial snapshot cannot be resumed");
             self.put_off();
             return Err(ClientError::Lost(status));
         }

@@ -120,7 +120,7 @@ impl<H: Handler> Net<H> {
         if let Some(window) = &mut outgoing.window {
             let Some(left) = u32::try_from(body.len()).ok().and_then(|length| window.checked_sub(length)) else {
                 self.meters.over_credit.add(1);
-                let status = Status::new(Code::Internal, "the other side sends more than it was granted");
+                let status = Status::new(Code::Internal, "the other side sent more than its flow control credit");
                 self.abandon(token);
                 self.handler.replied(now, token, Reply::Refused(status), &mut self.out);
                 return;

@@ -50,8 +50,9 @@ const EXPIRED: u8 = 16;
 const ANYONE: u8 = LOCAL | ANONYMOUS | WORKER | MANAGER | EXPIRED;
 
 /// What whoever runs a node with an expired certificate can do.
-pub(super) const EXPIRED_HINT: &str = "compare the clocks of both machines (`date -u`); if they are right, the node \
-     gets a new certificate when it runs, or after `skep node approve NODE` on a manager if it was off for too long";
+pub(super) const EXPIRED_HINT: &str = "compare the clocks of both machines (`date -u`); if they are right, the \
+     running node renews its certificate by itself; if it was off for too long, run `skep node approve NODE` on a \
+     manager";
 
 /// However long a caller asks for, a request ends after this.
 pub const MAX_DEADLINE: Duration = Duration::from_secs(600);
@@ -142,7 +143,7 @@ pub fn check(call: Call, caller: &Caller) -> Result<(), Status> {
         }
         Caller::Node { expired: true, .. } => Status::new(
             Code::Unauthenticated,
-            format!("{} needs a certificate in force, and the caller's has expired", name(call)),
+            format!("{} needs a valid certificate, and the caller's has expired", name(call)),
         )
         .with_hint(EXPIRED_HINT),
         Caller::Node { role, .. } => {
@@ -160,15 +161,15 @@ pub fn check(call: Call, caller: &Caller) -> Result<(), Status> {
 pub fn check_forwarded(call: Call, by: &Caller, origin: &Caller) -> Result<(), Status> {
     if let Caller::Node { role: Role::Manager, expired: true, .. } = by {
         let message =
-            "the manager that was asked may not pass calls on: its certificate has expired, or had a moment ago";
-        let hint = "it gets a new one by itself; try again in a moment, or ask another manager";
+            "this manager may not forward calls: its certificate has expired, or was renewed only a moment ago";
+        let hint = "it renews its certificate by itself; try again in a moment, or ask another manager";
         return Err(Status::new(Code::Unavailable, message).with_hint(hint));
     }
     if !by.is_manager() {
-        return Err(Status::new(Code::PermissionDenied, "only a manager may pass on the calls of others"));
+        return Err(Status::new(Code::PermissionDenied, "only a manager may forward calls"));
     }
     if !route(call).forwardable {
-        let message = format!("{} is answered where it is asked and cannot be passed on", name(call));
+        let message = format!("{} must be answered locally and cannot be forwarded", name(call));
         return Err(Status::new(Code::InvalidArgument, message));
     }
     check(call, origin)

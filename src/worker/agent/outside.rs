@@ -195,7 +195,8 @@ impl Outside {
             return Ok(());
         }
         let message = format!("the manager at {addr} belongs to another history of this swarm");
-        Err(Status::new(Code::Unavailable, message).with_hint("it is asked again when no other manager can be reached"))
+        Err(Status::new(Code::Unavailable, message)
+            .with_hint("it is tried again only if no other manager can be reached"))
     }
 
     /// Whether a manager that says so belongs to another history.
@@ -302,12 +303,12 @@ impl Outside {
             // It is there, and perhaps lags by days: others know this node.
             Ok(None) if is_mute => {
                 let status =
-                    Status::new(Code::Unavailable, format!("the manager at {addr} does not say what it wants"));
+                    Status::new(Code::Unavailable, format!("the manager at {addr} did not send this node's role"));
                 self.refused(monotonic(), &addr, status, Some(lineage))
             }
             Ok(item) => {
                 if self.link.state().manager.is_none() && item.is_some() {
-                    log::info!("in touch with manager {manager} at {addr}");
+                    log::info!("connected to manager {manager} at {addr}");
                 }
                 // What it wants is heard before anything is tried again at once: a certificate for the role that it has no more
                 // would end this session too.
@@ -446,7 +447,7 @@ pub const fn is_final(status: &Status) -> bool {
 pub fn roots_in(answer: Answer) -> Result<String, Status> {
     match answer {
         Answer::Root { root } => Ok(root),
-        _ => Err(Status::new(Code::Internal, "the manager gave another answer than asked for")),
+        _ => Err(Status::new(Code::Internal, "the manager sent an unexpected answer")),
     }
 }
 

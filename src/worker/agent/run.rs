@@ -203,13 +203,11 @@ impl<S: Swarm> Runner<S> {
                     Event::Trusted(roots)
                 }
                 Err(Untrusted::Foreign(why)) => {
-                    log::warn!("root certificates that were offered are not taken: {why}");
+                    log::warn!("rejected the offered root certificates: {why}");
                     Event::NotTrusted
                 }
                 Err(Untrusted::Unwritten(why)) => {
-                    log::warn!(
-                        "the swarm's new root certificates cannot be written down, and the former ones still count: {why}"
-                    );
+                    log::warn!("cannot save the swarm's new root certificates, so the old ones stay in use: {why}");
                     Event::NotWritten
                 }
             },
@@ -248,7 +246,7 @@ impl<S: Swarm> Runner<S> {
                     Err(pki::PkiError::KeyMismatch { .. }) if monotonic() < until => {}
                     Err(error) => return Err(error.into()),
                 },
-                Ok(_) => return Err(Status::new(Code::Internal, "the manager gave another answer than asked for")),
+                Ok(_) => return Err(Status::new(Code::Internal, "the manager sent an unexpected answer")),
                 Err(status) if status.code.is_transient() && !status.hopeless && monotonic() < until => {
                     log::debug!("waiting for a new certificate: {status}");
                 }
@@ -277,7 +275,7 @@ impl<S: Swarm> Runner<S> {
             .and_then(|roots| self.trust(&roots).map_err(|(Untrusted::Foreign(why) | Untrusted::Unwritten(why))| why))
         {
             Ok(()) => log::info!("this node trusts the swarm's new root certificates"),
-            Err(why) => log::warn!("the root certificate that signed the next certificate is not taken: {why}"),
+            Err(why) => log::warn!("rejected the root certificate that signed the next certificate: {why}"),
         }
     }
 

@@ -268,7 +268,7 @@ impl Runner {
                 return Err(unavailable("the node has another manager or certificate"));
             }
             if now.since(link.stream.heard()) > (3 * self.period).max(SHORTEST_SILENCE) {
-                return Err(unavailable("the manager has fallen silent"));
+                return Err(unavailable("the manager has stopped responding"));
             }
             link.heartbeat_at = now + self.period / 2;
             link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;

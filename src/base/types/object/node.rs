@@ -135,7 +135,7 @@ impl NodeDescription {
     /// shown on terminals.
     pub fn problem(&self) -> Option<String> {
         if self.hostname.len() > MAX_HOSTNAME_BYTES || has_control(&self.hostname) {
-            return Some(format!("a host name has at most {MAX_HOSTNAME_BYTES} bytes and no control characters"));
+            return Some(format!("a host name must have at most {MAX_HOSTNAME_BYTES} bytes and no control characters"));
         }
         let one = [&self.architecture, &self.os, &self.engine_version, &self.trust_root_digest];
         let labels = self.engine_labels.iter().flat_map(|(key, value)| [key, value]);
@@ -151,12 +151,12 @@ impl NodeDescription {
         let words = one.into_iter().chain(labels).chain(plugins).chain(resources.flatten()).chain(csi);
         let words: Vec<&String> = words.collect();
         if words.iter().any(|word| has_control(word)) {
-            return Some("a node's description has no control characters".to_owned());
+            return Some("a node's description must have no control characters".to_owned());
         }
         let issuer = self.certificate_issuer.len() + self.certificate_issuer_public_key.len();
         let bytes = words.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>() + issuer;
         (bytes > MAX_DESCRIPTION_BYTES).then(|| {
-            format!("a node's description has at most {MAX_DESCRIPTION_BYTES} bytes, and this one has {bytes}")
+            format!("a node's description must have at most {MAX_DESCRIPTION_BYTES} bytes, and this one has {bytes}")
         })
     }
 }

@@ -36,8 +36,7 @@ impl Machine {
         }
         let message = format!("the leader's disk is almost full: {free_bytes} bytes are free at {dir}");
         let hint = format!(
-            "free {needed_bytes} bytes more there, and changes are taken again; or hand leadership to a manager with room \
-             with `skep raft transfer`"
+            "free {needed_bytes} more bytes there, or move leadership to a manager with room: `skep raft transfer`"
         );
         Some(Status::new(Code::ResourceExhausted, message).with_hint(hint))
     }
@@ -62,7 +61,8 @@ impl Machine {
         let full: Vec<&str> = full.map(|member| &*member.addr).collect();
         let full = Some(full.join(" and ")).filter(|full| !full.is_empty())?;
         let message = format!("the disk of the manager at {full} is full, and without it there is no majority");
-        let hint = "free space there, which `skep status` on it counts; or start the managers that are down";
+        let hint = "free space there (`skep status` on that manager shows how much), or start the managers that are \
+             down";
         Some(Status::new(Code::ResourceExhausted, message).with_hint(hint))
     }
 
@@ -197,7 +197,7 @@ mod tests {
             let [Reply::Refused(2, status)] = replies.as_slice() else { panic!("{replies:?}") };
             assert_eq!(status.code, Code::ResourceExhausted);
             assert!(status.message.contains("77 bytes are free at /d/raft"), "{status}");
-            assert!(status.hint.contains("free 99 bytes more"), "{status}");
+            assert!(status.hint.contains("free 99 more bytes"), "{status}");
         }
         alone.disk(DiskLevel::Ok);
         let before = alone.machine.report(alone.now).last;

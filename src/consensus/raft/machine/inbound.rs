@@ -70,7 +70,7 @@ impl Machine {
         match message.msg_type {
             _ if is_vote && self.replicated.members.is_empty() && !planted(Fault::EmptyLogVotes) => {
                 // Only a voter is asked, and only a member that had its log becomes one.
-                log::warn!("not voting for node {from}: it takes this member for a voter, and there is no log here");
+                log::warn!("not voting for node {from}: it counts this member as a voter, but this member has no log");
                 return;
             }
             // Its sender may have seen the leader's end a moment before we do, and does not ask again for as long as a turn.

@@ -97,7 +97,7 @@ impl Machine {
         if leader != 0 && Term(self.node.raft.term) != term {
             return self.tell_of_transfer(token, to, leader);
         }
-        let message = format!("this manager leads no more, and whether member {to} leads now is not known here");
+        let message = format!("this manager is no longer the leader, and does not know whether member {to} leads now");
         let status = Status::new(Code::Unknown, message).with_hint("`skep members` on another manager shows who leads");
         self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));
     }

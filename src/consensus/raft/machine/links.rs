@@ -76,7 +76,7 @@ impl Machine {
         if self.node.raft.lead_transferee.is_none() {
             let to = transfer.to;
             if let Some(token) = self.orders.transfer.take().and_then(|transfer| transfer.token) {
-                let message = format!("member {to} did not take over; this manager leads on");
+                let message = format!("member {to} did not take over; this manager is still the leader");
                 // Not `Unavailable`, which is asked again: proposals wait while a transfer runs.
                 let status = Status::new(Code::Aborted, message).with_hint("`skep members` shows who is reachable");
                 self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));

@@ -7,7 +7,7 @@ impl Machine {
     pub(super) fn on_order(&mut self, token: Token, order: Order) {
         if let Order::Snapshot = order {
             if self.applied.0 == 0 {
-                let why = "this manager has none of the swarm's data yet: give the order again when it has joined";
+                let why = "this manager has not received the swarm's data yet: try again when it has joined";
                 let status = Status::new(Code::FailedPrecondition, why);
                 self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));
                 return;
@@ -43,7 +43,7 @@ impl Machine {
             return Some(OrderResult::Done(Answer::Leader(self.node_id)));
         }
         if self.orders.transfer.is_some() {
-            let status = Status::new(Code::FailedPrecondition, "leadership is being handed over already");
+            let status = Status::new(Code::FailedPrecondition, "a leadership transfer is already in progress");
             return Some(OrderResult::Refused(status.with_hint("see who leads with `skep members`")));
         }
         let target = match to {
@@ -52,7 +52,7 @@ impl Machine {
                 Some(member) if self.is_up(node) => Some(member.raft_id),
                 Some(_) => {
                     let status = Status::new(Code::FailedPrecondition, format!("manager {node} is not reachable"));
-                    return Some(OrderResult::Refused(status.with_hint("see who is with `skep members`")));
+                    return Some(OrderResult::Refused(status.with_hint("`skep members` shows who is reachable")));
                 }
                 None => {
                     let status = Status::new(Code::FailedPrecondition, format!("node {node} is not a voter"));
@@ -79,7 +79,7 @@ impl Machine {
     ) -> Option<OrderResult> {
         if level < FEATURE_LEVEL {
             let message =
-                format!("the joiner understands formats up to level {level}; this swarm writes {FEATURE_LEVEL}");
+                format!("the joining node supports formats up to level {level}; this swarm writes {FEATURE_LEVEL}");
             let status = Status::new(Code::FailedPrecondition, message).with_hint("install a newer skep there");
             return Some(OrderResult::Refused(status));
         }
@@ -114,7 +114,7 @@ impl Machine {
         if self.orders.want(wanted) {
             return None;
         }
-        let status = Status::new(Code::ResourceExhausted, "too many membership changes wait for their turn");
+        let status = Status::new(Code::ResourceExhausted, "too many membership changes are queued");
         Some(OrderResult::Refused(status.with_hint("try again in a second")))
     }
 
@@ -144,7 +144,7 @@ impl Machine {
         if member.raft_id == self.raft_id {
             // A removed leader would go on sending heartbeats for ever: whoever leads next removes it.
             if self.node.raft.lead_transferee.is_none() && !self.hand_over() {
-                let status = Status::new(Code::Unavailable, "no other voter is reachable to lead first");
+                let status = Status::new(Code::Unavailable, "no other voter is reachable to take over leadership");
                 return Some(OrderResult::Refused(status.with_hint("see who is reachable with `skep members`")));
             }
             // Answered when leadership has moved.

@@ -31,7 +31,7 @@ impl Machine {
         let is_known = self.retiring.is_some_and(|retiring| upto <= retiring.upto);
         if upto >= self.node.store().first() && !is_known {
             log::error!(
-                "writing a snapshot to replace the log up to entry {upto}, which cannot be read: look at this disk"
+                "writing a snapshot to replace the log up to entry {upto}, which cannot be read: check this disk"
             );
             self.on_retire(upto);
         }
@@ -42,7 +42,7 @@ impl Machine {
         if position == self.node.store().snapshot_mark().position {
             let index = position.index;
             log::error!(
-                "writing a snapshot to replace the one of entry {index}, which cannot be read: look at this disk"
+                "writing a snapshot to replace the one of entry {index}, which cannot be read: check this disk"
             );
             self.on_retire(index);
         }

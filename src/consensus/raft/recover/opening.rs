@@ -61,7 +61,7 @@ pub(super) fn open(
         && applier.store().view(State::applied).index <= recovered.hard_state.commit.max(snapshot.index);
     if !is_won {
         log::info!(
-            "reading the log again: it does not simply go on from the newest snapshot, at index {}",
+            "reading the log again: it does not continue directly from the newest snapshot, at index {}",
             snapshot.index
         );
     }

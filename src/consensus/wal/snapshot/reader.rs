@@ -144,7 +144,7 @@ pub(in crate::wal) fn meta(
 ) -> Result<SnapshotMeta, WalError> {
     let reader = match SnapshotReader::open(disk, dir, keys, lineage, position.index) {
         Err(WalError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-            let what = "the snapshot that the log rests on is missing";
+            let what = "the snapshot that the log depends on is missing";
             return Err(WalError::damaged(&name(position.index), 0, what));
         }
         result => result?,

@@ -238,7 +238,7 @@ impl Drop for SnapshotWriter {
         if !self.finished {
             let temporary = self.temporary();
             if let Err(error) = self.disk.remove(&temporary) {
-                log::warn!("an unfinished snapshot stays: cannot remove {}: {error}", temporary.display());
+                log::warn!("cannot remove the unfinished snapshot {}: {error}", temporary.display());
             }
         }
     }

@@ -175,7 +175,7 @@ fn a_log_whose_snapshot_is_missing_or_not_the_one_recorded_is_refused() {
     let error = open(&disk, 4096, 7).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "snap-000000000005 is damaged at byte 0: the snapshot that the log rests on is missing"
+        "snap-000000000005 is damaged at byte 0: the snapshot that the log depends on is missing"
     );
 
     let disk = pair.disk.duplicate();

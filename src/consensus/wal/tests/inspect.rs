@@ -74,6 +74,6 @@ fn what_is_damaged_is_named_and_what_follows_is_shown() {
     assert_eq!(attempt(None, &|bytes| bytes[3072] ^= 1), format!("wal-00000001 2x? 2x? {end} {broken}"));
     let disk = written();
     disk.change(&dir().join("wal-00000002"), |bytes| bytes[4095] ^= 1);
-    let left = "[harmless 2048: the log ends here, and up to byte 4096 stands what is no batch]";
+    let left = "[harmless 2048: the log ends here, and the data up to byte 4096 is not a batch]";
     assert!(check(&disk, None).contains(left));
 }

@@ -274,10 +274,10 @@ fn a_log_of_which_nothing_would_stand_by_itself_is_refused() {
         }
     };
     let first = hopeless(&|disk| disk.change(&path(1), |bytes| bytes[3] ^= 1));
-    assert!(first.contains("nothing of the log stands before that"), "{first}");
+    assert!(first.contains("no part of the log precedes the damage"), "{first}");
     let snapshot = dir().join(crate::wal::snapshot::name(Index(2)));
     let gone = hopeless(&|disk| disk.remove(&snapshot).unwrap());
-    assert!(gone.contains("the log rests on that snapshot"), "{gone}");
+    assert!(gone.contains("the log depends on that snapshot"), "{gone}");
     let both = hopeless(&|disk| {
         disk.remove(&snapshot).unwrap();
         disk.change(&path(4), |bytes| bytes[600] ^= 1);

@@ -220,7 +220,7 @@ fn a_page_that_the_disk_cannot_deliver_is_damage_where_its_first_batch_begins() 
                 });
                 let (file, offset, what) = first.expect("a page is missing");
                 assert_eq!((file, offset), expected);
-                assert!(what.contains("the disk cannot deliver"), "{what}");
+                assert!(what.contains("the disk cannot read"), "{what}");
             }
             match open_lossy(&disk).unwrap_err() {
                 WalError::Damaged { file, offset, .. } => assert_eq!((file, offset), expected),

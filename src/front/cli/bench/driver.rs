@@ -111,9 +111,7 @@ impl<'a> Driver<'a> {
                         Code::Unavailable,
                         format!("client {number} cannot connect to {}: {error}", plan.sockets[socket].display()),
                     ))
-                    .with_hint(
-                        "is the manager running? see `skep status`; many clients need many descriptors: `ulimit -n`",
-                    )
+                    .with_hint("check with `skep status` that the manager runs; with many clients, raise `ulimit -n`")
                 })?;
             let watches = plan.work == Work::Watch && number < watchers;
             let group = (number < plan.clients).then_some(number as u64 % plan.groups);
@@ -436,7 +434,7 @@ impl<'a> Driver<'a> {
                 self.measured.writes.record(us);
             }
             (Operation::Read, Ok(Answer::Object(_))) => self.measured.reads.record(us),
-            (_, Ok(_)) => self.count_error("the manager answered something else than was asked".to_owned()),
+            (_, Ok(_)) => self.count_error("the manager sent an unexpected answer".to_owned()),
             (_, Err(error)) => self.count_error(error.to_string()),
         }
     }
@@ -529,7 +527,7 @@ impl<'a> Driver<'a> {
         }
         let why = self.measured.first_error.clone().unwrap_or_default();
         Err(Failure::from(Status::new(Code::Unavailable, format!("all clients lost their manager: {why}")))
-            .with_hint("see what became of the managers: `skep members`"))
+            .with_hint("check the managers with `skep members`"))
     }
 
     fn watchers_alive(&self) -> bool {
@@ -568,9 +566,8 @@ fn refusal(body: &[u8]) -> String {
 }
 
 fn stalled(timeout: Duration) -> Failure {
-    let message = format!("no operation has ended for {} s", (timeout + STALL_SLACK).as_secs());
-    Failure::from(Status::new(Code::Unavailable, message))
-        .with_hint("see whether the swarm has a leader: `skep status`")
+    let message = format!("no operation has finished for {} s", (timeout + STALL_SLACK).as_secs());
+    Failure::from(Status::new(Code::Unavailable, message)).with_hint("check that the swarm has a leader: `skep status`")
 }
 
 fn micros(duration: Duration) -> u64 {

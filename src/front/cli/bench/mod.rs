@@ -159,9 +159,10 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
         .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
     let plan = prepare(common, work, args, write, watch, stop)?;
     let look = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
-    let before = look().inspect_err(|_| tell_what_is_left(&plan.extension, "it was not tried"))?;
+    let before = look().inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;
     // A swarm that did not stand it is not asked to clean up as well.
-    let measured = driver::drive(&plan).inspect_err(|_| tell_what_is_left(&plan.extension, "it was not tried"))?;
+    let measured =
+        driver::drive(&plan).inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;
     // A manager that went away during the run is no reason to keep back what was measured.
     let after = look().unwrap_or_default();
     let operations = measured.operations(work).total();
@@ -175,7 +176,7 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
     }
     if plan.stop.load(Relaxed) {
         if !args.keep {
-            tell_what_is_left(&plan.extension, "it was not tried");
+            tell_what_is_left(&plan.extension, "the operation was not attempted");
         }
         return Err(interrupted());
     }
@@ -194,8 +195,9 @@ fn interrupted() -> Failure {
 /// How to remove by hand what was made.
 fn tell_what_is_left(extension: &str, why: &str) {
     tell(&format!(
-        "skep: what was made for this could not all be removed: {why}\nhint: `skep resource ls --quiet --filter \
-         kind={extension}` lists what is left, for `skep resource rm`; then `skep extension rm {extension}`"
+        "skep: cannot remove all of the benchmark's resources: {why}\n\
+         hint: `skep resource ls --quiet --filter kind={extension}` lists what is left, for `skep resource rm`; \
+         then run `skep extension rm {extension}`"
     ));
 }
 
@@ -278,7 +280,8 @@ fn prepare(
         let names = (0..write.overwrite.unwrap_or(0)).map(|number| format!("{extension}-0-{number}"));
         Ok((object, names.map(|name| make(resource(name))).collect::<Result<_, _>>()?))
     };
-    let (object, overwrite) = fill().inspect_err(|_| tell_what_is_left(&extension, "it was not tried"))?;
+    let (object, overwrite) =
+        fill().inspect_err(|_| tell_what_is_left(&extension, "the operation was not attempted"))?;
     Ok(Plan {
         work,
         sockets,

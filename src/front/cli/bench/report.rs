@@ -80,7 +80,7 @@ pub fn report(plan: &Plan, measured: &Measured, costs: Vec<Value>, out: &mut Out
         ];
         out.text(&table(&columns, &costs))?;
     }
-    let rate = plan.rate.map_or(String::new(), |rate| format!(", {rate} asked for in a second"));
+    let rate = plan.rate.map_or(String::new(), |rate| format!(", {rate} a second requested"));
     out.line(&format!(
         "{} clients{rate}, {} bytes, {} errors, {:.2} s",
         plan.clients,

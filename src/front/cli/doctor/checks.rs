@@ -136,10 +136,12 @@ fn start(facts: &Facts) -> String {
     if facts.dir.node.is_none() {
         // An order to start it would begin another swarm.
         let path = facts.dir.path.display();
-        return format!("nothing is kept in {path}: is its disk mounted? else name the manager's with --data-dir");
+        return format!(
+            "{path} holds no data: check that its disk is mounted, or give the node's directory with --data-dir"
+        );
     }
     format!(
-        "start it: `systemctl start skep`, or `skep run --data-dir {}` with the options it had",
+        "start it: `systemctl start skep`, or `skep run --data-dir {}` with its usual options",
         facts.dir.path.display()
     )
 }
@@ -158,35 +160,31 @@ fn daemon(facts: &Facts) -> Vec<Found> {
     match why {
         Silence::Locked => {
             return fail(
-                "the manager is locked: its keys are sealed, and it waits for the unlock key",
-                "give it with `skep unlock`; any manager that runs prints it: `skep unlock-key show`, with `--stale` while there is \
-                 no leader",
+                "the manager is locked and waits for the unlock key",
+                "run `skep unlock`; `skep unlock-key show` prints the key on any running manager (add `--stale` if \
+                 there is no leader)",
             );
         }
         Silence::Joining(_) => return fail(why.to_string(), JOIN_HINT),
-        Silence::Denied(why, hint) => return fail(format!("the manager cannot be asked: {why}"), hint),
+        Silence::Denied(why, hint) => return fail(format!("cannot query the manager: {why}"), hint),
         Silence::Other(_) => {}
     }
     if let Some(pid) = facts.dir.locked_by {
         let hint = format!(
-            "if it replays its log, wait; if it hangs, save `/proc/{pid}/task/*/wchan` and the disk's state, and \
+            "if it is replaying its log, wait; if it hangs, save `/proc/{pid}/task/*/wchan`, check the disk and \
              restart it; if its socket is elsewhere, give --socket"
         );
-        return fail(format!("process {pid} has the directory and does not answer: {why}"), hint);
+        return fail(format!("process {pid} holds the data directory but does not answer: {why}"), hint);
     }
     if facts.dir.stopped.is_some() {
-        let hint = "do not start it again before you have read why it stopped by itself the last time";
+        let hint = "before you start it again, read why it stopped by itself";
         return fail(format!("no manager runs: {why}"), hint);
     }
     let is_bad = |(severity, ..): &Found| matches!(severity, Severity::Fail | Severity::Damage);
     if facts.dir.barred.is_some() || log(facts).iter().any(is_bad) {
-        return fail(
-            format!("no manager runs: {why}"),
-            "do not start it before you have read what is said of it below",
-        );
+        return fail(format!("no manager runs: {why}"), "before you start it, read the checks below");
     }
-    let then =
-        if facts.dir.is_sealed { "; its keys are locked: then give it the unlock key with `skep unlock`" } else { "" };
+    let then = if facts.dir.is_sealed { "; its keys are locked, so run `skep unlock` afterwards" } else { "" };
     fail(format!("no manager runs: {why}"), start(facts) + then + "; `journalctl -u skep -n 50` says why it stopped")
 }
 
@@ -219,20 +217,20 @@ fn version(facts: &Facts) -> Vec<Found> {
     }
 }
 
-const JOIN_HINT: &str = "see its log; the manager that it joins must be reachable, have a leader, and reach it back; one \
-                         that a person must let in: `skep node approve NODE` there";
+const JOIN_HINT: &str = "see its log; the manager that it joins must be reachable, have a leader, and be able to \
+     connect back; if joins need approval, run `skep node approve NODE` on that manager";
 
 /// A worker is well when it has a manager; what it warns of itself is all that it knows.
 fn worker_state(status: &StatusReport) -> Vec<Found> {
     let said = status.warnings.join("; ");
     match &status.manager {
         None => {
-            let hint = "start a manager that it knows, or look at the network between them: it tries again by itself; \
-                        `skep run --peer HOST:PORT` tells it of another";
-            fail(format!("a worker in touch with no manager: {said}"), hint)
+            let hint = "the worker retries by itself: start a manager that it knows, check the network, or give it \
+                 another manager with `skep run --peer HOST:PORT`";
+            fail(format!("a worker with no connection to a manager: {said}"), hint)
         }
-        Some((id, addr)) if said.is_empty() => ok(format!("ready: a worker in touch with manager {id} at {addr}")),
-        Some((id, addr)) => warn(format!("a worker in touch with manager {id} at {addr}: {said}"), ""),
+        Some((id, addr)) if said.is_empty() => ok(format!("ready: a worker connected to manager {id} at {addr}")),
+        Some((id, addr)) => warn(format!("a worker connected to manager {id} at {addr}: {said}"), ""),
     }
 }
 
@@ -246,7 +244,7 @@ fn state(facts: &Facts) -> Vec<Found> {
         return fail(JOINING, JOIN_HINT);
     }
     let Some(status) = &told.status else {
-        return fail("it does not tell its state", "see its log with `journalctl -u skep -n 50`");
+        return fail("the node does not report its state", "see its log with `journalctl -u skep -n 50`");
     };
     let leader = if status.leader_name.is_empty() { "itself" } else { &status.leader_name };
     match (status.state.as_str(), status.leader) {
@@ -254,14 +252,14 @@ fn state(facts: &Facts) -> Vec<Found> {
         ("no leader", _) => fail(
             format!("no leader for {}, in term {}", age(status.leaderless_ms), status.term),
             match status.reachable > status.voters / 2 {
-                true => "an election should end within seconds; if it does not, look at disk-sync and clock below",
+                true => "an election should end within seconds; if it does not, see disk-sync and clock below",
                 false => "see quorum below; until then reads work with --stale",
             },
         ),
         ("log lost", _) => fail("its log was removed or replaced", "do not stop it yet: see warnings below"),
         (other, _) => fail(
             format!("{other}, at log index {} of {}", raft.applied, raft.commit),
-            "it waits for the leader to send it the log: the leader must be able to reach it at its address",
+            "the manager is waiting for the leader's log; check that the leader can reach its address",
         ),
     }
 }
@@ -317,16 +315,16 @@ fn quorum(facts: &Facts) -> Vec<Found> {
         let hint = if status.warnings.iter().any(|warning| warning.starts_with(OUTLIVED)) {
             // Recovering this one too would make yet another swarm.
             format!(
-                "another swarm turns this manager away, see warnings above: if that one is wanted, stop this manager, \
-                 move {} away and join that swarm with `skep run --join HOST:PORT --token-file FILE`; if not, stop the \
-                 managers of that one and bring back those of this one",
+                "another swarm rejects this manager (see warnings above): to use that swarm, stop this manager, move \
+                 {} away and join with `skep run --join HOST:PORT --token-file FILE`; otherwise stop that swarm's \
+                 managers and restart those of this one",
                 facts.dir.path.display()
             )
         } else {
             format!(
-                "start {gone} again, each on its own machine: `systemctl start skep`, or `skep run --data-dir DIR` with \
-                 its own DIR; look at the network between them; only if {} of them are gone for good: stop this manager \
-                 and make a swarm of it alone with `skep recover --data-dir {}`",
+                "start {gone} again, each on its own machine (`systemctl start skep`, or `skep run --data-dir DIR`), \
+                 and check the network between them; only if {} of them are gone for good: stop this manager and \
+                 make it a new one-manager swarm with `skep recover --data-dir {}`",
                 voters - majority + 1,
                 facts.dir.path.display()
             )
@@ -345,14 +343,14 @@ fn members(facts: &Facts) -> Vec<Found> {
     for member in told.members.iter().filter(|member| !member.reachable) {
         let kind = if member.role == MemberRole::Voter { "voter" } else { "learner" };
         let hint = format!(
-            "start it, or look at the network; one that is gone for good is taken out with `skep node rm --force {}` while \
+            "start it, or check the network; if it is gone for good, remove it with `skep node rm --force {}` while \
              a majority is left",
             member.name
         );
         found.extend(warn(format!("no connection with {kind} {} at {}", member.name, member.addr), hint));
     }
     for member in told.members.iter().filter(|member| member.reachable && member.role == MemberRole::Learner) {
-        found.extend(warn(format!("{} is a learner: it does not vote before it has caught up", member.name), ""));
+        found.extend(warn(format!("{} is a learner: it does not vote until it has caught up", member.name), ""));
     }
     if found.is_empty() { ok(format!("all {} can be reached", told.members.len())) } else { found }
 }
@@ -364,13 +362,14 @@ fn lag(facts: &Facts) -> Vec<Found> {
     for member in &told.members {
         let behind = member.matched.map_or(0, |matched| raft.last.0.saturating_sub(matched.0));
         if behind > LAG_ENTRIES {
-            let hint = "it catches up by itself if its disk and network can; `skep raft status` shows whether it moves";
+            let hint = "it catches up by itself if its disk and network are fast enough; `skep raft status` shows \
+                 its progress";
             found.extend(warn(format!("{} is {behind} log entries behind", member.name), hint));
         }
     }
     let unapplied = raft.commit.0.saturating_sub(raft.applied.0);
     if unapplied > LAG_ENTRIES {
-        let hint = "wait if it has just started; else this machine is too slow for the swarm";
+        let hint = "wait if it has just started; otherwise this machine is too slow for the swarm";
         found.extend(warn(format!("{unapplied} committed entries are not applied here yet"), hint));
     }
     if found.is_empty() { ok(format!("applied {} of {} committed", raft.applied, raft.commit)) } else { found }
@@ -387,8 +386,9 @@ fn clock(facts: &Facts) -> Vec<Found> {
     };
     let found: Vec<Found> = off
         .flat_map(|link| {
-            let text = format!("the clock of {} is {:+} ms from this one", name(link.node_id), link.clock_offset_ms);
-            warn(text, "set both by NTP: `timedatectl status`")
+            let text =
+                format!("the clock of {} differs from this one by {:+} ms", name(link.node_id), link.clock_offset_ms);
+            warn(text, "synchronize both with NTP: `timedatectl status`")
         })
         .collect();
     match (found.is_empty(), alive.count()) {
@@ -406,11 +406,12 @@ fn lately<'a>(told: &'a Told, kind: &'a str) -> impl Iterator<Item = &'a crate::
 fn elections(facts: &Facts) -> Vec<Found> {
     let Some(told) = told(facts) else { return Vec::new() };
     let count = lately(told, "election").count();
-    let said = format!("{count} elections begun here in the last hour");
+    let said = format!("this manager started {count} elections in the last hour");
     match count > ELECTIONS {
         true => warn(
             said,
-            "look at disk-sync and clock here and on the leader, and at the network; `skep debug bundle FILE` has them all",
+            "check the network, and disk-sync and clock here and on the leader; `skep debug bundle FILE` collects \
+             them all",
         ),
         false => ok(said),
     }
@@ -420,25 +421,27 @@ fn alarm(facts: &Facts) -> Vec<Found> {
     let Some(told) = told(facts) else { return Vec::new() };
     let alarms = &told.diagnosis.raft.alarms;
     if alarms.is_empty() {
-        return ok("the replicas agree, as far as they were compared");
+        return ok("the replicas agreed when they were last compared");
     }
-    let hint = "save `skep debug bundle FILE` of every manager; then move the data directory of the one that is wrong \
-                away and join it again with a token";
+    let hint = "save `skep debug bundle FILE` on every manager; then move away the data directory of the manager \
+         that differs, and join it again with a token";
     alarms.iter().flat_map(|alarm| damage(alarm, hint)).collect()
 }
 
 fn certificate(facts: &Facts) -> Vec<Found> {
     let identity = match &facts.dir.certificate {
         None => return Vec::new(),
-        Some(Err(why)) => return damage(format!("pki/node.crt cannot be used: {why}"), "put it back from a backup"),
+        Some(Err(why)) => {
+            return damage(format!("pki/node.crt cannot be used: {why}"), "restore the file from a backup");
+        }
         Some(Ok(identity)) => identity,
     };
     if identity.is_expired(facts.now_ms) {
         let since = age(facts.now_ms - identity.not_after_ms);
         return fail(
             format!("the node's certificate expired {since} ago"),
-            "check `date -u`; if it is right, start the node: it gets a new one by itself, or, if it was off for longer than \
-             the swarm allows, after `skep node approve NODE` on a manager",
+            "check `date -u`; if the clock is right, start the node, which renews its certificate by itself; if it \
+             was off for longer than the grace period, also run `skep node approve NODE` on a manager",
         );
     }
     if facts.now_ms < identity.not_before_ms {
@@ -447,7 +450,7 @@ fn certificate(facts: &Facts) -> Vec<Found> {
     let left = identity.not_after_ms - facts.now_ms;
     let said = format!("the node's certificate is valid for another {}", age(left));
     if left < CERTIFICATE_WARNING_MS {
-        warn(said, "a node that runs and reaches a manager renews it by itself")
+        warn(said, "a running node renews its certificate by itself when it reaches a manager")
     } else {
         ok(said)
     }
@@ -455,8 +458,8 @@ fn certificate(facts: &Facts) -> Vec<Found> {
 
 fn disk_space(facts: &Facts) -> Vec<Found> {
     if facts.dir.read_only {
-        let hint = "after an error the system lets nobody write there: `dmesg` tells; have the file system checked, or copy the \
-                    directory to another disk and start from that";
+        let hint = "the kernel may have made it read-only after an error (see `dmesg`); check the file system, or \
+             copy the directory to another disk and start from the copy";
         return fail("the disk is mounted read-only", hint);
     }
     let Some((free, total, inodes)) = facts.dir.disk else { return Vec::new() };
@@ -467,7 +470,7 @@ fn disk_space(facts: &Facts) -> Vec<Found> {
         .filter(|disk| disk.level != DiskLevel::Ok && !disk.is_log_lost());
     if let Some(DiskSpace { free_bytes, needed_bytes, dir, .. }) = low {
         let (free, needed) = (size(*free_bytes), size(*needed_bytes));
-        return fail(format!("{free} are free at {dir}: changes are refused until there are {needed} more"), hint);
+        return fail(format!("{free} are free at {dir}: writes are refused until {needed} more are free"), hint);
     }
     // A manager that runs says what it needs, and has kept most of it.
     let least = if told(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
@@ -482,14 +485,15 @@ fn disk_sync(facts: &Facts) -> Vec<Found> {
     let diagnosis = &told.diagnosis;
     let millis = |us: u64| format!("{} ms", us as f64 / 1000.0);
     let said = format!(
-        "a sync takes at most {} half of the time and {} in 99 of 100 ({} so far)",
+        "sync latency is at most {} at the median and {} at the 99th percentile ({} so far)",
         millis(diagnosis.sync_p50_us),
         millis(diagnosis.sync_p99_us),
         diagnosis.sync_count
     );
     let slow = lately(told, "slow-sync").count();
     if diagnosis.sync_p99_us > SYNC_WARNING_US || slow > 10 {
-        let hint = "every write waits for it: use a disk of its own, or --profile sdcard for a new swarm on slow flash";
+        let hint = "every write waits for a sync: use a dedicated disk, or --profile sdcard for a new swarm on slow \
+             flash";
         return warn(format!("{said}; {slow} took longer than 100 ms in the last hour"), hint);
     }
     ok(said)
@@ -501,8 +505,7 @@ fn disk_stall(facts: &Facts) -> Vec<Found> {
     if stalled < STALL_MS {
         return Vec::new();
     }
-    let hint =
-        "the disk hangs: `dmesg | tail` says why; hand over with `skep raft transfer` if this manager still leads";
+    let hint = "the disk hangs: see `dmesg | tail`; if this manager still leads, run `skep raft transfer`";
     fail(format!("a write to the log has been waiting for the disk for {}", age(stalled)), hint)
 }
 
@@ -525,8 +528,8 @@ fn log_size(facts: &Facts) -> Vec<Found> {
     ok(said)
 }
 
-const JOIN_ANEW: &str = "with a majority of the others alive, remove this member there (`skep node rm --force NODE`), \
-                         move the data directory aside and join anew with `skep run --join HOST:PORT --token-file FILE`";
+const JOIN_ANEW: &str = "with a majority of the others alive, remove this member there (`skep node rm --force \
+     NODE`), move the data directory aside and join again with `skep run --join HOST:PORT --token-file FILE`";
 
 /// The log on disk. While a manager writes it only its surroundings are judged.
 fn log(facts: &Facts) -> Vec<Found> {
@@ -540,15 +543,15 @@ fn log(facts: &Facts) -> Vec<Found> {
     if let Some(what) = &dir.damage {
         let path = dir.path.display();
         let hint = format!(
-            "`skep wal repair {path} --dry-run` tells whether cutting the damage off would lose anything, and \
-             `skep wal inspect {path}` shows all of it; {JOIN_ANEW}"
+            "`skep wal repair {path} --dry-run` shows whether a repair would lose data, and `skep wal inspect \
+             {path}` shows all damage; {JOIN_ANEW}"
         );
         return damage(what, hint);
     }
     if member && !dir.has_log && dir.unreadable.is_none() {
         return damage(
             "its log is gone: raft/ is missing or empty",
-            format!("is its disk mounted? else put raft/ back, or {JOIN_ANEW}"),
+            format!("check that its disk is mounted, or restore raft/; {JOIN_ANEW}"),
         );
     }
     if !dir.has_log {
@@ -556,7 +559,7 @@ fn log(facts: &Facts) -> Vec<Found> {
     }
     let said = format!("{} of log and snapshots on disk", size(dir.raft_bytes));
     if dir.lost_and_found > 0 {
-        let hint = "these were cut off at a start because a crash had left them unfinished; nothing needs them";
+        let hint = "these are unfinished writes that were cut off after a crash; they can be deleted";
         return warn(format!("{said}; {} files in raft/lost+found", dir.lost_and_found), hint);
     }
     ok(said)
@@ -568,8 +571,12 @@ fn queues(facts: &Facts) -> Vec<Found> {
     let near = queues.iter().filter(|queue| queue.capacity > 4 && queue.depth * 5 >= queue.capacity * 4);
     let found: Vec<Found> = near
         .flat_map(|queue| {
-            let text = format!("{} of {} places are taken in the queue {}", queue.depth, queue.capacity, queue.name);
-            warn(text, "callers are refused when it is full: the disk or the processor does not keep up")
+            let text = format!("{} of {} slots are in use in the queue {}", queue.depth, queue.capacity, queue.name);
+            warn(
+                text,
+                "requests are refused when the queue is full: the disk or the processor is too slow for the \
+                 load",
+            )
         })
         .collect();
     if found.is_empty() { ok(format!("none of {} is nearly full", queues.len())) } else { found }
@@ -580,25 +587,25 @@ fn directory(facts: &Facts) -> Vec<Found> {
     let path = path.display();
     if let Some(why) = unreadable {
         let said = format!("{path} cannot be read: {why}");
-        let hint = "name the manager's with --data-dir, and run this as its owner or as root";
+        let hint = "give the node's directory with --data-dir, and run this command as its owner or as root";
         return if told(facts).is_some() { warn(said, hint) } else { fail(said, hint) };
     }
     match node {
         None if told(facts).is_some() => {
-            warn(format!("{path} is not the directory of this manager"), "name it with --data-dir")
+            warn(format!("{path} is not the directory of this manager"), "give the manager's directory with --data-dir")
         }
-        None => fail(format!("{path} holds no manager"), "name the directory of one with --data-dir"),
+        None => fail(format!("{path} holds no manager"), "give a node's data directory with --data-dir"),
         Some(Err(why)) => damage(
             format!("{path}/node.json: {why}"),
-            "put it back from a backup, or move the whole directory aside and join again; if it was a manager and no other is \
-             left: `skep recover`",
+            "restore the file from a backup, or move the whole directory aside and join again; if this was the last \
+             manager, use `skep recover`",
         ),
         Some(Ok(phase)) => {
             let joined = phase == "member" || phase == "worker";
             if let Some(name) = missing.filter(|_| joined) {
                 let hint = match name {
-                    "pki/root.crt" => "copy it from any other manager: all have the same",
-                    _ => "put it back from a backup, or move the directory aside and join again",
+                    "pki/root.crt" => "copy the file from any other manager; it is the same on all",
+                    _ => "restore the file from a backup, or move the directory aside and join again",
                 };
                 return damage(format!("{path}/{name} is missing"), hint);
             }
@@ -622,7 +629,7 @@ fn permissions(facts: &Facts) -> Vec<Found> {
     }
     open.extend(dir.open_files.iter().filter(|name| dir.mode & 0o077 != 0 || *name == "pki/node.key").cloned());
     match open.is_empty() {
-        true => ok(format!("only the owner reads {}", dir.path.display())),
+        true => ok(format!("only the owner can read {}", dir.path.display())),
         false => warn(
             format!("others may read {} in {}", open.join(", "), dir.path.display()),
             format!("`chmod -R go= {}`", dir.path.display()),
@@ -643,7 +650,7 @@ fn token(facts: &Facts) -> Vec<Found> {
     let Some((path, mode)) = &facts.token else { return Vec::new() };
     let path = path.display();
     match mode & 0o077 {
-        0 => ok(format!("only the owner reads {path}")),
+        0 => ok(format!("only the owner can read {path}")),
         _ => warn(format!("others may read the join token in {path}"), format!("`chmod 600 {path}`")),
     }
 }

@@ -195,7 +195,7 @@ fn ask(common: &Common, socket: &Path) -> (Result<Box<Told>, Silence>, Option<Bo
     let diagnosis = match client.call(Call::Diagnose, &(), timeout) {
         Ok(Answer::Diagnosis(diagnosis)) => *diagnosis,
         Ok(_) => {
-            let why = "it answers something else than was asked: another version?";
+            let why = "it sent an unexpected answer; it may run another version";
             return (Err(Silence::Other(why.to_owned())), None);
         }
         Err(error) => {

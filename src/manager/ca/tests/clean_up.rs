@@ -239,7 +239,7 @@ fn a_token_that_leaked_does_not_fill_the_store() {
         assert!(let_in < 10_000, "nothing stops it");
     };
     assert_eq!(usize::try_from(let_in).unwrap() + 1, MAX_UNDER_WAY);
-    check_refusal(Err::<(), _>(refusal.clone()), Code::ResourceExhausted, "have not come");
+    check_refusal(Err::<(), _>(refusal.clone()), Code::ResourceExhausted, "have not connected");
     assert!(refusal.hint.contains("skep token rotate"));
     // As soon as some have come, others may.
     swarm.set_node(id, |node| node.certificate.reported_issuer = "seen".to_owned());

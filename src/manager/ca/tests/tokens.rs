@@ -60,7 +60,7 @@ fn a_token_with_conditions_gives_labels_and_admits_as_many_as_it_says() {
     assert_eq!(swarm.commit(&changes[0]), first);
     let refusal = swarm.join(&request(&text), 13);
     assert!(refusal.as_ref().unwrap_err().hint.contains("skep token create --role worker"));
-    check_refusal(refusal, Code::FailedPrecondition, "as many nodes as it was made for");
+    check_refusal(refusal, Code::FailedPrecondition, "has no uses left");
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn roles_labels_and_availability_are_written_down_as_wanted() {
     let spec = swarm.node(NodeId(9)).spec;
     assert_eq!(spec.annotations.labels.into_iter().collect::<Vec<_>>().len(), 2);
     assert_eq!((spec.availability, spec.desired_role), (Availability::Drain, Role::Manager));
-    swarm.check(update(&[], &[], None, None), "InvalidArgument: nothing is named");
+    swarm.check(update(&[], &[], None, None), "InvalidArgument: no change was given");
     swarm.check(update(&[("a", "1")], &[], None, Some(Revision(1))), "Aborted: update out of sequence: node w");
     swarm.check(demote("nobody"), "NotFound: node nobody not found");
 }

@@ -282,7 +282,7 @@ fn orders_name_the_managers_they_mean() {
     let leave = admin(Admin::Leave { force: false });
     assert_eq!(order(&swarm, &leave), all(Order::Leave { node_id: NodeId(1), force: false, for_good: true }));
     let passed_on = Incoming { forwarded: true, ..leave };
-    assert!(order(&swarm, &passed_on).starts_with("refuse InvalidArgument: a manager can be told to leave"));
+    assert!(order(&swarm, &passed_on).starts_with("refuse InvalidArgument: the request to leave"));
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn a_manager_speaks_for_itself_only() {
     assert_eq!(order(&swarm, &by(manager(3), Call::Leave, leave(NodeId(3)))), left);
     assert_eq!(order(&swarm, &by(Caller::Local, Call::Leave, leave(NodeId(3)))), left);
     let other = order(&swarm, &by(manager(2), Call::Leave, leave(NodeId(3))));
-    assert_eq!(other, "refuse PermissionDenied: a manager may take out only itself");
+    assert_eq!(other, "refuse PermissionDenied: a manager may remove only itself");
 
     let address = envelope::encode(&SetAddressRequest { addr: "0.0.0.0:4242".to_owned() });
     let moved = Order::SetAddress { node_id: NodeId(3), addr: "10.0.0.3:4242".to_owned() };
@@ -306,7 +306,7 @@ fn a_manager_speaks_for_itself_only() {
     let older = order(&swarm, &by(manager(3), Call::Join, join(FEATURE_LEVEL - 1)));
     assert!(
         older.starts_with(&*format!(
-            "refuse if confirmed FailedPrecondition: the swarm's data is written in format {FEATURE_LEVEL}"
+            "refuse if confirmed FailedPrecondition: the swarm's data has format {FEATURE_LEVEL}"
         )),
         "{older}"
     );

@@ -81,11 +81,11 @@ fn status_warns_of_what_will_hurt() {
         (
             |context| context.raft.disk = full(DiskLevel::Low),
             "the disk of this manager is almost full, 77 bytes are free at /d/raft: it takes no changes while it leads until \
-             99 bytes more are",
+             99 more bytes are free",
         ),
         (
             |context| context.raft.disk = full(DiskLevel::Full),
-            "the disk of this manager is almost full, 77 bytes are free at /d/raft: it takes nothing new into its log",
+            "the disk of this manager is almost full, 77 bytes are free at /d/raft: it appends nothing to its log",
         ),
         (|context| context.links[0].clock_offset_ms = 2000, ""),
         (|context| (context.links[0].alive, context.links[0].clock_offset_ms) = (false, 9999), ""),
@@ -229,7 +229,7 @@ fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
     assert!(status.message.ends_with("turns this manager away: why"), "{status:?}");
     assert!(!status.hint.contains("skep recover") && status.hint.contains("move /var/lib/skep away"), "{status:?}");
     // Another reason is told, and the others may be gone all the same.
-    let status = told("manager m2 turned this node away: another version");
+    let status = told("manager m2 rejected this node: another version");
     assert!(status.message.ends_with("another version") && status.hint.contains("skep recover"), "{status:?}");
 }
 
@@ -303,5 +303,5 @@ fn a_manager_whose_certificate_is_over_says_so_and_what_to_do_when_all_are() {
     let alone = warnings("", false, NOW_MS + 1);
     assert!(alone.len() == 2 && alone[1].contains("`skep recover`"), "{alone:?}");
     let refused = warnings("refused", false, NOW_MS);
-    assert!(refused.len() == 1 && refused[0].contains("gets no new certificate"), "{refused:?}");
+    assert!(refused.len() == 1 && refused[0].contains("cannot renew its certificate"), "{refused:?}");
 }

@@ -158,7 +158,10 @@ fn what_a_person_gives_must_be_a_root_that_the_swarm_can_live_with() {
         &with("", &good.key),
         "InvalidArgument: if a signing CA key is provided, the signing CA cert must also be provided",
     );
-    check(&with(&good.certificate, &Sensitive::default()), "InvalidArgument: the CA certificate comes without its key");
+    check(
+        &with(&good.certificate, &Sensitive::default()),
+        "InvalidArgument: the CA certificate was given without its key",
+    );
     check(&with("", &Sensitive::default()), "InvalidArgument: no root certificate is given");
     check(
         &with(&good.certificate, &root(3).key),
@@ -179,7 +182,7 @@ fn what_a_person_gives_must_be_a_root_that_the_swarm_can_live_with() {
     let future = made(|params| params.not_before = date(NOW_MS + 60_000));
     check(&new_root(&future), "InvalidArgument: the CA certificate is not valid before 2027-01-15T08:01:00");
     let narrow = made(|params| params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0)));
-    check(&new_root(&narrow), "InvalidArgument: the CA certificate may sign nodes only");
+    check(&new_root(&narrow), "InvalidArgument: the CA certificate has path length 0");
     let walled = made(|params| {
         let only = vec![rcgen::GeneralSubtree::DnsName("example.org".to_owned())];
         params.name_constraints =
@@ -213,7 +216,7 @@ fn the_present_certificate_ends_a_rotation_and_gives_back_a_lost_key() {
     swarm.write(rotate_to(&root(2), &[], false)).unwrap();
     swarm.write(rotate_to(&present, &[], false)).unwrap();
     assert_eq!(swarm.cluster().root_ca.rotation, None);
-    swarm.check_refused(rotate_to(&present, &["m1"], false), "InvalidArgument: the present root certificate needs no");
+    swarm.check_refused(rotate_to(&present, &["m1"], false), "InvalidArgument: the current root certificate needs no");
 
     let mut cluster = swarm.cluster();
     cluster.root_ca.key = Sensitive::default();
@@ -269,13 +272,13 @@ fn the_same_target_goes_on_and_another_one_starts_again() {
 #[test]
 fn nodes_can_be_skipped_while_a_rotation_goes_on() {
     let mut swarm = Harness::rooted();
-    swarm.check_refused(rotate_to(&root(2), &["m3"], true), "no node is waited for");
+    swarm.check_refused(rotate_to(&root(2), &["m3"], true), "no node to skip");
     swarm.write(rotate_to(&root(2), &[], false)).unwrap();
     assert_eq!(swarm.rotation().certificate, root(2).certificate);
     swarm.write(rotate_to(&root(3), &["m3"], true)).unwrap();
     assert_eq!((swarm.rotation().certificate, swarm.rotation().skip), (root(2).certificate, [NodeId(3)].into()));
     swarm.check_refused(rotate_to(&root(3), &["m9"], true), "NotFound: node m9 not found");
-    let stop = "FailedPrecondition: skipping 2 of 3 managers that vote would leave 1, and 2 are needed";
+    let stop = "FailedPrecondition: skipping 2 of 3 voting managers would leave 1, and 2 are needed";
     swarm.check_refused(rotate_to(&root(3), &["m2"], true), stop);
     swarm.check_refused(rotate_to(&root(4), &["m1", "m2"], false), stop);
     // Another target has a list of its own.
@@ -287,7 +290,7 @@ fn nodes_can_be_skipped_while_a_rotation_goes_on() {
 fn a_root_for_nodes_only_says_that_it_cannot_be_left() {
     let narrow = made(|params| params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0)));
     let mut swarm = Harness::rooted_at(&new_root(&narrow));
-    let expected = "FailedPrecondition: the present root certificate may sign nodes only";
+    let expected = "FailedPrecondition: the current root certificate has path length 0";
     swarm.check_refused(rotate_to(&root(2), &[], false), expected);
 }
 

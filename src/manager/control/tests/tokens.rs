@@ -92,7 +92,7 @@ fn only_a_token_for_the_swarms_root_is_taken() {
         (text("SWMTKN-1-x-y"), Code::InvalidArgument, "is not a digest"),
         (Sensitive(vec![0xff; 85]), Code::InvalidArgument, "does not begin with SWMTKN"),
         (text(&format!("{}\n", made(1))), Code::InvalidArgument, "is not a secret"),
-        (sensitive(&other), Code::FailedPrecondition, "for another root certificate"),
+        (sensitive(&other), Code::FailedPrecondition, "does not match the swarm's root"),
     ] {
         let create = Write::CreateToken {
             role: Role::Worker,
@@ -163,9 +163,9 @@ fn a_token_with_conditions_is_made_listed_and_removed() {
 fn conditions_that_mean_nothing_are_refused() {
     let mut swarm = swarm();
     for (ttl_ms, uses, words) in [
-        (Some(0), None, "lives longer than nothing"),
+        (Some(0), None, "must be more than 0"),
         (Some(u64::MAX), None, "at most 100 years"),
-        (None, Some(0), "admits no node"),
+        (None, Some(0), "must be at least 1"),
     ] {
         let status = refused(swarm.write(create(&made(5), ttl_ms, uses)), Code::InvalidArgument, words);
         assert!(!status.hint.is_empty());
@@ -212,7 +212,7 @@ fn status_tells_who_waits_and_for_what() {
     });
     let after: Vec<String> = warnings(&swarm).into_iter().filter(|warning| !before.contains(warning)).collect();
     let [waits, unsigned] = after.as_slice() else { panic!("{after:?}") };
-    assert!(waits.starts_with("1 node(s) wait to be let in") && waits.contains("skep node approve"), "{waits}");
+    assert!(waits.starts_with("1 node(s) wait for approval") && waits.contains("skep node approve"), "{waits}");
     assert!(
         unsigned.starts_with("1 node(s) wait for a certificate") && unsigned.ends_with("the key is gone"),
         "{unsigned}"

@@ -49,7 +49,7 @@ fn configs_and_secrets_follow_their_rules() {
             (label(Kind::Config, "Web", &[("tier", "1")], None), "ok"),
             (label(Kind::Config, "web", &[("big", &"v".repeat(16_380))], None), "InvalidArgument: labels and indices"),
             (label(Kind::Secret, "gone", &[], None), "NotFound: could not find secret gone"),
-            (label(Kind::Resource, "web", &[], None), "InvalidArgument: a resource cannot be changed by its labels"),
+            (label(Kind::Resource, "web", &[], None), "InvalidArgument: the labels of a resource cannot be changed"),
             (remove(Kind::Config, "web", None), "ok"),
             (remove(Kind::Config, "web", None), "NotFound: could not find config web"),
             (remove(Kind::Node, "web", None), "InvalidArgument: a node cannot be removed this way"),
@@ -348,7 +348,7 @@ fn the_id_of_another_change_is_no_answer() {
             } else {
                 let status = sent.unwrap_err();
                 assert_eq!(status.code, Code::InvalidArgument, "{write:?} as {own:?}: {status}");
-                assert!(status.message.contains("was another one"), "{status}");
+                assert!(status.message.contains("was a different one"), "{status}");
             }
         }
     }
@@ -424,7 +424,7 @@ fn settings_are_changed_within_bounds() {
     check(
         &mut swarm,
         vec![
-            (update(None, None, None, None), "InvalidArgument: no setting is named"),
+            (update(None, None, None, None), "InvalidArgument: no setting was given"),
             (update(Some(1), None, None, None), "InvalidArgument: --snapshot-bytes must be from 65536 bytes"),
             (update(None, Some(65_535), None, None), "InvalidArgument: --keep-bytes must be from"),
             (update(None, None, Some(3_599_999), None), "InvalidArgument: minimum certificate expiry time is: 1h0m0s"),
@@ -457,8 +457,11 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
     check(
         &mut swarm,
         vec![
-            (rotate(1), "FailedPrecondition: managers do not lock"),
-            (autolock(Autolock::On { key: Sensitive(vec![1; 31]) }), "InvalidArgument: an unlock key has 32 bytes"),
+            (rotate(1), "FailedPrecondition: autolock is off"),
+            (
+                autolock(Autolock::On { key: Sensitive(vec![1; 31]) }),
+                "InvalidArgument: an unlock key must have 32 bytes",
+            ),
             (autolock(Autolock::On { key: key(1) }), "ok"),
             // People have written the first one down.
             (autolock(Autolock::On { key: key(2) }), "ok"),
@@ -472,7 +475,7 @@ fn the_unlock_key_is_the_first_one_given_until_it_is_rotated_or_the_lock_is_off(
     check(
         &mut swarm,
         vec![
-            (Write::RotateUnlockKey { key: Sensitive(vec![]) }, "InvalidArgument: an unlock key has 32 bytes"),
+            (Write::RotateUnlockKey { key: Sensitive(vec![]) }, "InvalidArgument: an unlock key must have 32 bytes"),
             (rotate(3), "ok"),
         ],
     );

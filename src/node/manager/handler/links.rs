@@ -43,19 +43,19 @@ impl NodeHandler {
             // An address may lead to one that was removed itself, and whose certificate is not over yet. Whoever was removed or
             // rolled back has no leader.
             Some(_) if peer.is_none() && self.raft.report().leaderless_ms < DOUBTED_MS => {
-                log::warn!(target: LOG_TARGET, "{by} turned this node away: {status}; that counts for nothing while there is a leader");
+                log::warn!(target: LOG_TARGET, "{by} rejected this node: {status}; ignored while there is a leader");
             }
             // Said on each of its links.
             Some(_) if self.stop.is_stopped() => {}
             Some(stopped) => {
                 // A demotion is an order like any other.
                 let level = if stopped == Stopped::Demoted { log::Level::Info } else { log::Level::Error };
-                log::log!(target: LOG_TARGET, level, "{by} turned this node away: {status}");
+                log::log!(target: LOG_TARGET, level, "{by} rejected this node: {status}");
                 self.stop.stop(stopped);
             }
             None => {
                 let now = monotonic();
-                let told = format!("{by} turned this node away: {status}{}", in_brackets(&status.hint));
+                let told = format!("{by} rejected this node: {status}{}", in_brackets(&status.hint));
                 let known = self.refusals.insert(peer, (now, told.clone()));
                 // It is dialled again and again.
                 if known.is_none_or(|(at, before)| before != told || now.since(at) > REFUSAL_LASTS) {
@@ -70,13 +70,13 @@ impl NodeHandler {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
         match self.stale_lineage.told(now, peer, &why, leaderless) {
             Reaction::Stop => {
-                log::error!(target: LOG_TARGET, "{by} turned this node away: {why}");
+                log::error!(target: LOG_TARGET, "{by} rejected this node: {why}");
                 self.stop.stop(Stopped::Outlived(why));
             }
             Reaction::Log => log::error!(target: LOG_TARGET,
-                "{by} turned this node away: {why}; this node goes on. Is that swarm the one you want? Then stop this \
-                 manager, move its data directory away and start it with --join HOST:PORT and a token of that swarm; \
-                 otherwise stop the managers of that one"
+                "{by} rejected this node: {why}; this node keeps running. To use that swarm, stop this manager, move \
+                 its data directory away and start it with --join HOST:PORT and a token of that swarm; otherwise \
+                 stop that swarm's managers"
             ),
             Reaction::GoOn => {}
         }

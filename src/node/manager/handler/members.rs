@@ -116,7 +116,7 @@ impl NodeHandler {
         if alive || is_known || failed == Some(addr.as_str()) {
             return;
         }
-        log::info!(target: LOG_TARGET, "member {node} is said to listen at {addr}: dialling it there");
+        log::info!(target: LOG_TARGET, "member {node} is reported to listen at {addr}: dialling it there");
         self.hints.insert(node, addr);
         self.dial_peers(out);
     }

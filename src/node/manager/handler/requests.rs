@@ -219,10 +219,9 @@ impl NodeHandler {
                         OrderResult::Done(answer) => Ok(control::encode(&answer)),
                         OrderResult::Refused(status) => Err(status),
                         OrderResult::Uncertain => {
-                            let message =
-                                "leadership moved while the order was in the log: it may still be carried out";
+                            let message = "leadership moved while the request was in the log: it may still be applied";
                             Err(Status::new(Code::Unknown, message)
-                                .with_hint("see with `skep members`, then try again"))
+                                .with_hint("check with `skep members`, then try again"))
                         }
                         OrderResult::Again => {
                             Err(Status::new(Code::Unavailable, "leadership moved; nothing was done")

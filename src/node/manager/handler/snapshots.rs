@@ -75,7 +75,7 @@ impl NodeHandler {
         fetching.attempts += 1;
         fetching.retry_at = None;
         if fetching.received > 0 {
-            log::info!(target: LOG_TARGET, "going on with the snapshot after byte {}", fetching.received);
+            log::info!(target: LOG_TARGET, "resuming the snapshot after byte {}", fetching.received);
         }
         let request = SnapshotRequest { position: fetching.fetch.mark.position, offset: fetching.received };
         out.commands.push(Command::Call {

@@ -255,7 +255,7 @@ fn a_snapshot_alone_is_enough_when_nothing_of_the_log_stands() {
         }
     }
     let error = Recovery::open(dir.path(), Basis::Snapshot, None).unwrap_err();
-    assert!(error.failure == StartFailure::Damaged && error.why.contains("no snapshot that is whole"), "{error:?}");
+    assert!(error.failure == StartFailure::Damaged && error.why.contains("no intact snapshot"), "{error:?}");
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn a_page_of_the_log_that_the_disk_cannot_deliver_keeps_nobody_from_the_snapshot
         let look = |basis| Recovery::open_on(Arc::new(disk.clone()), dir.path(), basis, None);
         let error = look(Basis::Log).unwrap_err();
         assert_eq!(error.failure, StartFailure::Damaged);
-        assert!(error.why.contains("the disk cannot deliver") && error.hint.contains("skep wal repair"), "{error:?}");
+        assert!(error.why.contains("the disk cannot read") && error.hint.contains("skep wal repair"), "{error:?}");
         let recovery = look(Basis::Snapshot).unwrap();
         assert!(recovery.found().last < last && recovery.voted > voted, "a vote may be in what is missing");
         if page == 0 {
@@ -445,7 +445,7 @@ fn what_is_no_member_is_not_recovered() {
     let write = |phase| DataDir::open(dir.path()).unwrap().write(&NodeFile { phase, ..file.clone() }).unwrap();
     for phase in [Phase::Worker, Phase::Joining] {
         write(phase);
-        assert!(refusal(dir.path()).contains("its log lies in raft.removed-7"), "{phase:?}");
+        assert!(refusal(dir.path()).contains("its log is in raft.removed-7"), "{phase:?}");
     }
     std::fs::remove_dir_all(dir.path().join("raft.removed-7")).unwrap();
     write(Phase::Worker);

@@ -26,25 +26,23 @@ impl<S: Service> Requests<S> {
         let under_way =
             was_passed_on || matches!(pending.phase, Phase::Proposed { .. } | Phase::Ordered(_) | Phase::Forwarded(..));
         let status = if changes && under_way {
-            Status::new(Code::Unknown, "its time was over before an answer came")
+            Status::new(Code::Unknown, "the request timed out before an answer came")
         } else if let Some(cause) = known_cause {
             Status::new(Code::DeadlineExceeded, &*cause.message).with_hint(&*cause.hint)
         } else {
             let leader = "`skep status` shows whether a leader is known";
             let (message, hint) = match pending.phase {
-                Phase::Held(_) => ("no leader was there before the request's time was over", leader),
+                Phase::Held(_) => ("the request timed out waiting for a leader", leader),
                 Phase::Gathered | Phase::Reading(_) => {
-                    ("the leader did not confirm the read before the request's time was over", leader)
+                    ("the request timed out waiting for the leader to confirm the read", leader)
                 }
-                Phase::Long => (
-                    "other long requests were answered until the request's time was over",
-                    "give it more time: `--timeout 30s`",
-                ),
-                Phase::Queued(_) => (
-                    "others were changing the object until the request's time was over",
-                    "give it more time: `--timeout 30s`",
-                ),
-                _ => ("the request's time was over", leader),
+                Phase::Long => {
+                    ("the request timed out behind other long requests", "give it more time: `--timeout 30s`")
+                }
+                Phase::Queued(_) => {
+                    ("the request timed out behind other changes to the object", "give it more time: `--timeout 30s`")
+                }
+                _ => ("the request timed out", leader),
             };
             Status::new(Code::DeadlineExceeded, message).with_hint(hint)
         };
@@ -86,7 +84,7 @@ impl<S: Service> Requests<S> {
             // Nothing was done now, but perhaps before. A client that hears only `FORGOTTEN` takes its id for unused, and writes
             // again under another.
             if pending.in_doubt && status.message == FORGOTTEN {
-                status.message = format!("an answer was lost on the way, and {FORGOTTEN}");
+                status.message = format!("an answer was lost, and {FORGOTTEN}");
             }
             effects.push(Effect::Refuse { stream: pending.incoming.stream, status });
         }
@@ -176,13 +174,13 @@ fn unknown_texts(request: &Incoming, why: &Status) -> (String, String) {
         let (id, after) = (write.change, write.after);
         let message = format!("the outcome of change {id}, made after revision {after}, is not known: {}", why.message);
         let hint =
-            format!("type the same command again with `--change-id {id}@{after}`: it is carried out at most once");
+            format!("run the same command again with `--change-id {id}@{after}`: the change is applied at most once");
         return (message, hint);
     }
     let hint = if routes::route(request.call).repeatable {
-        "ask again: the same request is carried out at most once"
+        "try again: the same request is applied at most once"
     } else {
-        "`skep members` and `skep raft status` show whether it was carried out"
+        "`skep members` and `skep raft status` show whether it was applied"
     };
     (format!("the outcome is not known: {}", why.message), hint.to_owned())
 }

@@ -8,7 +8,7 @@ impl<S: Service> Requests<S> {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         // Where no leader is known, whoever passed it on may know better: that this manager has just been elected.
         if pending.incoming.forwarded && self.leadership.leader.is_some_and(|leader| leader != self.node_id) {
-            let message = "this manager does not lead, and does not pass on what was passed on to it";
+            let message = "this manager is not the leader, and does not forward a request twice";
             return self.refuse(key, Status::new(Code::Unavailable, message), effects);
         }
         if let (None, Some(status)) = (self.leadership.leader, &self.leadership.no_majority) {

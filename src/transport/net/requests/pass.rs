@@ -15,7 +15,7 @@ impl<S: Service> Requests<S> {
             return;
         }
         if incoming.deadline <= now {
-            let status = Status::new(Code::DeadlineExceeded, "the request's time was over before it arrived");
+            let status = Status::new(Code::DeadlineExceeded, "the request timed out before it arrived");
             effects.push(Effect::Refuse { stream, status });
             return;
         }

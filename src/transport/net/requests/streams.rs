@@ -314,10 +314,8 @@ impl<W> Streams<W> {
         };
         let until = *streaming.stalled.get_or_insert(now) + STALLED;
         if until <= now {
-            let why = format!(
-                "the receiver has taken nothing for {} s, and what it is sent is held for it",
-                STALLED.as_secs()
-            );
+            let why =
+                format!("the receiver has read nothing for {} s while data was waiting for it", STALLED.as_secs());
             let status = Status::new(Code::DeadlineExceeded, why).with_hint("read faster, or write to a file first");
             effects.push(Effect::Refuse { stream, status });
             self.close(stream);

@@ -592,7 +592,7 @@ fn a_joiner_out_of_reach_whose_earlier_join_is_in_doubt_hears_that_it_is_unknown
     let check = |run: &mut Run| {
         run.idle();
         let status = run.refused.clone().unwrap();
-        assert!(status.message.contains("new:1") && status.hint.contains("ask again"), "{status:?}");
+        assert!(status.message.contains("new:1") && status.hint.contains("try again"), "{status:?}");
     };
     let mut run = in_doubt();
     check(run.check(lost(3, false), "refuse s1 Unknown"));

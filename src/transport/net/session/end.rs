@@ -152,14 +152,14 @@ impl<H: Handler> Net<H> {
                 if until.is_none_or(|until| until > self.now) {
                     return self.set_deadline(id, until);
                 }
-                log::info!("closing a connection on the local socket: its caller has long stopped reading");
+                log::info!("closing a connection on the local socket: the client has stopped reading");
                 self.meters.slow_readers.add(1);
                 self.close(id);
             }
             Stage::Open if connection.authenticated => {
                 let silent = self.now.since(connection.heard) >= self.settings.limits.session_silence;
                 if connection.keeps_session() && silent {
-                    log::info!("closing the session with {addr}: the node has fallen silent");
+                    log::info!("closing the session with {addr}: the node has stopped responding");
                     return self.close(id);
                 }
                 // One that is lent ends with its time, wherever the clock has been set meanwhile.
@@ -167,7 +167,7 @@ impl<H: Handler> Net<H> {
                     return self.watch_expiry(id);
                 }
                 let level = if connection.is_lent() { log::Level::Debug } else { log::Level::Info };
-                log::log!(level, "closing the connection with {addr}: the certificate it was made with has expired");
+                log::log!(level, "closing the connection with {addr}: its certificate has expired");
                 self.close(id);
             }
             // One that takes connections and says nothing must not keep us from the others.
@@ -188,7 +188,7 @@ impl<H: Handler> Net<H> {
             }
             Stage::Open => {
                 self.meters.evicted.add(1);
-                self.refuse(id, &Status::new(Code::DeadlineExceeded, "nothing was asked for too long"));
+                self.refuse(id, &Status::new(Code::DeadlineExceeded, "the connection was idle for too long"));
             }
         }
     }

@@ -75,7 +75,7 @@ impl<H: Handler> Net<H> {
                 self.send_hello(id);
             }
             (pki::Class::None, Some(_)) => {
-                let message = "the other side shows no certificate in force";
+                let message = "the other side has no valid certificate";
                 self.refuse(id, &Status::new(Code::Unauthenticated, message));
             }
             (pki::Class::Valid(identity), None) if identity.role == Role::Manager => {
@@ -264,7 +264,7 @@ impl<H: Handler> Net<H> {
                 let message = format!("the certificate of node {node_id} has expired");
                 self.refuse(id, &Status::new(Code::Unauthenticated, message).with_hint(routes::EXPIRED_HINT));
             }
-            _ => self.malformed(id, Malformed::Order, "a hello is for managers, once, as the first frame"),
+            _ => self.malformed(id, Malformed::Order, "a hello must be a manager's first frame, and is sent only once"),
         }
     }
 
@@ -316,13 +316,14 @@ pub(super) fn removed(node: NodeId) -> Status {
 pub(super) fn demoted(node: NodeId, demotion: Demotion) -> Option<Status> {
     let status = match demotion {
         Demotion::None => return None,
-        Demotion::Perhaps => {
-            Status::new(Code::Unavailable, format!("this manager does not know that node {node} manages again"))
-                .with_hint("it is let in when this manager has caught up, or with its next certificate")
-        }
+        Demotion::Perhaps => Status::new(
+            Code::Unavailable,
+            format!("this manager does not know yet that node {node} is a manager again"),
+        )
+        .with_hint("the node is admitted when this manager has caught up, or with its next certificate"),
         Demotion::Certain => {
             let hint =
-                "it asks for a worker's certificate by itself; `skep node promote NODE` makes it a manager again";
+                "the node requests a worker's certificate by itself; `skep node promote NODE` makes it a manager again";
             Status::demoted(node).with_hint(hint)
         }
     };

@@ -12,7 +12,7 @@ impl<H: Handler> Net<H> {
         let limits = self.settings.limits;
         let Some(connection) = self.connections.get_mut(id) else { return };
         if !connection.may_open(header.stream) {
-            return self.malformed(id, Malformed::Order, "a request on a stream that is not its caller's to open");
+            return self.malformed(id, Malformed::Order, "a request on a stream that the caller may not open");
         }
         let Some(by) = connection.caller.clone() else { return };
         let authenticated = connection.authenticated;
@@ -115,7 +115,7 @@ impl<H: Handler> Net<H> {
 
     pub(super) fn credit(&mut self, id: ConnectionId, header: Header, body: &Bytes) {
         let Ok(bytes) = <[u8; 4]>::try_from(&body[..]) else {
-            return self.malformed(id, Malformed::Body, "a credit is four bytes");
+            return self.malformed(id, Malformed::Body, "a credit must have four bytes");
         };
         let Some(connection) = self.connections.get_mut(id) else { return };
         // A stream that has ended meanwhile needs no credit.

@@ -64,7 +64,7 @@ impl<H: Handler> Net<H> {
     pub(super) fn distrust(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
         let addr = &connection.addr;
-        log::info!("closing the connection with {addr}: no root that is trusted now vouches for its certificate");
+        log::info!("closing the connection with {addr}: its certificate is no longer signed by a trusted root");
         self.close(id);
     }
 }

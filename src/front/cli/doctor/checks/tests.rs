@@ -215,7 +215,7 @@ fn a_manager_that_does_not_run_is_told_from_one_that_hangs() {
         |facts| facts.manager = Err(Silence::Other("timed out".to_owned())),
         "daemon",
         Fail,
-        &["process 77 has the directory"],
+        &["process 77 holds the data directory"],
     );
 }
 
@@ -255,7 +255,7 @@ fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
         let reachable = "only 1 of 3 managers can be reached from here; 2 are needed".to_owned();
         status.warnings = vec![format!("{OUTLIVED}: why"), reachable];
     };
-    let findings = check(outlived, "quorum", Severity::Fail, &["turns this manager away", "move /d away"]);
+    let findings = check(outlived, "quorum", Severity::Fail, &["rejects this manager", "move /d away"]);
     assert!(findings.iter().all(|finding| !finding.hint.contains("skep recover")), "{findings:#?}");
     // What the quorum's check says is not said again.
     let warned: Vec<_> = findings.iter().filter(|finding| finding.check == "warnings").collect();
@@ -286,7 +286,7 @@ fn what_is_wrong_with_the_group_is_a_warning() {
         |facts| status_mut(facts).links[0].clock_offset_ms = -9000,
         "clock",
         Warn,
-        &["clock of m2 is -9000 ms", "NTP"],
+        &["clock of m2 differs from this one by -9000 ms", "NTP"],
     );
     check(|facts| told_mut(facts).diagnosis.events = events("election", 6, 5), "elections", Warn, &["6 elections"]);
     let findings = check(|facts| facts.version = "1.1".to_owned(), "version", Warn, &["runs 1.0, this is 1.1"]);
@@ -306,8 +306,13 @@ fn what_is_wrong_with_the_disk() {
     check(|facts| facts.dir.disk = Some((9 << 30, 20 << 30, 0)), "disk-space", Fail, &["free"]);
     check(|facts| facts.dir.read_only = true, "disk-space", Fail, &["read-only", "`dmesg`"]);
     let low = |facts: &mut Facts| told_mut(facts).diagnosis.raft.disk.level = DiskLevel::Low;
-    check(low, "disk-space", Fail, &["changes are refused"]);
-    check(|facts| told_mut(facts).diagnosis.sync_p99_us = 524_288, "disk-sync", Warn, &["524.288 ms in 99 of 100"]);
+    check(low, "disk-space", Fail, &["writes are refused"]);
+    check(
+        |facts| told_mut(facts).diagnosis.sync_p99_us = 524_288,
+        "disk-sync",
+        Warn,
+        &["524.288 ms at the 99th percentile"],
+    );
     check(
         |facts| told_mut(facts).diagnosis.events = events("slow-sync", 11, 5),
         "disk-sync",
@@ -332,7 +337,7 @@ fn what_is_wrong_with_the_disk() {
     let failed = |facts: &mut Facts| told_mut(facts).diagnosis.events = events("snapshot-failed", 2, 5);
     check(failed, "log-size", Warn, &["2 snapshots failed"]);
     let full = |facts: &mut Facts| told_mut(facts).diagnosis.queues[0].depth = 1000;
-    check(full, "queues", Warn, &["1000 of 1024 places", "queue wal"]);
+    check(full, "queues", Warn, &["1000 of 1024 slots", "queue wal"]);
 }
 
 #[test]
@@ -348,7 +353,7 @@ fn damage_is_told_from_what_passes() {
         |facts| facts.dir.missing = Some("pki/root.crt"),
         "directory",
         Damage,
-        &["root.crt is missing", "copy it from"],
+        &["root.crt is missing", "copy the file from"],
     );
     let barred = |facts: &mut Facts| facts.dir.barred = Some("it was rolled back".to_owned());
     check(barred, "directory", Fail, &["must not vote any more: it was rolled back", "without a majority elsewhere"]);
@@ -356,7 +361,7 @@ fn damage_is_told_from_what_passes() {
         facts.manager = Err(Silence::Other("nobody".to_owned()));
         facts.dir.damage = Some("wal-00000002 is damaged at byte 512: x".to_owned());
     };
-    let first = "wal-00000002 is damaged at byte 512: x — `skep wal repair /d --dry-run` tells whether cutting";
+    let first = "wal-00000002 is damaged at byte 512: x — `skep wal repair /d --dry-run` shows whether a repair";
     check(torn, "log", Damage, &[first, "`skep wal inspect /d`", "with a majority of the others alive, remove"]);
     let removed = |facts: &mut Facts| {
         (facts.dir.retired, facts.dir.has_log) = (Some("raft.removed-5".to_owned()), false);

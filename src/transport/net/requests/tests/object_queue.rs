@@ -88,7 +88,7 @@ fn who_waits_for_a_turn_until_the_deadline_has_written_nothing() {
         .turn("refuse s1 Unknown; refuse s2 DeadlineExceeded; refuse s3 DeadlineExceeded")
         .check(committed(1, 9), "")
         .idle();
-    assert!(run.refused.unwrap().message.contains("others were changing the object"));
+    assert!(run.refused.unwrap().message.contains("behind other changes to the object"));
 }
 
 #[test]
