@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::swarm::{Manager, Swarm, eventually};
 
-/// Copies a directory of a manager that does not run.
+/// Copies a manager's directory. A running manager may rename or remove a temporary file meanwhile.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -18,8 +18,10 @@ fn copy(from: &Path, to: &Path) {
         let kind = entry.file_type().unwrap();
         if kind.is_dir() {
             copy(&entry.path(), &target);
-        } else if kind.is_file() {
-            std::fs::copy(entry.path(), target).unwrap();
+        } else if kind.is_file()
+            && let Err(error) = std::fs::copy(entry.path(), target)
+        {
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
         }
     }
 }
