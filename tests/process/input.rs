@@ -208,7 +208,7 @@ fn objects_that_cannot_be_made_changed_or_removed() {
     manager.skep(&["config", "ls", "--filter", "colour=red"]).refused(2, &[]);
     manager.skep(&["watch", "--kind", "unicorn"]).refused(2, &["not a kind of object"]);
     manager.skep(&["cluster", "update", "--snapshot-bytes", "1"]).refused(3, &["must be from 65536"]);
-    manager.skep(&["config", "ls", "--timeout", "soon"]).refused(2, &["a duration is"]);
+    manager.skep(&["config", "ls", "--timeout", "soon"]).refused(2, &["expected numbers with the units"]);
 
     // For scripts, the same as one object.
     let ended = manager.skep(&["config", "inspect", "nothing", "--json"]);
