@@ -183,7 +183,7 @@ fn objects_that_cannot_be_made_changed_or_removed() {
         firsts.insert(id[..1].to_owned(), id.clone()).map(|_| id[..1].to_owned())
     });
     let shared = shared.unwrap();
-    manager.skep(&["config", "inspect", &shared]).refused_with_hint(3, &["could be any of", "type more of the id"]);
+    manager.skep(&["config", "inspect", &shared]).refused_with_hint(3, &["could be any of", "give the full id"]);
 
     // Versions.
     create(b"1", &["resource", "create", "r", "-", "--kind", "route"]).ok();

@@ -161,7 +161,7 @@ fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str
          2. on each other manager, before it starts again: move its data directory away\n\
          3. join it again: `skep run --join {} --token-file FILE`, with the token that `skep token show --role \
          manager` prints here; the tokens are unchanged\n\
-         4. the lost managers stay in `skep node ls` as down: `skep node rm NODE` removes them; {workers}\n\
+         4. the lost managers stay in `skep node ls` as down: `skep node rm ID` removes them; {workers}\n\
          {lock}{older}",
         recovered.lineage,
         recovered.revision,

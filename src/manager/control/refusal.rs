@@ -28,7 +28,7 @@ pub(super) fn unresolved(state: &State, kind: Kind, reference: &str, error: &Res
                 candidates.len(),
                 named.join(", ")
             );
-            Status::new(Code::InvalidArgument, message).with_hint("type more of the id")
+            Status::new(Code::InvalidArgument, message).with_hint("give the full id")
         }
     }
 }
