@@ -117,6 +117,8 @@ pub struct TaskFile {
 pub struct Reporter {
     reports: Arc<Mutex<Reports>>,
     wake: Wake,
+    /// Passes on nothing but [`Self::port_errors`].
+    is_for_ports: bool,
 }
 
 /// What an executor has reported since the task manager last looked.
@@ -124,6 +126,8 @@ pub struct Reporter {
 pub(crate) struct Reports {
     /// `Ok`: the executor is ready, and `statuses` names all its tasks. `Err`: why it is not ready.
     pub readiness: Option<Result<(), String>>,
+    /// With an `Err` in `readiness`: the node does not list the executor at all.
+    pub is_absent: bool,
     pub statuses: BTreeMap<ObjectId, TaskStatus>,
     /// From an executor that is not ready: it has started no other task, and has dropped the requests to start one.
     pub inventory: Option<BTreeSet<ObjectId>>,
@@ -132,7 +136,12 @@ pub(crate) struct Reports {
 
 impl Reporter {
     pub(crate) fn new(wake: Wake) -> Self {
-        Self { reports: Arc::default(), wake }
+        Self { reports: Arc::default(), wake, is_for_ports: false }
+    }
+
+    /// For an executor that serves the published ports on behalf of this one.
+    pub(crate) fn for_ports(&self) -> Self {
+        Self { is_for_ports: true, ..self.clone() }
     }
 
     /// The executor is ready, and these are all the tasks that it has, running or ended. Call it again after each time that
@@ -158,6 +167,13 @@ impl Reporter {
         self.update(|reports| (reports.readiness, reports.inventory) = (Some(Err(reason)), Some(tasks)));
     }
 
+    /// An optional executor without tasks has nothing to run them with. The node does not list it, and does not warn.
+    pub(crate) fn absent(&self, reason: String) {
+        self.update(|reports| {
+            (reports.readiness, reports.inventory, reports.is_absent) = (Some(Err(reason)), Some(BTreeSet::new()), true)
+        });
+    }
+
     /// A task has a new status. Its `timestamp` must change whenever anything else in it does, and only then.
     pub fn status(&self, task: ObjectId, status: TaskStatus) {
         self.update(|reports| drop(reports.statuses.insert(task, status)));
@@ -165,7 +181,8 @@ impl Reporter {
 
     /// All published ports that cannot be served now, such as `80/tcp`, each with the reason.
     pub fn port_errors(&self, errors: BTreeMap<String, String>) {
-        self.update(|reports| reports.port_errors = Some(errors));
+        self.lock().port_errors = Some(errors);
+        self.wake.wake();
     }
 
     pub(crate) fn take(&self) -> Reports {
@@ -173,8 +190,10 @@ impl Reporter {
     }
 
     fn update(&self, change: impl FnOnce(&mut Reports)) {
-        change(&mut self.lock());
-        self.wake.wake();
+        if !self.is_for_ports {
+            change(&mut self.lock());
+            self.wake.wake();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Reports> {

@@ -5,10 +5,14 @@
 //! socket, so a scan has a thread of its own and serves all tasks that are stopping.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::sys::queue::Latest;
 use crate::sys::thread;
@@ -16,6 +20,8 @@ use crate::sys::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct ConnectionScanner {
+    /// A container's network namespace. Only its listening ports count.
+    namespace: Option<Arc<File>>,
     /// When the last scan began, and its result once it has one.
     started: Option<Instant>,
     connected: Option<BTreeSet<u16>>,
@@ -24,19 +30,33 @@ pub struct ConnectionScanner {
 }
 
 impl ConnectionScanner {
+    pub fn of_namespace(namespace: File) -> Self {
+        Self { namespace: Some(Arc::new(namespace)), ..Self::default() }
+    }
+
     /// Whether a scan that began at or after `since` found no connection to `ports`. If not, ask again later.
     pub fn are_closed(&mut self, ports: &[u16], since: Instant, now: Instant) -> bool {
+        ports.is_empty() || self.check(since, now, |connected| ports.iter().all(|port| !connected.contains(port)))
+    }
+
+    /// As [`Self::are_closed`], for all ports.
+    pub fn are_all_closed(&mut self, since: Instant, now: Instant) -> bool {
+        self.check(since, now, BTreeSet::is_empty)
+    }
+
+    fn check(&mut self, since: Instant, now: Instant, is_closed: impl FnOnce(&BTreeSet<u16>) -> bool) -> bool {
         if let Some(result) = self.running.as_ref().and_then(Latest::take) {
             (self.connected, self.running) = (result, None);
         }
         let started = self.started.filter(|started| *started >= since);
         let connected = started.and(self.connected.as_ref());
-        let are_closed = ports.iter().all(|port| connected.is_some_and(|connected| !connected.contains(port)));
+        let are_closed = connected.is_some_and(is_closed);
         if !are_closed && self.running.is_none() && started.is_none_or(|started| now.since(started) >= SCAN_INTERVAL) {
             let result = Latest::default();
-            let sender = result.clone();
+            let (sender, namespace) = (result.clone(), self.namespace.clone());
             let scan = move || {
-                sender.put(connected_ports().inspect_err(|error| log::debug!("cannot list connections: {error}")).ok());
+                let ports = namespace.map_or_else(|| ports_in(OPEN_STATES), |namespace| served_ports(&namespace));
+                sender.put(ports.inspect_err(|error| log::debug!("cannot list connections: {error}")).ok());
             };
             self.running = thread::spawn("connections", scan).ok().map(|_| result);
             (self.started, self.connected) = (Some(now), None);
@@ -45,15 +65,21 @@ impl ConnectionScanner {
     }
 }
 
-/// The local TCP ports with a connection that the local side has not closed.
-fn connected_ports() -> io::Result<BTreeSet<u16>> {
-    let mut ports = dump(libc::AF_INET as u8)?;
+/// The ports of a network namespace that listen and have a connection. The calling thread stays in that namespace.
+fn served_ports(namespace: &File) -> io::Result<BTreeSet<u16>> {
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+    Ok(&ports_in(LISTEN_STATE)? & &ports_in(OPEN_STATES)?)
+}
+
+/// The local TCP ports with a socket in one of `states`.
+fn ports_in(states: u32) -> io::Result<BTreeSet<u16>> {
+    let mut ports = dump(libc::AF_INET as u8, states)?;
     // The kernel may have no IPv6.
-    ports.extend(dump(libc::AF_INET6 as u8).unwrap_or_default());
+    ports.extend(dump(libc::AF_INET6 as u8, states).unwrap_or_default());
     Ok(ports)
 }
 
-fn dump(family: u8) -> io::Result<BTreeSet<u16>> {
+fn dump(family: u8, states: u32) -> io::Result<BTreeSet<u16>> {
     let socket = rustix::net::socket_with(
         AddressFamily::NETLINK,
         SocketType::DGRAM,
@@ -66,7 +92,7 @@ fn dump(family: u8) -> io::Result<BTreeSet<u16>> {
     request[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     request[6..8].copy_from_slice(&((libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16).to_ne_bytes());
     request[16..18].copy_from_slice(&[family, libc::IPPROTO_TCP as u8]);
-    request[20..24].copy_from_slice(&OPEN_STATES.to_ne_bytes());
+    request[20..24].copy_from_slice(&states.to_ne_bytes());
     rustix::net::send(&socket, &request, SendFlags::empty())?;
     let (mut ports, mut buffer) = (BTreeSet::new(), vec![0; 32 << 10]);
     loop {
@@ -91,7 +117,8 @@ const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: usize = HEADER_BYTES + 56;
 const NLMSG_DONE: u16 = 3;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-/// `ESTABLISHED`, `SYN_RECV` and `CLOSE_WAIT`.
+const LISTEN_STATE: u32 = 1 << 10;
+/// `ESTABLISHED`, `SYN_RECV` and `CLOSE_WAIT`: the local side has not closed.
 const OPEN_STATES: u32 = (1 << 1) | (1 << 3) | (1 << 8);
 
 #[cfg(test)]

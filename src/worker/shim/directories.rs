@@ -28,17 +28,10 @@ pub const CONFIGS: &str = "configs";
 impl Directories {
     /// Chooses the paths, so that they can be recorded before they exist.
     pub fn choose(spec: &ProcessSpec) -> Result<Self, String> {
-        let is_writable = |dir: &&str| rustix::fs::access(*dir, Access::WRITE_OK).is_ok();
-        let is_tmpfs = |dir: &&str| rustix::fs::statfs(*dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
-        let random = |parent: &str| Path::new(parent).join(format!("skep-task-{:032x}", OsEntropy.next_u128()));
-        let scratch = ["/var/tmp", "/tmp"].into_iter().find(is_writable);
+        let scratch = ["/var/tmp", "/tmp"].into_iter().find(|dir| is_writable(dir));
         let scratch = scratch.ok_or("cannot create a scratch directory: neither /var/tmp nor /tmp is writable")?;
-        if spec.secrets.is_empty() && spec.configs.is_empty() {
-            return Ok(Self { scratch: Some(random(scratch)), files: None });
-        }
-        let tmpfs = ["/run", "/dev/shm"].into_iter().filter(is_writable).find(is_tmpfs);
-        let tmpfs = tmpfs.ok_or("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?;
-        Ok(Self { scratch: Some(random(scratch)), files: Some(random(tmpfs)) })
+        let has_files = !spec.secrets.is_empty() || !spec.configs.is_empty();
+        Ok(Self { scratch: Some(random_name(scratch)), files: has_files.then(choose_on_tmpfs).transpose()? })
     }
 
     pub fn create(&self, spec: &ProcessSpec, owner: &Credentials, accounts: &Accounts) -> Result<(), String> {
@@ -71,6 +64,21 @@ impl Directories {
         }
         self.scratch.filter(|dir| fs::remove_dir(dir).is_err_and(|error| error.kind() != io::ErrorKind::NotFound))
     }
+}
+
+/// A path for a new directory of secrets and configs.
+pub fn choose_on_tmpfs() -> Result<PathBuf, String> {
+    let is_tmpfs = |dir: &str| rustix::fs::statfs(dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
+    let tmpfs = ["/run", "/dev/shm"].into_iter().find(|dir| is_writable(dir) && is_tmpfs(dir));
+    Ok(random_name(tmpfs.ok_or("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?))
+}
+
+fn is_writable(dir: &str) -> bool {
+    rustix::fs::access(dir, Access::WRITE_OK).is_ok()
+}
+
+fn random_name(parent: &str) -> PathBuf {
+    Path::new(parent).join(format!("skep-task-{:032x}", OsEntropy.next_u128()))
 }
 
 /// Deletes a directory without following links. A failure is logged.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use rustix::event::PollFlags;
 
+use super::calls::Calls;
 use super::ports::DEFAULT_TASK_PORTS;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
 use super::record::Status;
@@ -32,8 +33,12 @@ use crate::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR, Route};
 pub struct ProcessExecutor {
     program: Option<PathBuf>,
     task_ports: RangeInclusive<u16>,
-    attached: OnceLock<Attached>,
+    shim: ShimHandle,
 }
+
+/// The way to a node's shim, once its [`ProcessExecutor`] is attached. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ShimHandle(Arc<OnceLock<Attached>>);
 
 #[derive(Debug)]
 struct Attached {
@@ -50,7 +55,8 @@ struct Mailbox {
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+pub(super) struct Pending {
+    pub calls: Calls,
     orders: BTreeMap<ObjectId, Order>,
     /// `None` until the managers have sent routes. Until then the shim keeps those that it has.
     routes: Option<Vec<Route>>,
@@ -68,12 +74,12 @@ enum Order {
 impl ProcessExecutor {
     /// An executor that starts `program shim` when it needs a shim and none runs. `program` is the skep binary.
     pub fn new(program: impl Into<PathBuf>) -> Self {
-        Self { program: Some(program.into()), task_ports: DEFAULT_TASK_PORTS, attached: OnceLock::new() }
+        Self { program: Some(program.into()), task_ports: DEFAULT_TASK_PORTS, shim: ShimHandle::default() }
     }
 
     /// An executor that never starts a shim. It is unavailable until something else runs `skep shim --stay`.
-    pub const fn external() -> Self {
-        Self { program: None, task_ports: DEFAULT_TASK_PORTS, attached: OnceLock::new() }
+    pub fn external() -> Self {
+        Self { program: None, task_ports: DEFAULT_TASK_PORTS, shim: ShimHandle::default() }
     }
 
     /// Sets the ports that tasks are given to listen on. The default is 20000 to 29999.
@@ -83,11 +89,26 @@ impl ProcessExecutor {
         self
     }
 
+    pub(crate) fn shim(&self) -> ShimHandle {
+        self.shim.clone()
+    }
+
     fn post(&self, change: impl FnOnce(&mut Pending)) {
-        if let Some(Attached { mailbox, .. }) = self.attached.get() {
-            change(&mut mailbox.lock());
-            mailbox.wake.wake();
-        }
+        self.shim.post(change);
+    }
+}
+
+impl ShimHandle {
+    /// `None` before the executor is attached.
+    pub(super) fn post<T>(&self, change: impl FnOnce(&mut Pending) -> T) -> Option<T> {
+        let mailbox = &self.0.get()?.mailbox;
+        let result = change(&mut mailbox.lock());
+        mailbox.wake.wake();
+        Some(result)
+    }
+
+    pub(super) fn unavailable_reason(&self) -> Option<String> {
+        fs::read_to_string(self.0.get()?.layout.unavailable()).ok()
     }
 }
 
@@ -97,7 +118,7 @@ impl Executor for ProcessExecutor {
     }
 
     fn attach(&self, node: &NodeInfo, reporter: Reporter) -> io::Result<()> {
-        if self.attached.get().is_some() {
+        if self.shim.0.get().is_some() {
             return Err(io::Error::other("a process executor serves one node, once"));
         }
         let layout = Layout::of(&node.data_dir);
@@ -114,7 +135,7 @@ impl Executor for ProcessExecutor {
             children: Vec::new(),
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
-        self.attached.get_or_init(|| Attached { layout, mailbox, thread });
+        self.shim.0.get_or_init(|| Attached { layout, mailbox, thread });
         Ok(())
     }
 
@@ -137,7 +158,7 @@ impl Executor for ProcessExecutor {
     }
 
     fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
-        let Some(attached) = self.attached.get() else { return Ok(LogPage::default()) };
+        let Some(attached) = self.shim.0.get() else { return Ok(LogPage::default()) };
         logs::read(&attached.layout.task(task), from, limit_bytes)
     }
 
@@ -147,7 +168,7 @@ impl Executor for ProcessExecutor {
 
     fn detach(&self, detach: Detach) {
         self.post(|pending| pending.detach = Some(detach));
-        if let Some(thread) = self.attached.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
+        if let Some(thread) = self.shim.0.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
             thread.join(DETACH_PATIENCE);
         }
     }
@@ -171,7 +192,9 @@ impl Pending {
     }
 
     fn needs_shim(&self) -> bool {
-        !self.orders.is_empty() || self.routes.as_ref().is_some_and(|routes| !routes.is_empty())
+        !self.orders.is_empty()
+            || !self.calls.is_empty()
+            || self.routes.as_ref().is_some_and(|routes| !routes.is_empty())
     }
 }
 
@@ -297,6 +320,7 @@ impl Link {
                 if matches!(event, Event::Tasks(_)) {
                     (is_ready, self.is_shim_absent) = (true, false);
                     self.mailbox.lock().are_routes_sent = false;
+                    self.mailbox.lock().calls.on_connected();
                     connection.queue(&Request::Configure(self.settings.clone()));
                 }
                 self.on_event(event)?;
@@ -333,6 +357,7 @@ impl Link {
             Event::Tasks(tasks) => self.set_ready(Readiness::Connected, tasks),
             Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
             Event::Status(id, status) => self.reporter.status(id, status.into()),
+            Event::Answer(number, answer) => self.mailbox.lock().calls.on_answer(number, answer),
             Event::PortErrors(errors) => self.reporter.port_errors(errors),
         }
         Ok(())
@@ -348,6 +373,9 @@ impl Link {
                 && let Some(routes) = &pending.routes
             {
                 return Some(Request::Publish(routes.clone()));
+            }
+            if let Some((number, call)) = pending.calls.next_unsent() {
+                return Some(Request::Call(number, call));
             }
             let (id, order) = pending.orders.pop_first()?;
             drop(pending);

@@ -13,6 +13,8 @@
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   tasks/ID/     record, the FIFOs stdout and stderr, log.OFFSET
+//!                   containers/ID the ports and files of a container (`calls`)
+//!                   docker.sock   what containers mount as the Docker socket
 //! ```
 //!
 //! A shim always starts by reading the records. That one path serves a first start, the successor of a killed shim, and a
@@ -32,8 +34,11 @@ use std::path::{Path, PathBuf};
 
 use crate::types::ObjectId;
 
+mod api_socket;
+mod calls;
 mod cgroup;
 mod connections;
+mod containers;
 mod directories;
 mod dns;
 mod executor;
@@ -55,11 +60,16 @@ mod supervisor;
 mod task;
 mod user;
 
+pub(crate) use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 pub use executor::ProcessExecutor;
+pub(crate) use executor::ShimHandle;
+pub(crate) use health::{Health, HealthCheck};
 pub(crate) use ports::DEFAULT_TASK_PORTS;
 pub(crate) use procfs::own_program;
+pub(crate) use record::Status;
 pub(crate) use server::{ServeOptions, serve, stop};
 pub(crate) use spawn::duplicate_descriptor;
+pub(crate) use spec::{DEFAULT_STOP_GRACE_MS, FileSpec, resource_variables};
 
 /// The files of a shim.
 #[derive(Clone, Debug)]
@@ -117,6 +127,24 @@ impl Layout {
         self.tasks().join(id.to_string())
     }
 
+    fn containers(&self) -> PathBuf {
+        self.root.join("containers")
+    }
+
+    fn container(&self, id: ObjectId) -> PathBuf {
+        self.containers().join(id.to_string())
+    }
+
+    fn api_socket(&self) -> PathBuf {
+        self.root.join("docker.sock")
+    }
+
+    /// The containers that have a reservation.
+    fn container_ids(&self) -> Vec<ObjectId> {
+        let entries = std::fs::read_dir(self.containers()).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
     /// The tasks that have a directory.
     fn task_ids(&self) -> io::Result<Vec<ObjectId>> {
         let entries = std::fs::read_dir(self.tasks())?.collect::<io::Result<Vec<_>>>()?;
@@ -125,13 +153,38 @@ impl Layout {
 
     /// Whether a shim has left tasks or published ports here.
     fn has_state(&self) -> bool {
-        self.routes().exists() || self.task_ids().is_ok_and(|ids| !ids.is_empty())
+        self.routes().exists() || self.has_processes() || !self.container_ids().is_empty()
+    }
+
+    fn has_processes(&self) -> bool {
+        self.task_ids().is_ok_and(|ids| !ids.is_empty())
     }
 }
 
 /// Whether a shim has tasks or published ports in this data directory.
 pub(crate) fn has_state(data_dir: &Path) -> bool {
     Layout::of(data_dir).has_state()
+}
+
+/// Whether a shim has tasks that are processes in this data directory.
+pub(crate) fn has_processes(data_dir: &Path) -> bool {
+    Layout::of(data_dir).has_processes()
+}
+
+/// Deletes the records and logs of processes. No shim may have them.
+pub(crate) fn forget_processes(data_dir: &Path) {
+    let layout = Layout::of(data_dir);
+    layout.task_ids().into_iter().flatten().for_each(|id| directories::remove_tree(&layout.task(id)));
+}
+
+/// Whether a shim holds something for containers in this data directory.
+pub(crate) fn has_containers(data_dir: &Path) -> bool {
+    !Layout::of(data_dir).container_ids().is_empty()
+}
+
+/// The socket that a container with a [`Needs::api`] mounts.
+pub(crate) fn api_socket(data_dir: &Path) -> PathBuf {
+    Layout::of(data_dir).api_socket()
 }
 
 /// Why the daemon of this data directory last found that it cannot start processes.
@@ -146,7 +199,7 @@ pub(crate) fn forget_unavailable_reason(data_dir: &Path) {
 }
 
 /// The text of a system error without its number, such as `No such file or directory`.
-fn describe(error: &io::Error) -> String {
+pub(crate) fn describe(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }

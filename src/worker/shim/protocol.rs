@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
+use super::calls::{Answer, Call};
 use super::record::Status;
 use super::spec::ProcessSpec;
 use crate::types::ObjectId;
@@ -30,6 +31,8 @@ pub enum Request {
     Stop(ObjectId),
     Remove(ObjectId),
     Publish(Vec<Route>),
+    /// With a number that the answer repeats.
+    Call(u64, Call),
     /// The node has left the swarm: removes all tasks and closes all ports.
     Clear,
 }
@@ -54,6 +57,7 @@ pub enum Event {
     Tasks(BTreeMap<ObjectId, Status>),
     Status(ObjectId, Status),
     PortErrors(BTreeMap<String, String>),
+    Answer(u64, Result<Answer, String>),
     /// The shim starts no more tasks, and exits when those that it has have ended.
     Stopping,
 }

@@ -1,6 +1,6 @@
 //! The shim process: its start, its event loop, its connection to the daemon, and its exit or upgrade.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
@@ -16,6 +16,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
+use super::containers::Containers;
 use super::lock::Lock;
 use super::networks::Networks;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
@@ -48,6 +49,7 @@ pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
     let lock =
         lock.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "another shim runs on this data directory"))?;
     let mut server = Server::new(lock, options.stays)?;
+    server.containers.recover_api(&mut inherited);
     server.proxy.recover(inherited);
     server.listen()?;
     if let Some(daemon) = daemon {
@@ -111,6 +113,7 @@ struct Server {
     listener: Option<UnixListener>,
     daemon: Option<Daemon>,
     supervisor: Supervisor,
+    containers: Containers,
     proxy: Proxy,
     networks: Networks,
     /// The path that this shim was started from.
@@ -145,10 +148,12 @@ impl Server {
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
         let networks = Networks::start(layout.clone())?;
         let waker = Waker::new(poll.registry(), PROXY)?;
+        let mut supervisor = Supervisor::recover(layout.clone(), poll.registry().try_clone()?)?;
         Ok(Self {
             // If waking fails, the next tick does the work.
             proxy: Proxy::new(layout.routes(), move || drop(waker.wake())),
-            supervisor: Supervisor::recover(layout.clone(), poll.registry().try_clone()?)?,
+            containers: Containers::recover(layout.clone(), supervisor.ports())?,
+            supervisor,
             layout,
             poll,
             networks,
@@ -184,7 +189,7 @@ impl Server {
                 self.daemon = None;
                 self.supervisor.set_has_daemon(false);
             }
-            self.proxy.exclude(self.supervisor.excluded());
+            self.proxy.exclude(&(self.supervisor.excluded() | self.containers.excluded()));
             if self.is_done() {
                 self.proxy.pause();
                 self.supervisor.checkpoint();
@@ -203,7 +208,8 @@ impl Server {
             return false;
         }
         self.supervisor.is_idle()
-            && (self.is_stopping || !(self.stays || self.daemon.is_some() || self.proxy.has_routes()))
+            && (self.is_stopping
+                || !(self.stays || self.daemon.is_some() || self.proxy.has_routes() || !self.containers.is_idle()))
     }
 
     fn timeout(&self) -> Duration {
@@ -249,6 +255,7 @@ impl Server {
         if !std::mem::replace(&mut self.is_stopping, true) {
             log::info!("stopping all tasks");
             self.proxy.clear();
+            self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
             self.supervisor.stop_all();
             self.daemon.iter_mut().for_each(|daemon| daemon.connection.queue(&Event::Stopping));
         }
@@ -275,7 +282,12 @@ impl Server {
         log::info!("executing the new {}", self.program.display());
         self.proxy.pause();
         self.supervisor.checkpoint();
-        let kept = self.supervisor.fifos().chain(self.proxy.sockets()).chain([self.lock.as_fd()]);
+        let kept = self
+            .supervisor
+            .fifos()
+            .chain(self.proxy.sockets())
+            .chain(self.containers.sockets())
+            .chain([self.lock.as_fd()]);
         // Unlike the originals, these copies stay open across `exec`.
         let _copies = kept.map(rustix::io::dup).collect::<Result<Vec<OwnedFd>, _>>()?;
         let mut command = Command::new(&self.program);
@@ -332,14 +344,19 @@ impl Server {
             }
             (_, None) => return Err(io::Error::other("it sent a request before its settings")),
             // The daemon repeats the request to the next shim.
-            (Request::Publish(_), _) if self.is_stopping => {}
+            (Request::Publish(_) | Request::Call(..), _) if self.is_stopping => {}
             // The task ends without having started.
             (Request::Start(spec), _) if self.is_stopping => self.supervisor.stop(spec.id),
             (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
             (Request::Stop(id), _) => self.supervisor.stop(id),
             (Request::Remove(id), _) => self.supervisor.remove(id),
             (Request::Publish(routes), Some(settings)) => self.proxy.publish(settings.listen_ip, routes),
+            (Request::Call(number, call), Some(settings)) => {
+                let answer = self.containers.answer(call, settings, self.supervisor.ports());
+                daemon.connection.queue(&Event::Answer(number, answer));
+            }
             (Request::Clear, _) => {
+                self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
                 self.proxy.clear();
                 self.supervisor.remove_all();
                 self.networks.clear();

@@ -37,7 +37,7 @@ pub struct ProcessSpec {
 }
 
 /// A secret or a config.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FileSpec {
     pub target: FileTarget,
     pub data: Sensitive,
@@ -96,6 +96,12 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
         ("SKEP_HOST", node.listen_ip.to_string()),
     ];
     env.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    env.extend(resource_variables(task));
+    env
+}
+
+/// The variables that name a task's generic resources, as in Docker.
+pub fn resource_variables(task: &Task) -> impl Iterator<Item = (String, String)> {
     let mut resources = BTreeMap::<String, Vec<String>>::new();
     for resource in &task.assigned_generic_resources {
         let (kind, value) = match resource {
@@ -104,12 +110,11 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
         };
         resources.entry(format!("DOCKER_RESOURCE_{}", kind.to_uppercase())).or_default().push(value);
     }
-    env.extend(resources.into_iter().map(|(name, values)| (name, values.join(","))));
-    env
+    resources.into_iter().map(|(name, values)| (name, values.join(",")))
 }
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
+pub const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
 
 #[cfg(test)]
 mod tests {

@@ -149,6 +149,11 @@ impl Supervisor {
         }
     }
 
+    /// Processes and containers share the ports.
+    pub const fn ports(&mut self) -> &mut TaskPorts {
+        &mut self.context.ports
+    }
+
     pub fn is_idle(&self) -> bool {
         self.live.is_empty()
     }

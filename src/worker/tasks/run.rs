@@ -200,7 +200,10 @@ impl Runner {
         for (index, (executor, reporter)) in self.executors.iter().enumerate() {
             let mut reports = reporter.take();
             let mut state = self.shared.lock();
-            if let Some(readiness) = &reports.readiness {
+            if reports.is_absent && matches!(reports.readiness, Some(Err(_))) {
+                state.readiness.remove(executor.name());
+                self.shared.readiness_known.notify_all();
+            } else if let Some(readiness) = &reports.readiness {
                 let before = state.readiness.insert(executor.name().to_owned(), Some(readiness.clone()));
                 if let Some(why) = readiness.as_ref().err().filter(|_| before.flatten().as_ref() != Some(readiness)) {
                     log::warn!("the {} executor cannot start tasks: {why}", executor.name());

@@ -1,0 +1,144 @@
+//! What the executor of containers asks of the shim, which has the privileges that a hardened daemon lacks.
+//!
+//! A call stays in the link's mailbox until it is answered, and is repeated to the next shim. So every call is idempotent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::executor::ShimHandle;
+use super::spec::FileSpec;
+use crate::sys::metrics::Gauge;
+use crate::sys::queue::{Received, Sender, bounded};
+use crate::sys::time::monotonic;
+use crate::types::ObjectId;
+use crate::types::object::PortConfig;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Call {
+    /// Answered with [`Answer::Reserved`].
+    Reserve(ObjectId, Needs),
+    /// Takes a task out of the local proxy until it is released.
+    Exclude(ObjectId),
+    /// Answered with [`Answer::Drained`]: whether the servers in this process's network namespace have no TCP connections.
+    CheckDrained(ObjectId, ContainerProcess),
+    /// Kills a health check that has timed out. The Engine API has no call for that.
+    Kill(ContainerProcess),
+    Release(ObjectId),
+    /// Releases all other tasks.
+    Retain(BTreeSet<ObjectId>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Answer {
+    Done,
+    Reserved(Reservation),
+    Drained(bool),
+}
+
+/// What a container needs on its node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Needs {
+    /// Each gets a port of `--task-ports`.
+    pub ports: Vec<PortConfig>,
+    pub files: Vec<FileSpec>,
+    pub api: Option<ApiTarget>,
+}
+
+/// The node's Docker API, for a container that mounts it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiTarget {
+    /// The daemon's socket.
+    pub socket: PathBuf,
+    /// The group that may use the mounted socket.
+    pub group: Option<u32>,
+}
+
+/// What the shim holds for a container.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Reservation {
+    /// With the node's port as each `published_port`.
+    pub ports: Vec<PortConfig>,
+    /// A directory on a tmpfs. Each file of [`Needs::files`] is named by its index.
+    pub files: Option<PathBuf>,
+    pub api: Option<ApiTarget>,
+}
+
+/// A process as the engine reports it. The number counts only if that process is in a cgroup of the container, because the
+/// engine may run in another pid namespace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ContainerProcess {
+    pub container_id: String,
+    pub pid: i32,
+}
+
+/// The calls that have no answer yet: one for each waiting thread, and a few for each container.
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    waiting: BTreeMap<u64, Waiting>,
+    /// The number of the newest call.
+    newest: u64,
+    /// The number of the newest call that was sent on this connection.
+    sent: u64,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    call: Call,
+    caller: Option<Sender<Result<Answer, String>>>,
+}
+
+impl Calls {
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub fn on_connected(&mut self) {
+        self.sent = 0;
+    }
+
+    pub fn next_unsent(&mut self) -> Option<(u64, Call)> {
+        let (&number, waiting) = self.waiting.range(self.sent + 1..).next()?;
+        self.sent = number;
+        Some((number, waiting.call.clone()))
+    }
+
+    pub fn on_answer(&mut self, number: u64, answer: Result<Answer, String>) {
+        match (self.waiting.remove(&number).and_then(|waiting| waiting.caller), answer) {
+            // The caller may have given up.
+            (Some(caller), answer) => drop(caller.try_send(answer)),
+            (None, Err(error)) => log::warn!("the shim refused a call: {error}"),
+            (None, Ok(_)) => {}
+        }
+    }
+
+    fn push(&mut self, call: Call, caller: Option<Sender<Result<Answer, String>>>) -> u64 {
+        self.newest += 1;
+        self.waiting.insert(self.newest, Waiting { call, caller });
+        self.newest
+    }
+}
+
+impl ShimHandle {
+    /// Makes a call and waits for its answer. Starts a shim if none runs.
+    pub fn call(&self, call: Call, timeout: Duration) -> Result<Answer, String> {
+        let (caller, answer) = bounded(1, Gauge::default());
+        let number = self.post(|pending| pending.calls.push(call, Some(caller))).ok_or("the node has no shim")?;
+        match answer.recv_until(monotonic() + timeout) {
+            Received::Item(answer) => answer,
+            Received::TimedOut | Received::Closed => {
+                self.post(|pending| pending.calls.waiting.remove(&number));
+                Err(self.unavailable_reason().unwrap_or_else(|| "the shim does not answer".to_owned()))
+            }
+        }
+    }
+
+    /// Makes a call without waiting. Calls reach the shim in order.
+    pub fn notify(&self, call: Call) {
+        self.post(|pending| pending.calls.push(call, None));
+    }
+}

@@ -1,0 +1,190 @@
+//! What the shim holds for the node's containers: their ports, their secrets and configs, and the socket that they mount.
+//!
+//! The engine is the parent of containers, and the daemon talks to it. The shim only answers [`Call`]s.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, fchown};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::api_socket::ApiSocket;
+use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
+use super::connections::ConnectionScanner;
+use super::ports::TaskPorts;
+use super::protocol::Settings;
+use super::record::Origin;
+use super::spec::FileSpec;
+use super::{Layout, describe, directories, spawn};
+use crate::sys::time::{Instant, monotonic};
+use crate::types::ObjectId;
+
+#[derive(Debug)]
+pub struct Containers {
+    layout: Layout,
+    origin: Origin,
+    reservations: BTreeMap<ObjectId, Reservation>,
+    excluded: BTreeSet<ObjectId>,
+    /// Each with the time of its first check.
+    drains: BTreeMap<ObjectId, (Instant, ConnectionScanner)>,
+    /// While a reservation needs it.
+    api: Option<ApiSocket>,
+}
+
+/// The file of a reservation.
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    version: u32,
+    origin: Origin,
+    reservation: Reservation,
+}
+
+impl Containers {
+    /// Takes over the reservations that have a file.
+    pub fn recover(layout: Layout, ports: &mut TaskPorts) -> io::Result<Self> {
+        let origin = Origin::of(&layout.root)?;
+        let mut reservations = BTreeMap::new();
+        for id in layout.container_ids() {
+            let saved = fs::read(layout.container(id)).ok().and_then(|it| serde_json::from_slice::<Saved>(&it).ok());
+            match saved.filter(|saved| saved.version == VERSION && saved.origin == origin) {
+                Some(Saved { reservation, .. }) => {
+                    ports.hold(&reservation.ports);
+                    reservations.insert(id, reservation);
+                }
+                // From before a reboot, or from the directory that this one is a copy of.
+                None => fs::remove_file(layout.container(id))?,
+            }
+        }
+        Ok(Self { layout, origin, reservations, excluded: BTreeSet::new(), drains: BTreeMap::new(), api: None })
+    }
+
+    /// Serves the mounted socket again. After an upgrade its listener is among `inherited`.
+    pub fn recover_api(&mut self, inherited: &mut Vec<OwnedFd>) {
+        let target = self.reservations.values().find_map(|reservation| reservation.api.clone());
+        if let Some(Err(error)) = target.map(|target| self.serve_api(&target, inherited)) {
+            log::warn!("{error}");
+        }
+    }
+
+    pub fn answer(&mut self, call: Call, settings: &Settings, ports: &mut TaskPorts) -> Result<Answer, String> {
+        match call {
+            Call::Reserve(id, needs) => {
+                // A repeated call may follow one that was cut short.
+                self.release(id, ports);
+                let reserved = self.reserve(id, &needs, settings, ports);
+                return reserved.inspect_err(|_| self.release(id, ports)).map(Answer::Reserved);
+            }
+            Call::Exclude(id) => drop(self.excluded.insert(id)),
+            Call::CheckDrained(id, process) => return self.is_drained(id, &process).map(Answer::Drained),
+            Call::Kill(process) if is_in_container(&process) => spawn::kill(process.pid, libc::SIGKILL),
+            Call::Kill(_) => {}
+            Call::Release(id) => self.release(id, ports),
+            Call::Retain(kept) => self.retain(&kept, ports),
+        }
+        Ok(Answer::Done)
+    }
+
+    /// A container that runs keeps the files that it has mounted.
+    pub fn retain(&mut self, kept: &BTreeSet<ObjectId>, ports: &mut TaskPorts) {
+        let known = self.reservations.keys().chain(&self.excluded).chain(self.drains.keys());
+        let released: Vec<ObjectId> = known.filter(|id| !kept.contains(id)).copied().collect();
+        released.into_iter().for_each(|id| self.release(id, ports));
+    }
+
+    /// The containers that must get no traffic.
+    pub const fn excluded(&self) -> &BTreeSet<ObjectId> {
+        &self.excluded
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.reservations.is_empty()
+    }
+
+    pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.api.iter().map(ApiSocket::listener)
+    }
+
+    fn reserve(
+        &mut self,
+        id: ObjectId,
+        needs: &Needs,
+        settings: &Settings,
+        ports: &mut TaskPorts,
+    ) -> Result<Reservation, String> {
+        let files = (!needs.files.is_empty()).then(directories::choose_on_tmpfs).transpose()?;
+        let ports = ports.assign(&needs.ports, &settings.task_ports, monotonic())?;
+        let reservation = Reservation { ports, files, api: needs.api.clone() };
+        self.reservations.insert(id, reservation.clone());
+        // First, so that no secret is ever without a record.
+        let saved = Saved { version: VERSION, origin: self.origin.clone(), reservation: reservation.clone() };
+        fs::create_dir_all(self.layout.containers())
+            .and_then(|()| fs::write(self.layout.container(id), serde_json::to_vec(&saved)?))
+            .map_err(|error| format!("cannot write the task's record: {}", describe(&error)))?;
+        if let Some(dir) = &reservation.files {
+            write_files(dir, &needs.files)?;
+        }
+        if let Some(target) = &needs.api {
+            self.serve_api(target, &mut Vec::new())?;
+        }
+        Ok(reservation)
+    }
+
+    fn serve_api(&mut self, target: &ApiTarget, inherited: &mut Vec<OwnedFd>) -> Result<(), String> {
+        if self.api.is_none() {
+            let opened = ApiSocket::open(&self.layout, target, inherited);
+            self.api = Some(opened.map_err(|error| format!("cannot serve docker.sock: {}", describe(&error)))?);
+        }
+        Ok(())
+    }
+
+    fn release(&mut self, id: ObjectId, ports: &mut TaskPorts) {
+        self.excluded.remove(&id);
+        self.drains.remove(&id);
+        let Some(reservation) = self.reservations.remove(&id) else { return };
+        ports.release(&reservation.ports, monotonic());
+        reservation.files.iter().for_each(|dir| directories::remove_tree(dir));
+        // A file that stays is released again by the next shim.
+        let _ = fs::remove_file(self.layout.container(id));
+        if self.reservations.values().all(|other| other.api.is_none()) {
+            self.api.take().into_iter().for_each(|api| api.close(&self.layout));
+        }
+    }
+
+    fn is_drained(&mut self, id: ObjectId, process: &ContainerProcess) -> Result<bool, String> {
+        let now = monotonic();
+        if !self.drains.contains_key(&id) {
+            let namespace = File::open(format!("/proc/{}/ns/net", process.pid)).ok();
+            let namespace = namespace.filter(|_| is_in_container(process)).ok_or("its process is out of reach")?;
+            self.drains.insert(id, (now, ConnectionScanner::of_namespace(namespace)));
+        }
+        Ok(self.drains.get_mut(&id).is_some_and(|(since, scanner)| scanner.are_all_closed(*since, now)))
+    }
+}
+
+fn is_in_container(process: &ContainerProcess) -> bool {
+    let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).unwrap_or_default();
+    !process.container_id.is_empty() && cgroups.contains(&process.container_id)
+}
+
+fn write_files(dir: &Path, files: &[FileSpec]) -> Result<(), String> {
+    let created = DirBuilder::new().mode(0o700).create(dir);
+    created.map_err(|error| format!("cannot create {}: {}", dir.display(), describe(&error)))?;
+    files.iter().enumerate().try_for_each(|(index, file)| {
+        write_file(&dir.join(index.to_string()), file)
+            .map_err(|error| format!("cannot write {:?} with its owner: {}", file.target.name, describe(&error)))
+    })
+}
+
+fn write_file(path: &Path, FileSpec { target, data }: &FileSpec) -> io::Result<()> {
+    let mut file = File::create_new(path)?;
+    file.write_all(&data.0)?;
+    file.set_permissions(Permissions::from_mode(target.mode & 0o777))?;
+    // Root in a container is the shim's own user, also with a rootless engine.
+    let id = |text: &str| text.parse().ok().filter(|id| *id != 0);
+    fchown(&file, id(&target.uid), id(&target.gid))
+}
+
+const VERSION: u32 = 1;
