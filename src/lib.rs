@@ -100,6 +100,7 @@
 //! | `worker/executor` | the `Executor` trait: what runs tasks on a node |
 //! | `worker/overlay` | builds overlay networks in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
 //! | `worker/shim` | the parent process of tasks, which outlives the daemon; and the executor for the image `host` |
+//! | `worker/docker` | the executor for containers: a client of the node's Docker or Podman engine |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/cli` | what a person types and reads |
@@ -129,6 +130,8 @@ pub mod control;
 mod controller;
 #[path = "manager/dispatcher/mod.rs"]
 pub mod dispatcher;
+#[path = "worker/docker/mod.rs"]
+pub mod docker;
 #[path = "worker/executor/mod.rs"]
 pub mod executor;
 #[path = "base/http/mod.rs"]

@@ -1,5 +1,6 @@
 //! `skep shim`, and the flags of `skep run` that choose how a node runs tasks.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,10 +11,12 @@ use super::args::{Common, RunArgs};
 use super::context::data_dir;
 use super::exit::{Ended, Exit, Failure};
 use super::{daemon, logger, run};
+use crate::docker::{self, Discovery, DockerExecutor};
 use crate::node;
 use crate::shim::{self, ProcessExecutor, ServeOptions};
 use crate::types::Code;
 use crate::types::object::GenericResource;
+use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 
 #[derive(Clone, Debug, Args)]
 pub struct ShimArgs {
@@ -30,9 +33,12 @@ pub struct ShimArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecutorArgs {
-    /// What runs tasks on this node: process or none
-    #[arg(long, value_name = "NAME", default_value = "process", value_parser = executor)]
-    executor: ExecutorChoice,
+    /// What runs tasks on this node: process, docker, process,docker or none [default: process, and docker if an engine answers]
+    #[arg(long, value_name = "NAMES", value_parser = executor)]
+    executor: Option<ExecutorChoice>,
+    /// The socket of the node's Docker or Podman engine, or none [default: their usual sockets]
+    #[arg(long, value_name = "PATH", env = "SKEP_ENGINE_SOCKET", hide_env_values = true, value_parser = engine_socket)]
+    engine_socket: Option<EngineSocket>,
     /// A resource that tasks can reserve, as KIND=COUNT or KIND=NAME; can be repeated
     #[arg(long, value_name = "KIND=VALUE", value_parser = generic_resource)]
     generic_resource: Vec<GenericResource>,
@@ -45,44 +51,112 @@ pub struct ExecutorArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ExecutorChoice {
-    Process,
+struct ExecutorChoice {
+    process: bool,
+    docker: bool,
+}
+
+impl ExecutorArgs {
+    /// Where the node's engine is looked for; `None` with `--engine-socket none`. `api_socket` is the node's own Docker API.
+    pub fn discovery(&self, api_socket: &Path) -> Option<Discovery> {
+        let discovery = match &self.engine_socket {
+            None => Discovery::usual(),
+            Some(EngineSocket::Path(socket)) => Discovery::at(vec![socket.clone()]),
+            Some(EngineSocket::None) => return None,
+        };
+        Some(discovery.skipping(api_socket.to_owned()))
+    }
+
+    fn choice(&self) -> ExecutorChoice {
+        self.executor
+            .unwrap_or(ExecutorChoice { process: true, docker: self.engine_socket != Some(EngineSocket::None) })
+    }
+
+    fn process_executor(&self, program: &Path) -> ProcessExecutor {
+        let executor = if self.external_shim { ProcessExecutor::external() } else { ProcessExecutor::new(program) };
+        executor.with_task_ports(self.task_ports.clone().unwrap_or(shim::DEFAULT_TASK_PORTS))
+    }
+
+    fn options(&self, processes: ProcessExecutor, discovery: Option<Discovery>, api_socket: &Path) -> node::Options {
+        let options = node::Options { generic_resources: self.generic_resource.clone(), ..node::Options::default() };
+        let choice = self.choice();
+        let Some(discovery) = discovery.filter(|_| choice.docker) else {
+            return if choice.process { options.with_executor(processes) } else { options };
+        };
+        let (containers, options) = match choice.process {
+            true => (DockerExecutor::beside(&processes), options.with_executor(processes)),
+            false => (DockerExecutor::alone(processes), options),
+        };
+        let containers = containers.with_discovery(discovery).with_api_socket(api_socket.to_owned());
+        let is_named = self.executor.is_some() || self.engine_socket.is_some();
+        options.with_executor(if is_named { containers } else { containers.optional() })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum EngineSocket {
+    Path(PathBuf),
     None,
 }
 
 /// `skep run`.
 pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
-    let flags = &args.executors;
+    let (flags, choice) = (&args.executors, args.executors.choice());
     check_generic_resources(&flags.generic_resource).map_err(Failure::usage)?;
+    if choice.docker && flags.engine_socket == Some(EngineSocket::None) {
+        return Err(Failure::usage("--executor docker needs an engine, and --engine-socket is none")
+            .with_hint("name the engine's socket, or leave out --engine-socket and SKEP_ENGINE_SOCKET"));
+    }
     // Now, because an upgrade may replace the file later.
     let program = shim::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
-    let mut tasks = node::Options { generic_resources: flags.generic_resource.clone(), ..node::Options::default() };
-    if flags.executor == ExecutorChoice::Process {
-        let executor = if flags.external_shim { ProcessExecutor::external() } else { ProcessExecutor::new(&program) };
-        tasks =
-            tasks.with_executor(executor.with_task_ports(flags.task_ports.clone().unwrap_or(shim::DEFAULT_TASK_PORTS)));
-    }
     run::run(common, args, |options, while_waiting| {
-        if flags.executor == ExecutorChoice::None {
-            stop_earlier_tasks(&program, &options.data_dir)?;
+        let data_dir = options.data_dir.clone();
+        let api_socket = std::path::absolute(&data_dir).unwrap_or_else(|_| data_dir.clone()).join("docker.sock");
+        let (processes, discovery) = (flags.process_executor(&program), flags.discovery(&api_socket));
+        let shim = processes.shim();
+        if !choice.docker {
+            remove_earlier_containers(&data_dir)?;
         }
-        daemon::start(options, tasks, while_waiting)
+        if !choice.process && (!choice.docker || shim::has_processes(&data_dir)) {
+            stop_earlier_processes(&program, &data_dir, choice.docker)?;
+        }
+        let daemon = daemon::start(options, flags.options(processes, discovery, &api_socket), while_waiting)?;
+        if !choice.docker && shim::has_containers(&data_dir) {
+            shim.notify(shim::Call::Retain(BTreeSet::new()));
+        }
+        Ok(daemon)
     })
 }
 
-/// Waits until the tasks have ended. The managers replace them as soon as the node reports that it has no executor.
-fn stop_earlier_tasks(program: &Path, data_dir: &Path) -> Result<(), Failure> {
+/// Waits until the containers have ended. The managers replace them as soon as the node reports that it lacks the executor.
+fn remove_earlier_containers(data_dir: &Path) -> Result<(), Failure> {
+    if !docker::has_records(data_dir) && docker::engine_state(data_dir).is_none() {
+        return Ok(());
+    }
+    // The containers may belong to another daemon.
+    let _lock = node::lock_data_dir(data_dir)?;
+    if docker::has_records(data_dir) {
+        log::info!("removing the containers of an earlier start, because the node runs without the docker executor");
+        docker::remove_containers(data_dir).unwrap_or_else(|error| log::warn!("cannot remove the containers: {error}"));
+    }
+    docker::forget_engine_state(data_dir);
+    Ok(())
+}
+
+/// As [`remove_earlier_containers`], for processes. Also ends the shim.
+fn stop_earlier_processes(program: &Path, data_dir: &Path, needs_shim: bool) -> Result<(), Failure> {
     if !shim::has_state(data_dir) && shim::unavailable_reason(data_dir).is_none() {
         return Ok(());
     }
-    // The tasks may belong to another daemon.
     let _lock = node::lock_data_dir(data_dir)?;
     shim::forget_unavailable_reason(data_dir);
     if shim::has_state(data_dir) {
-        log::info!("stopping the tasks of an earlier start, because of --executor none");
+        log::info!("stopping the tasks of an earlier start, because the node runs without the process executor");
         let mut command = Command::new(program);
         command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());
         match command.output() {
+            // Else every start would stop the shim for them.
+            Ok(output) if output.status.success() && needs_shim => shim::forget_processes(data_dir),
             Ok(output) if output.status.success() => {}
             Ok(output) => log::warn!("{}", String::from_utf8_lossy(&output.stderr).trim()),
             Err(error) => log::warn!("cannot run `skep shim --stop`: {error}"),
@@ -110,13 +184,18 @@ pub fn run(common: &Common, args: &ShimArgs) -> Ended {
 }
 
 fn executor(text: &str) -> Result<ExecutorChoice, String> {
-    match text {
-        "process" => Ok(ExecutorChoice::Process),
-        "none" => Ok(ExecutorChoice::None),
-        _ if text.split(',').any(|name| name == "docker") => {
-            Err("this version runs no containers; use process or none".to_owned())
-        }
-        _ => Err("expected process or none".to_owned()),
+    let names: Vec<&str> = text.split(',').collect();
+    if text != "none" && names.iter().any(|name| ![PROCESS_EXECUTOR, DOCKER_EXECUTOR].contains(name)) {
+        return Err("expected process, docker, process,docker or none".to_owned());
+    }
+    Ok(ExecutorChoice { process: names.contains(&PROCESS_EXECUTOR), docker: names.contains(&DOCKER_EXECUTOR) })
+}
+
+fn engine_socket(text: &str) -> Result<EngineSocket, String> {
+    match text.strip_prefix("unix://").unwrap_or(text) {
+        "none" => Ok(EngineSocket::None),
+        path if path.contains("://") => Err("expected the path of a Unix socket, or none".to_owned()),
+        path => std::path::absolute(path).map(EngineSocket::Path).map_err(|error| error.to_string()),
     }
 }
 
@@ -167,6 +246,23 @@ mod tests {
         {
             assert!(!check(flags), "{flags:?}");
         }
+    }
+
+    #[test]
+    fn executors_are_a_list_or_none() {
+        let check = |text| executor(text).ok().map(|choice| (choice.process, choice.docker));
+        assert_eq!(
+            ["docker,process", "docker", "none"].map(check),
+            [(true, true), (false, true), (false, false)].map(Some)
+        );
+        assert_eq!(["", "docker,", "none,docker", "podman"].map(check), [None; 4]);
+    }
+
+    #[test]
+    fn an_engine_socket_is_a_path_or_none() {
+        assert_eq!(engine_socket("unix:///a/b"), Ok(EngineSocket::Path("/a/b".into())));
+        assert_eq!(engine_socket("none"), Ok(EngineSocket::None));
+        assert!(engine_socket("tcp://host:2375").is_err() && engine_socket("").is_err());
     }
 
     #[test]

@@ -51,13 +51,14 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in the order in which a person wants to read them.
-const CHECKS: [(&str, Check); 24] = [
+const CHECKS: [(&str, Check); 25] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
     ("state", state),
     ("warnings", warnings),
     ("executor", executor),
+    ("engine", engine),
     ("voters", voters),
     ("quorum", quorum),
     ("members", members),
@@ -205,6 +206,18 @@ fn executor(facts: &Facts) -> Vec<Found> {
         format!("this node cannot start processes, and gets no new tasks: {reason}"),
         "under systemd, install and start skep-shim.service; for a node without tasks, use `skep run --executor none`",
     )
+}
+
+fn engine(facts: &Facts) -> Vec<Found> {
+    let runs = told(facts).is_some() || facts.worker.is_some();
+    match facts.dir.engine.as_ref().filter(|_| runs) {
+        None => Vec::new(),
+        Some(Ok(engine)) => ok(engine.clone()),
+        Some(Err(reason)) => warn(
+            format!("this node cannot start containers, and gets no new ones: {reason}"),
+            "start Docker or Podman, or name its socket with `skep run --engine-socket`; skep keeps trying",
+        ),
+    }
 }
 
 fn version(facts: &Facts) -> Vec<Found> {

@@ -88,6 +88,8 @@ pub struct DirFacts {
     pub stopped: Option<StoppedFacts>,
     /// Why the node could not start processes when it last tried.
     pub executor_error: Option<String>,
+    /// The node's container engine, or why it could not be used.
+    pub engine: Option<Result<String, String>>,
     /// Bytes free to its owner, and in all, and free inodes.
     pub disk: Option<(u64, u64, u64)>,
     /// It, or that of the log, can no longer be written.
@@ -248,6 +250,7 @@ fn look_at(path: &Path, running: bool) -> DirFacts {
     }
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
     facts.executor_error = crate::shim::unavailable_reason(path);
+    facts.engine = crate::docker::engine_state(path);
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());
     facts.retired = retired_logs(path).into_iter().next();

@@ -1,0 +1,65 @@
+//! Finds the node's engine.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use super::engine::{Engine, EngineError};
+
+/// Where to look for the engine. Clones share what they have found.
+#[derive(Clone, Debug)]
+pub struct Discovery {
+    candidates: Vec<PathBuf>,
+    /// The node's own Docker API. A link to it may stand in the place of the engine's socket.
+    own_socket: Option<PathBuf>,
+    /// The engine that answered first. No other is used afterwards, because that one has the containers.
+    chosen: Arc<OnceLock<PathBuf>>,
+}
+
+impl Discovery {
+    /// Looks at these sockets, in order.
+    pub fn at(candidates: Vec<PathBuf>) -> Self {
+        Self { candidates, own_socket: None, chosen: Arc::default() }
+    }
+
+    /// Looks at the usual sockets of Docker and Podman.
+    pub fn usual() -> Self {
+        let user = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_absolute());
+        let dirs = [PathBuf::from("/run")].into_iter().chain(user);
+        Self::at(dirs.flat_map(|dir| [dir.join("docker.sock"), dir.join("podman/podman.sock")]).collect())
+    }
+
+    pub fn skipping(self, own_socket: PathBuf) -> Self {
+        Self { own_socket: Some(own_socket), ..self }
+    }
+
+    /// The first engine that answers. Blocks for up to ten seconds on one that hangs.
+    pub fn find(&self) -> Result<Engine, String> {
+        let candidates = self.chosen.get().map_or(self.candidates.as_slice(), std::slice::from_ref);
+        let mut first_error = None;
+        for socket in candidates.iter().filter(|socket| candidates.len() == 1 || socket.exists()) {
+            let why = match (!self.is_own(socket)).then(|| Engine::connect(socket)) {
+                Some(Ok(engine)) => {
+                    self.choose(socket);
+                    return Ok(engine);
+                }
+                Some(Err(EngineError::Unreachable(why) | EngineError::Refused { message: why, .. })) => why,
+                None => "it is the socket of skep itself".to_owned(),
+            };
+            first_error.get_or_insert_with(|| format!("no engine answers at {}: {why}", socket.display()));
+        }
+        Err(first_error.unwrap_or_else(|| "found no socket of Docker or Podman".to_owned()))
+    }
+
+    /// Keeps to this socket, if it is a candidate and none was chosen before.
+    pub(super) fn choose(&self, socket: &Path) {
+        if self.candidates.iter().any(|candidate| candidate == socket) {
+            self.chosen.get_or_init(|| socket.to_owned());
+        }
+    }
+
+    fn is_own(&self, socket: &Path) -> bool {
+        let identity = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        self.own_socket.as_deref().and_then(identity).is_some_and(|own| identity(socket) == Some(own))
+    }
+}

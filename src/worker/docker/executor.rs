@@ -1,0 +1,191 @@
+//! The [`Executor`]: passes the task manager's orders to the table.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::discovery::Discovery;
+use super::logs::Log;
+use super::monitor::Monitor;
+use super::record::forget_engine_state;
+use super::table::Shared;
+use super::task::{Order, Task};
+use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::shim::{ProcessExecutor, ShimHandle};
+use crate::sys::thread;
+use crate::sys::wake::Wake;
+use crate::types::object::TaskState;
+use crate::types::workload::network::Overlay;
+use crate::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
+use crate::types::{NodeId, ObjectId};
+
+/// Runs the tasks whose image is not `host` as containers, on the node's Docker or Podman engine.
+///
+/// It looks for the engine at the usual sockets, and keeps looking while none answers.
+pub struct DockerExecutor {
+    shim: ShimHandle,
+    /// On a node that runs no processes: the executor that keeps the shim and its published ports.
+    own_shim: Option<ProcessExecutor>,
+    discovery: Discovery,
+    api_socket: Option<PathBuf>,
+    is_required: bool,
+    shared: OnceLock<Arc<Shared>>,
+}
+
+impl DockerExecutor {
+    /// An executor that shares the shim of `processes`, which must be added to the same node.
+    pub fn beside(processes: &ProcessExecutor) -> Self {
+        Self::with_shim(processes.shim())
+    }
+
+    /// An executor for a node that runs no processes. It uses `shim` only for ports, secrets and the Docker socket.
+    pub fn alone(shim: ProcessExecutor) -> Self {
+        let mut executor = Self::beside(&shim);
+        executor.own_shim = Some(shim);
+        executor
+    }
+
+    /// Uses the engine at this Unix socket, and no other.
+    #[must_use]
+    pub fn with_engine_socket(self, socket: impl Into<PathBuf>) -> Self {
+        self.with_discovery(Discovery::at(vec![socket.into()]))
+    }
+
+    pub(crate) fn with_discovery(mut self, discovery: Discovery) -> Self {
+        self.discovery = discovery;
+        self
+    }
+
+    /// A mount of `/var/run/docker.sock` leads to this socket, and not to the engine's.
+    pub(crate) fn with_api_socket(mut self, socket: PathBuf) -> Self {
+        self.api_socket = Some(socket);
+        self
+    }
+
+    /// The node does not list the executor until an engine has answered.
+    pub(crate) const fn optional(mut self) -> Self {
+        self.is_required = false;
+        self
+    }
+
+    fn with_shim(shim: ShimHandle) -> Self {
+        let discovery = Discovery::usual();
+        Self { shim, own_shim: None, discovery, api_socket: None, is_required: true, shared: OnceLock::new() }
+    }
+
+    fn order(&self, task: ObjectId, order: Order) {
+        if let Some(shared) = self.shared.get() {
+            shared.update(|table| table.entries.get_mut(&task).map(|entry| entry.command(order)));
+        }
+    }
+
+    /// Stops and removes all tasks. Returns whether they were gone in time.
+    fn remove_all(shared: &Shared, is_hurried: bool, patience: Duration) -> bool {
+        shared.update(|table| {
+            table.is_hurried = is_hurried;
+            table.entries.values_mut().for_each(|entry| entry.command(Order::Remove));
+        });
+        shared.wait_until(patience, |table| table.entries.is_empty() || table.outage.is_some());
+        shared.table().entries.is_empty()
+    }
+}
+
+impl Executor for DockerExecutor {
+    fn name(&self) -> &str {
+        DOCKER_EXECUTOR
+    }
+
+    fn attach(&self, node: &NodeInfo, reporter: Reporter) -> io::Result<()> {
+        if self.shared.get().is_some() {
+            return Err(io::Error::other("a Docker executor serves one node, once"));
+        }
+        self.own_shim.iter().try_for_each(|shim| shim.attach(node, reporter.for_ports()))?;
+        forget_engine_state(&node.data_dir);
+        let shared = Arc::new(Shared::new(node, self.api_socket.clone(), self.shim.clone(), reporter));
+        let shared = self.shared.get_or_init(|| shared).clone();
+        let monitor = Monitor::new(shared.clone(), self.discovery.clone(), self.is_required);
+        thread::spawn("containers", move || shared.dispatch())?;
+        thread::spawn("engine", move || monitor.run()).map(drop)
+    }
+
+    fn start(&self, launch: Launch) {
+        if let Some(shared) = self.shared.get() {
+            shared.update(|table| table.insert(Task::new(launch)));
+        }
+    }
+
+    fn stop(&self, task: ObjectId) {
+        self.order(task, Order::Stop);
+    }
+
+    fn remove(&self, task: ObjectId) {
+        self.order(task, Order::Remove);
+    }
+
+    fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
+        let Some(table) = self.shared.get().map(|shared| shared.table()) else { return Ok(LogPage::default()) };
+        let record = table.entries.get(&task).map(|entry| &entry.record);
+        let record = record.filter(|it| it.status.state >= TaskState::Starting && !it.container.is_empty());
+        let Some(record) = record.filter(|record| !record.is_attachment) else { return Ok(LogPage::default()) };
+        let (container, has_tty) = (record.container.clone(), record.has_tty);
+        let engine = table.engine.clone().filter(|_| table.outage.is_none());
+        drop(table);
+        let engine = engine.ok_or_else(|| io::Error::other("the engine does not answer"))?;
+        Log { engine: &engine, container: &container, has_tty }.read(from, limit_bytes).map_err(io::Error::other)
+    }
+
+    fn publish(&self, routes: &[Route]) {
+        self.own_shim.iter().for_each(|shim| shim.publish(routes));
+    }
+
+    fn networks(&self, overlays: &[Overlay]) {
+        self.shared.get().iter().for_each(|shared| shared.networks.set(overlays));
+    }
+
+    fn detach(&self, detach: Detach) {
+        if let Some(shared) = self.shared.get() {
+            if detach == Detach::RemoveTasks && !Self::remove_all(shared, true, LEAVE_PATIENCE) {
+                log::warn!("some containers of this node were not removed; `docker ps` shows them");
+            }
+            shared.update(|table| table.is_detached = true);
+            shared.networks.detach(detach);
+            forget_engine_state(&shared.node.data_dir);
+        }
+        self.own_shim.iter().for_each(|shim| shim.detach(detach));
+    }
+}
+
+impl Drop for DockerExecutor {
+    fn drop(&mut self) {
+        self.shared.get().iter().for_each(|shared| shared.update(|table| table.is_detached = true));
+    }
+}
+
+impl std::fmt::Debug for DockerExecutor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DockerExecutor").field("discovery", &self.discovery).finish_non_exhaustive()
+    }
+}
+
+/// Stops and removes the containers of an earlier start, for a node that starts without this executor. The caller holds the
+/// lock of the data directory.
+pub fn remove_containers(data_dir: &Path) -> io::Result<()> {
+    let sockets = super::record::Records::of(data_dir).load().into_values().map(|record| record.engine).collect();
+    let executor = DockerExecutor::with_shim(ShimHandle::default()).with_discovery(Discovery::at(sockets));
+    // The records name the containers, so the node's identity is not needed.
+    let (id, listen_ip) = (NodeId::default(), Ipv4Addr::LOCALHOST.into());
+    let node = NodeInfo { id, hostname: String::new(), data_dir: data_dir.to_owned(), listen_ip };
+    executor.attach(&node, Reporter::new(Wake::new()?))?;
+    let is_done = executor.shared.get().is_some_and(|shared| {
+        shared.wait_until(REMOVE_PATIENCE, |table| table.engine.is_some() || table.outage.is_some());
+        DockerExecutor::remove_all(shared, false, REMOVE_PATIENCE)
+    });
+    executor.detach(Detach::KeepTasks);
+    is_done.then_some(()).ok_or_else(|| io::Error::other("their engine does not answer, or they do not stop"))
+}
+
+/// Within the time that the task manager gives its executors.
+const LEAVE_PATIENCE: Duration = Duration::from_secs(8);
+const REMOVE_PATIENCE: Duration = Duration::from_secs(120);

@@ -1,0 +1,41 @@
+//! The executor for containers: runs tasks on the node's standalone Docker or Podman engine, through the Engine API.
+//!
+//! The engine is the parent of the containers, so they outlive the daemon. The shim holds what needs privileges or must
+//! outlive the daemon too: ports, secret files and the mounted Docker socket.
+//!
+//! ```text
+//! <data-dir>/containers/  ID       the record of a task
+//!                         engine   whether the engine answers, for `skep doctor`
+//! ```
+//!
+//! A task advances in steps (`task`). The thread `containers` gives each task that is due to a pool (`table`), and a task has
+//! at most one step at a time. The thread `engine` keeps one stream of events open and pings the engine (`monitor`). Starts,
+//! other steps, pulls and health checks each have a pool with a limit, so a slow one of them does not hold up the others,
+//! and the threads and connections are bounded however many containers there are.
+//!
+//! Not here: when a task starts or stops (`tasks`), and the proxy for published ports (`shim`).
+//!
+//! Invariants: a task's record is written before its container is created, and says `Starting` before the container is
+//! started, so no task starts twice. A container is touched only if a record names it, or if it has this node's id in its
+//! labels and its task's id in its name. Secrets and registry credentials are in no record, status or log.
+
+mod discovery;
+mod engine;
+mod executor;
+mod logs;
+mod monitor;
+mod mounts;
+mod networks;
+mod pool;
+mod probe;
+mod pull;
+mod record;
+mod spec;
+mod start;
+mod table;
+mod task;
+
+pub(crate) use discovery::Discovery;
+pub use executor::DockerExecutor;
+pub(crate) use executor::remove_containers;
+pub(crate) use record::{engine_state, forget_engine_state, has_records};

@@ -1,0 +1,212 @@
+//! The thread `engine`: finds the engine, follows its events, and tells the task manager whether it answers.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead as _, Read as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::discovery::Discovery;
+use super::engine::{Engine, EngineError, PING_TIMEOUT, Stream, text};
+use super::spec::{NODE_ID_LABEL, TASK_ID_LABEL};
+use super::start::api_inode;
+use super::table::{Entry, Shared};
+use super::task::{Order, Task};
+use crate::http::{Query, Request};
+use crate::shim::{self, Call};
+use crate::sys::time::monotonic;
+use crate::types::ObjectId;
+use crate::types::object::TaskState;
+
+pub struct Monitor {
+    shared: Arc<Shared>,
+    discovery: Discovery,
+    /// The node lists the executor even while no engine has answered.
+    is_required: bool,
+    /// Tasks that the last daemon was still preparing. They are undone, and the task manager starts them again.
+    unfinished: Vec<Task>,
+    /// The reason that was last reported.
+    reported: Option<String>,
+}
+
+impl Monitor {
+    /// Also fills the table from the records.
+    pub fn new(shared: Arc<Shared>, discovery: Discovery, is_required: bool) -> Self {
+        let records = shared.records.load();
+        let is_required = is_required || !records.is_empty();
+        let mut unfinished = Vec::new();
+        for (id, record) in records {
+            discovery.choose(&record.engine);
+            match Task::recover(id, record) {
+                task if task.record.status.state < TaskState::Starting => unfinished.push(task),
+                task => shared.table().insert(task),
+            }
+        }
+        Self { shared, discovery, is_required, unfinished, reported: None }
+    }
+
+    pub fn run(mut self) {
+        let mut pause = SHORTEST_PAUSE;
+        loop {
+            let began = monotonic();
+            let reason = match self.discovery.find().map(|engine| (self.follow(&engine), engine)) {
+                Ok((Ok(()), _)) => return,
+                // An engine may end its stream of events and still be well.
+                Ok((Err(_), engine)) if monotonic().since(began) > PING_INTERVAL && engine.ping().is_ok() => continue,
+                Ok((Err(error), engine)) => format!("{} at {}: {error}", engine.name, engine.socket.display()),
+                Err(reason) => reason,
+            };
+            self.set_unavailable(reason);
+            pause =
+                if monotonic().since(began) > LONGEST_PAUSE { SHORTEST_PAUSE } else { LONGEST_PAUSE.min(2 * pause) };
+            if self.shared.wait_until(pause, |table| table.is_detached) {
+                return;
+            }
+        }
+    }
+
+    /// Returns when the executor is detached, or with the reason why the engine was lost.
+    fn follow(&mut self, engine: &Engine) -> Result<(), EngineError> {
+        self.is_required = true;
+        // First the events, so that none falls between the list of containers and the stream.
+        let query = Query::default().with("filters", json!({ "type": ["container"] }));
+        let (mut events, socket) = engine.open(Request::new("GET", format!("/events?{query}")), None, PING_TIMEOUT)?;
+        socket.set_read_timeout(Some(PING_INTERVAL / 2))?;
+        self.recover(engine)?;
+        let (mut pinged, mut compared, mut line) = (monotonic(), monotonic(), Vec::new());
+        let mut inode = api_inode(&self.shared.node);
+        while !self.shared.table().is_detached {
+            if let Some(event) = read_event(&mut events, &mut line)? {
+                self.on_event(&event);
+            }
+            if monotonic().since(pinged) >= PING_INTERVAL {
+                engine.ping()?;
+                pinged = monotonic();
+                if std::mem::replace(&mut inode, api_inode(&self.shared.node)) != inode {
+                    self.mark_stale(|_, entry| entry.record.api_inode.is_some());
+                }
+            }
+            if monotonic().since(compared) >= COMPARE_INTERVAL {
+                self.compare(engine)?;
+                compared = monotonic();
+            }
+        }
+        Ok(())
+    }
+
+    fn recover(&mut self, engine: &Engine) -> Result<(), EngineError> {
+        let shared = self.shared.clone();
+        let is_live = |entry: &&Entry| !entry.record.is_released;
+        let members: Vec<_> =
+            shared.table().entries.values().filter(is_live).map(|it| it.record.member.clone()).collect();
+        shared.networks.adopt(engine, &members)?;
+        while let Some(task) = self.unfinished.last_mut() {
+            task.undo(&shared, engine)?;
+            self.unfinished.pop();
+        }
+        self.compare(engine)?;
+        shared.update(|table| {
+            if table.is_detached {
+                return;
+            }
+            if table.engine.is_none() && shim::has_containers(&shared.node.data_dir) {
+                let live = table.entries.iter().filter(|(_, entry)| is_live(entry));
+                shared.shim.notify(Call::Retain(live.map(|(id, _)| *id).collect()));
+            }
+            if table.engine.is_none() || table.outage.is_some() {
+                let description = format!("{} at {}", engine.name, engine.socket.display());
+                log::info!("containers run on {description}");
+                shared.records.save_engine_state(&Ok(description));
+            }
+            (table.engine, table.outage) = (Some(Arc::new(engine.clone())), None);
+            table.entries.values_mut().for_each(Entry::mark_stale);
+            let known = table.entries.iter().filter(|(_, entry)| entry.order != Order::Remove);
+            shared.reporter.recovered(known.map(|(id, entry)| (*id, entry.record.status.clone().into())));
+        });
+        self.reported = None;
+        Ok(())
+    }
+
+    /// Compares the tasks with the node's containers, in case an event or a record was lost.
+    fn compare(&self, engine: &Engine) -> Result<(), EngineError> {
+        let filters = json!({ "label": [format!("{NODE_ID_LABEL}={}", self.shared.node.id)] });
+        let query = Query::default().with("all", 1).with("filters", filters);
+        let known: BTreeSet<ObjectId> = self.shared.table().entries.keys().copied().collect();
+        let listed = engine.call("GET", &format!("/containers/json?{query}"), None)?;
+        let mut running = BTreeSet::new();
+        for container in listed.as_array().into_iter().flatten() {
+            let Some(id) = own_task(container) else { continue };
+            if container["State"] == "running" {
+                running.insert(id);
+            }
+            if !known.contains(&id) {
+                self.shared.update(|table| table.insert(Task::without_record(id, text(&container["Id"]))));
+            }
+        }
+        let has_started = |entry: &Entry| matches!(entry.record.status.state, TaskState::Starting | TaskState::Running);
+        self.mark_stale(|id, entry| has_started(entry) && !running.contains(&id));
+        Ok(())
+    }
+
+    fn on_event(&self, event: &Value) {
+        if matches!(event["Action"].as_str(), Some("die" | "died" | "destroy" | "remove")) {
+            let (container, label) = (&event["Actor"]["ID"], &event["Actor"]["Attributes"][TASK_ID_LABEL]);
+            let task = label.as_str().and_then(|id| id.parse().ok());
+            self.mark_stale(|id, entry| Some(id) == task || *container == entry.record.container);
+        }
+    }
+
+    fn mark_stale(&self, is_affected: impl Fn(ObjectId, &Entry) -> bool) {
+        self.shared.update(|table| {
+            let affected = table.entries.iter_mut().filter(|(id, entry)| is_affected(**id, entry));
+            affected.for_each(|(_, entry)| entry.mark_stale());
+        });
+    }
+
+    fn set_unavailable(&mut self, reason: String) {
+        let report = (self.is_required, self.reported.replace(reason.clone()).as_ref() != Some(&reason));
+        let shared = &self.shared;
+        shared.update(|table| {
+            table.outage = Some(reason.clone());
+            table.entries.values_mut().for_each(Entry::wake);
+            match report {
+                _ if table.is_detached => {}
+                (_, false) => {}
+                (false, true) => shared.reporter.absent(reason),
+                (true, true) => {
+                    shared.records.save_engine_state(&Err(reason.clone()));
+                    match table.engine {
+                        Some(_) => shared.reporter.unavailable(reason),
+                        // The executor was never ready, so it was never asked to start a task.
+                        None => {
+                            shared.reporter.unavailable_with_inventory(reason, table.entries.keys().copied().collect())
+                        }
+                    }
+                }
+            }
+        });
+    }
+}
+
+/// The task of a listed container. The labels alone prove nothing: an image made by `docker commit` passes them on.
+fn own_task(container: &Value) -> Option<ObjectId> {
+    let id = container["Labels"][TASK_ID_LABEL].as_str()?;
+    let mut names = container["Names"].as_array()?.iter().filter_map(Value::as_str);
+    names.any(|name| name.ends_with(&format!(".{id}"))).then(|| id.parse().ok())?
+}
+
+/// `None` if no whole event came in time. `line` keeps the part that has come.
+fn read_event(events: &mut Stream, line: &mut Vec<u8>) -> Result<Option<Value>, EngineError> {
+    match events.by_ref().take(MAX_EVENT_BYTES.saturating_sub(line.len()) as u64).read_until(b'\n', line) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+        Ok(_) if line.ends_with(b"\n") => Ok(serde_json::from_slice(&std::mem::take(line)).ok()),
+        _ => Err(EngineError::Unreachable("its stream of events has ended".to_owned())),
+    }
+}
+
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_EVENT_BYTES: usize = 1 << 20;

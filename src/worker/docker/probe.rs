@@ -1,0 +1,82 @@
+//! Runs one health check in a container, by exec. The engine's own checks are off, because Podman without systemd runs none.
+
+use std::io;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::engine::{Engine, EngineError, PING_TIMEOUT, text};
+use super::task::Step;
+use crate::http::{Frame, Request};
+use crate::shim::{Call, ContainerProcess, HealthCheck, ShimHandle};
+use crate::sys::queue::Latest;
+use crate::sys::time::{Instant, monotonic};
+use crate::types::ObjectId;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Healthy,
+    /// With the end of its output.
+    Failed(String),
+    /// The engine did not answer, which says nothing about the container.
+    Unknown,
+}
+
+/// Queues a check. The task is woken when the outcome is there.
+pub fn submit(step: &Step<'_>, task: ObjectId, container: String, check: HealthCheck) -> Latest<Outcome> {
+    let outcome = Latest::default();
+    let (shared, engine, sender) = (step.shared.clone(), step.engine.clone(), outcome.clone());
+    step.shared.probes.submit(move || {
+        sender.put(match run(&engine, &shared.shim, &container, &check) {
+            Ok(outcome) => outcome,
+            Err(EngineError::Refused { message, .. }) => Outcome::Failed(message),
+            Err(EngineError::Unreachable(_)) => Outcome::Unknown,
+        });
+        shared.wake(task);
+    });
+    outcome
+}
+
+fn run(engine: &Engine, shim: &ShimHandle, container: &str, check: &HealthCheck) -> Result<Outcome, EngineError> {
+    let config = json!({ "Cmd": check.argv, "AttachStdout": true, "AttachStderr": true });
+    let exec = text(&engine.call("POST", &format!("/containers/{container}/exec"), Some(&config))?["Id"]);
+    let (output, deadline) = read_output(engine, &exec, check.timeout)?;
+    let or = |otherwise: String| if output.is_empty() { otherwise } else { output.clone() };
+    loop {
+        let state: Value = engine.call("GET", &format!("/exec/{exec}/json"), None)?;
+        match state["ExitCode"].as_i64().filter(|_| state["Running"] != true) {
+            Some(0) => return Ok(Outcome::Healthy),
+            Some(code) => return Ok(Outcome::Failed(or(format!("non-zero exit ({code})")))),
+            // The engine notes the exit a moment after the end of the output.
+            None if monotonic() < deadline => std::thread::sleep(EXIT_POLL),
+            None => {
+                let pid = state["Pid"].as_i64().and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 0);
+                if let Some(pid) = pid {
+                    shim.notify(Call::Kill(ContainerProcess { container_id: container.to_owned(), pid }));
+                }
+                return Ok(Outcome::Failed(format!("the health check timed out: {}", or("no output".to_owned()))));
+            }
+        }
+    }
+}
+
+/// Starts the exec. Returns the end of its output on one line, and when its time is over.
+fn read_output(engine: &Engine, exec: &str, timeout: Duration) -> Result<(String, Instant), EngineError> {
+    let request = Request::new("POST", format!("/exec/{exec}/start"));
+    let (mut stream, socket) = engine.open(request, Some(&json!({ "Detach": false })), PING_TIMEOUT)?;
+    let (deadline, mut output) = (monotonic() + timeout, Vec::new());
+    while let Some(left) = Some(deadline.since(monotonic())).filter(|left| !left.is_zero()) {
+        socket.set_read_timeout(Some(left))?;
+        match Frame::read(&mut stream) {
+            Ok(Some(frame)) => output.extend(frame.payload),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(error.into()),
+            // The state of the exec decides.
+            Ok(None) | Err(_) => break,
+        }
+        output = output.split_off(output.len().saturating_sub(OUTPUT_BYTES));
+    }
+    Ok((String::from_utf8_lossy(&output).split_whitespace().collect::<Vec<_>>().join(" "), deadline))
+}
+
+const EXIT_POLL: Duration = Duration::from_millis(50);
+const OUTPUT_BYTES: usize = 512;

@@ -1,0 +1,218 @@
+//! Pulls images. Tasks that need the same image at the same time share one pull.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, Read as _};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::engine::{Engine, EngineError, text};
+use super::pool::{Pool, lock};
+use super::task::Step;
+use crate::http::{Query, Request};
+use crate::sys::time::{Instant, monotonic};
+use crate::types::object::{ContainerSpec, Sensitive};
+use crate::types::{ObjectId, base64};
+
+pub struct Pulls {
+    pub pool: Pool,
+    pulls: Mutex<Vec<Weak<Pull>>>,
+}
+
+/// A pull. It is given up when no task holds it any more.
+pub struct Pull {
+    image: String,
+    credentials: Sensitive,
+    progress: Mutex<Progress>,
+    /// The tasks to wake when it ends.
+    tasks: Mutex<Vec<ObjectId>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// With a message for the task's status.
+    Pulling(String),
+    Done,
+    Failed(String),
+}
+
+impl Pulls {
+    pub fn new(max_pulls: usize) -> Self {
+        Self { pool: Pool::new("pull", max_pulls), pulls: Mutex::default() }
+    }
+
+    /// Joins a pull of the spec's image that is under way, or begins one.
+    pub fn join(&self, step: &Step<'_>, task: ObjectId, spec: &ContainerSpec) -> Arc<Pull> {
+        let mut pulls = lock(&self.pulls);
+        pulls.retain(|pull| pull.upgrade().is_some_and(|pull| matches!(pull.progress(), Progress::Pulling(_))));
+        let is_same = |pull: &Arc<Pull>| pull.image == spec.image && pull.credentials == spec.registry_auth;
+        if let Some(pull) = pulls.iter().filter_map(Weak::upgrade).find(is_same) {
+            lock(&pull.tasks).push(task);
+            return pull;
+        }
+        let pull = Arc::new(Pull {
+            image: spec.image.clone(),
+            credentials: spec.registry_auth.clone(),
+            progress: Mutex::new(Progress::Pulling(format!("pulling {}", spec.image))),
+            tasks: Mutex::new(vec![task]),
+        });
+        pulls.push(Arc::downgrade(&pull));
+        let (shared, engine, weak) = (step.shared.clone(), step.engine.clone(), Arc::downgrade(&pull));
+        self.pool.submit(move || {
+            let result = run(&engine, &weak);
+            let Some(pull) = weak.upgrade() else { return };
+            let failed = |error: EngineError| Progress::Failed(redact(error.to_string(), &pull.credentials));
+            *lock(&pull.progress) = result.map_or_else(failed, |()| Progress::Done);
+            let tasks = std::mem::take(&mut *lock(&pull.tasks));
+            tasks.into_iter().for_each(|task| shared.wake(task));
+        });
+        pull
+    }
+}
+
+impl Pull {
+    pub fn progress(&self) -> Progress {
+        lock(&self.progress).clone()
+    }
+
+    fn request(&self) -> Result<Request, EngineError> {
+        let (name, tag) = split_reference(&self.image);
+        let query = Query::default().with("fromImage", name).with("tag", tag);
+        let request = Request::new("POST", format!("/images/create?{query}"));
+        match str::from_utf8(self.credentials.0.trim_ascii()) {
+            Ok("") => Ok(request),
+            Ok(header) if header.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                Ok(request.with("X-Registry-Auth", header))
+            }
+            _ => Err(refused("the stored registry credentials are not base64".to_owned())),
+        }
+    }
+}
+
+/// Whether a reference names the same image for ever.
+pub fn is_pinned(image: &str) -> bool {
+    image.contains('@') || image.starts_with("sha256:")
+}
+
+/// A failure may come as a line of an answer with status 200.
+fn run(engine: &Engine, weak: &Weak<Pull>) -> Result<(), EngineError> {
+    let Some(request) = weak.upgrade().map(|pull| pull.request()) else { return Ok(()) };
+    let (mut stream, _) = engine.open(request?, None, SILENCE_TIMEOUT)?;
+    let (mut layers, mut line, mut shown) = (Layers::default(), Vec::new(), monotonic());
+    while stream.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? > 0 {
+        let update: Value = serde_json::from_slice(&std::mem::take(&mut line)).unwrap_or_default();
+        if let Some(error) = update["errorDetail"]["message"].as_str().or(update["error"].as_str()) {
+            return Err(refused(error.to_owned()));
+        }
+        let Some(pull) = weak.upgrade() else { break };
+        layers.update(&update);
+        if is_due(&mut shown) {
+            *lock(&pull.progress) = Progress::Pulling(format!("pulling {}{}", pull.image, layers.summary()));
+        }
+    }
+    Ok(())
+}
+
+/// Each new message is a write to the store for every task that waits.
+fn is_due(shown: &mut Instant) -> bool {
+    let now = monotonic();
+    let is_due = now.since(*shown) >= PROGRESS_INTERVAL;
+    if is_due {
+        *shown = now;
+    }
+    is_due
+}
+
+/// For each layer: the bytes downloaded, and whether it is complete.
+#[derive(Default)]
+struct Layers(BTreeMap<String, (u64, bool)>);
+
+impl Layers {
+    fn update(&mut self, update: &Value) {
+        let id = text(&update["id"]);
+        match update["status"].as_str().unwrap_or_default() {
+            "Pulling fs layer" | "Waiting" => drop(self.0.entry(id).or_default()),
+            "Downloading" => {
+                self.0.entry(id).or_default().0 = update["progressDetail"]["current"].as_u64().unwrap_or(0)
+            }
+            "Download complete" | "Pull complete" | "Already exists" => self.0.entry(id).or_default().1 = true,
+            _ => {}
+        }
+    }
+
+    fn summary(&self) -> String {
+        let bytes = self.0.values().fold(0, |sum: u64, (bytes, _)| sum.saturating_add(*bytes));
+        let complete = self.0.values().filter(|(_, is_complete)| *is_complete).count();
+        match self.0.len() {
+            0 => String::new(),
+            count => format!(": {complete} of {count} layers, {} MiB downloaded", bytes >> 20),
+        }
+    }
+}
+
+/// The repository, and the digest or tag. Without either the engine would pull every tag.
+fn split_reference(image: &str) -> (&str, &str) {
+    let (named, digest) = image.split_once('@').map_or((image, None), |(named, digest)| (named, Some(digest)));
+    // A colon before the last slash begins the port of a registry.
+    let (name, tag) = named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((named, "latest"));
+    (name, digest.unwrap_or(tag))
+}
+
+/// A registry may quote what it was sent.
+fn redact(mut error: String, credentials: &Sensitive) -> String {
+    let header = String::from_utf8_lossy(credentials.0.trim_ascii()).into_owned();
+    let padding = "=".repeat(header.len().next_multiple_of(4) - header.len());
+    let decoded = base64::decode(&(header.replace('-', "+").replace('_', "/") + &padding));
+    let fields: Value = decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let basic = base64::encode(format!("{}:{}", text(&fields["username"]), text(&fields["password"])).as_bytes());
+    let named = ["auth", "password", "identitytoken", "registrytoken"].map(|name| text(&fields[name]));
+    for secret in [header, basic].iter().chain(&named).filter(|secret| !secret.is_empty()) {
+        error = error.replace(secret, "***");
+    }
+    error
+}
+
+const fn refused(message: String) -> EngineError {
+    EngineError::Refused { status: 500, message }
+}
+
+/// Podman says nothing while it copies a layer.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(600);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_LINE_BYTES: u64 = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_reference_is_pulled_by_its_digest_else_by_its_tag() {
+        for (image, expected) in [
+            ("nginx", ("nginx", "latest")),
+            ("nginx:1", ("nginx", "1")),
+            ("host:5000/a/b", ("host:5000/a/b", "latest")),
+            ("host:5000/b:1@sha256:ab", ("host:5000/b", "sha256:ab")),
+        ] {
+            assert_eq!(split_reference(image), expected);
+        }
+    }
+
+    #[test]
+    fn progress_counts_layers_and_bytes() {
+        let mut layers = Layers::default();
+        for (id, status) in [("latest", "Pulling from a"), ("a", "Already exists"), ("b", "Downloading")] {
+            layers.update(&json!({ "id": id, "status": status, "progressDetail": { "current": 3 << 20 } }));
+        }
+        assert_eq!(layers.summary(), ": 1 of 2 layers, 3 MiB downloaded");
+    }
+
+    #[test]
+    fn an_error_does_not_quote_the_credentials() {
+        let header = base64::encode(br#"{"username":"me","password":"hunter2"}"#);
+        let error = format!("me: {header}, hunter2, Basic {}", base64::encode(b"me:hunter2"));
+        assert_eq!(redact(error, &Sensitive(header.into_bytes())), "me: ***, ***, Basic ***");
+    }
+}

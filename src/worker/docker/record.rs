@@ -1,0 +1,141 @@
+//! What the executor keeps of a task on disk.
+//!
+//! Nothing is synced: a record matters while its container runs, and a loss of power ends the container.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::networks::Member;
+use crate::shim::{HealthCheck, Status};
+use crate::sys::time::wall_ms;
+use crate::types::ObjectId;
+use crate::types::object::TaskState;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub version: u32,
+    pub status: Status,
+    /// The socket of the engine that has the container.
+    pub engine: PathBuf,
+    /// The container's id; its name while it is being created; empty before.
+    pub container: String,
+    /// The container is not skep's own, and is never stopped or removed.
+    pub is_attachment: bool,
+    pub member: Member,
+    pub has_tty: bool,
+    pub health_check: Option<HealthCheck>,
+    pub stop_grace_ms: u64,
+    /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
+    pub drain_ms: u64,
+    /// The inode of the shim's socket, if the container mounts it.
+    pub api_inode: Option<u64>,
+    /// Set once the task is being stopped: its error, which is empty if the stop was requested.
+    pub stop_error: Option<String>,
+    /// When the stop signal was sent, in milliseconds since 1970.
+    pub signalled_ms: Option<u64>,
+    /// The shim may hold something for the task.
+    pub uses_shim: bool,
+    /// The task has ended, and has left its networks.
+    pub is_released: bool,
+}
+
+/// The directory of the records.
+#[derive(Clone, Debug)]
+pub struct Records {
+    dir: PathBuf,
+}
+
+impl Record {
+    pub fn new(task: ObjectId) -> Self {
+        Self { version: VERSION, member: Member { task, ..Member::default() }, ..Self::default() }
+    }
+
+    /// Changes the state, with a later timestamp. Returns whether anything has changed.
+    pub fn set_state(&mut self, state: TaskState, message: &str, error: &str) -> bool {
+        let status = &mut self.status;
+        let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message, error);
+        if is_new {
+            (status.state, status.message, status.error) = (state, message.to_owned(), error.to_owned());
+            status.time_ms = wall_ms().max(status.time_ms + 1);
+        }
+        is_new
+    }
+}
+
+impl Records {
+    pub fn of(data_dir: &Path) -> Self {
+        Self { dir: data_dir.join("containers") }
+    }
+
+    /// Deletes a record that cannot be read. Its container is found by its labels.
+    pub fn load(&self) -> BTreeMap<ObjectId, Record> {
+        let read = |id: ObjectId| {
+            let bytes = fs::read(self.dir.join(id.to_string())).ok()?;
+            serde_json::from_slice(&bytes).ok().filter(|record: &Record| record.version == VERSION)
+        };
+        let mut records = BTreeMap::new();
+        for id in self.ids() {
+            match read(id) {
+                Some(record) => drop(records.insert(id, record)),
+                None => self.delete(id),
+            }
+        }
+        records
+    }
+
+    pub fn save(&self, id: ObjectId, record: &Record) -> io::Result<()> {
+        self.write(&id.to_string(), record)
+    }
+
+    pub fn delete(&self, id: ObjectId) {
+        match fs::remove_file(self.dir.join(id.to_string())) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => log::warn!("cannot delete task {id}: {error}"),
+            _ => {}
+        }
+    }
+
+    pub fn save_engine_state(&self, state: &Result<String, String>) {
+        if let Err(error) = self.write(ENGINE_FILE, state) {
+            log::debug!("cannot note the state of the engine: {error}");
+        }
+    }
+
+    fn ids(&self) -> Vec<ObjectId> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        // Usually it exists, and otherwise the write says what is wrong. A deleted data directory is not made anew.
+        let _ = DirBuilder::new().mode(0o700).create(&self.dir);
+        let temporary = self.dir.join(format!("{name}.new"));
+        fs::write(&temporary, serde_json::to_vec(value)?)?;
+        fs::rename(&temporary, self.dir.join(name))
+    }
+}
+
+/// Whether the node of this data directory has tasks that are containers.
+pub fn has_records(data_dir: &Path) -> bool {
+    !Records::of(data_dir).ids().is_empty()
+}
+
+/// The engine that the daemon of this data directory uses, or why it cannot start containers.
+pub fn engine_state(data_dir: &Path) -> Option<Result<String, String>> {
+    serde_json::from_slice(&fs::read(Records::of(data_dir).dir.join(ENGINE_FILE)).ok()?).ok()
+}
+
+/// Also deletes the directory if it has no records.
+pub fn forget_engine_state(data_dir: &Path) {
+    let dir = Records::of(data_dir).dir;
+    // Usually there is neither.
+    let _ = (fs::remove_file(dir.join(ENGINE_FILE)), fs::remove_dir(dir));
+}
+
+const VERSION: u32 = 1;
+const ENGINE_FILE: &str = "engine";

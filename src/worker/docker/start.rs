@@ -1,0 +1,195 @@
+//! The steps of a task before its container starts: image, networks, ports and files, and then the container.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::engine::{EngineError, if_found, text};
+use super::mounts::is_docker_socket;
+use super::networks::{Member, Plan};
+use super::pull::{self, Progress};
+use super::spec::{self, Setting};
+use super::task::{Next, Order, Step, Task};
+use crate::executor::{Launch, NodeInfo};
+use crate::http::{Query, encode_path};
+use crate::shim::{self, Answer, ApiTarget, Call, DEFAULT_STOP_GRACE_MS, FileSpec, Needs, Reservation, describe};
+use crate::types::object::{ContainerSpec, PublishMode, Runtime, TaskState};
+use crate::types::workload::network::HOST_NETWORK;
+
+/// Why a task does not start now.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// The task shows this message, and is tried again soon.
+    Wait(String),
+    /// The task ends with this error.
+    Reject(String),
+    /// The engine did not answer. The step is repeated.
+    Engine(EngineError),
+}
+
+impl From<EngineError> for Obstacle {
+    fn from(error: EngineError) -> Self {
+        match error {
+            EngineError::Refused { message, .. } => Self::Reject(message),
+            EngineError::Unreachable(_) => Self::Engine(error),
+        }
+    }
+}
+
+impl Task {
+    /// `None` once the task is starting or has ended.
+    pub(super) fn prepare(&mut self, step: &Step<'_>) -> Result<Option<Next>, EngineError> {
+        let prepared = match (self.launch.clone().filter(|_| step.order == Order::Run), &step.outage) {
+            (None, _) => {
+                self.end(step, TaskState::Shutdown, "");
+                return Ok(None);
+            }
+            (Some(_), Some(outage)) => Err(Obstacle::Reject(outage.clone())),
+            (Some(launch), None) => self.create(step, &launch),
+        };
+        match prepared {
+            Ok(()) => (self.launch, self.pull, self.is_stale) = (None, None, true),
+            Err(Obstacle::Engine(error)) => return Err(error),
+            Err(Obstacle::Wait(message)) => {
+                self.report(step, TaskState::Preparing, &message, "");
+                return Ok(Some(Next::after(WAIT_POLL)));
+            }
+            // The shim may have been detached first. The next daemon starts the task again.
+            Err(Obstacle::Reject(_)) if step.shared.table().is_detached => return Ok(Some(Next::OnChange)),
+            Err(Obstacle::Reject(error)) => {
+                self.record.status.ports.clear();
+                self.end(step, TaskState::Rejected, &error);
+            }
+        }
+        Ok(None)
+    }
+
+    fn create(&mut self, step: &Step<'_>, launch: &Launch) -> Result<(), Obstacle> {
+        let task = &launch.task;
+        let nameservers = task.spec.container().and_then(|spec| spec.dns.as_ref()).map(|dns| dns.nameservers.clone());
+        self.record.engine.clone_from(&step.engine.socket);
+        self.record.member = Member {
+            task: task.id,
+            networks: task.networks.clone(),
+            nameservers: nameservers.unwrap_or_default(),
+            publishes_ports: !spec::ports(task).is_empty(),
+        };
+        match &task.spec.runtime {
+            Runtime::Container(spec) => self.create_container(step, launch, spec)?,
+            Runtime::Attachment { container_id } => self.attach(step, container_id)?,
+            Runtime::Generic { kind, .. } => return Err(Obstacle::Reject(format!("{kind} is not a container"))),
+        }
+        let mut starting = self.record.clone();
+        starting.set_state(TaskState::Starting, "starting", "");
+        step.shared.records.save(self.id, &starting).map_err(unwritable)?;
+        self.record = starting;
+        step.shared.publish(self.id, &self.record);
+        Ok(())
+    }
+
+    fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {
+        let found = step.engine.inspect(container)?;
+        let found = found.ok_or_else(|| Obstacle::Reject(format!("the node has no container {container}")))?;
+        (self.record.container, self.record.is_attachment) = (found.id, true);
+        step.shared.records.save(self.id, &self.record).map_err(unwritable)?;
+        step.shared.networks.attach(&step.engine, &self.record.member, &self.record.container)
+    }
+
+    fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
+        spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
+        let image = self.image(step, spec)?;
+        self.record.health_check = spec::health_check(spec, &image["Config"]).map_err(Obstacle::Reject)?;
+        self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
+        self.record.has_tty = spec.tty;
+        if self.record.container.is_empty() {
+            let name = launch.task.full_name();
+            self.record.container.clone_from(&name);
+            step.shared.records.save(self.id, &self.record).map_err(unwritable)?;
+        }
+        let plan = step.shared.networks.plan(&step.engine, &self.record.member)?;
+        let reservation = self.reserve(step, launch, spec, &plan)?;
+        self.record.status.ports = spec::mapped_ports(&launch.task, &plan, &reservation);
+        let is_proxied = self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
+        self.record.drain_ms =
+            plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
+
+        let setting = Setting { node: &step.shared.node, plan: &plan, reservation: &reservation };
+        let name = launch.task.full_name();
+        let target = format!("/containers/create?{}", Query::default().with("name", &name));
+        self.record.container = match step.engine.call("POST", &target, Some(&spec::body(launch, spec, &setting))) {
+            // An earlier attempt may have created it.
+            Err(EngineError::Refused { message, .. }) => match step.engine.inspect(&name)? {
+                Some(container) => container.id,
+                None => return Err(Obstacle::Reject(format!("cannot create the container: {message}"))),
+            },
+            created => text(&created?["Id"]),
+        };
+        step.shared.networks.connect(&step.engine, &self.record.member, &self.record.container)
+    }
+
+    /// Pulls the image, unless its name pins a digest that the engine has. A local image serves if the pull fails.
+    fn image(&mut self, step: &Step<'_>, spec: &ContainerSpec) -> Result<Value, Obstacle> {
+        let inspect = || if_found(step.engine.call("GET", &format!("/images/{}/json", encode_path(&spec.image)), None));
+        if self.pull.is_none()
+            && pull::is_pinned(&spec.image)
+            && let Some(image) = inspect()?
+        {
+            return Ok(image);
+        }
+        let pull = self.pull.get_or_insert_with(|| step.shared.pulls.join(step, self.id, spec));
+        let error = match Arc::clone(pull).progress() {
+            Progress::Pulling(message) => return Err(Obstacle::Wait(message)),
+            Progress::Done => "the engine does not have it afterwards".to_owned(),
+            Progress::Failed(error) => error,
+        };
+        inspect()?.ok_or_else(|| Obstacle::Reject(format!("cannot pull {}: {error}", spec.image)))
+    }
+
+    fn reserve(
+        &mut self,
+        step: &Step<'_>,
+        launch: &Launch,
+        spec: &ContainerSpec,
+        plan: &Plan,
+    ) -> Result<Reservation, Obstacle> {
+        if let Some(reservation) = &self.reservation {
+            return Ok(reservation.clone());
+        }
+        let ports = spec::ports(&launch.task).iter().filter(|port| plan.mode != HOST_NETWORK && !spec::is_fixed(port));
+        let files = launch.secrets.iter().chain(&launch.configs);
+        let api = step.shared.api_socket.clone().filter(|_| spec.mounts.iter().any(is_docker_socket));
+        let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
+        let needs = Needs {
+            ports: ports.cloned().collect(),
+            files: files.map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect(),
+            api: api.map(|socket| ApiTarget { socket, group: group() }),
+        };
+        if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {
+            return Ok(Reservation::default());
+        }
+        self.record.uses_shim = true;
+        match step.shared.shim.call(Call::Reserve(self.id, needs), SHIM_TIMEOUT).map_err(Obstacle::Reject)? {
+            Answer::Reserved(reservation) => {
+                self.record.api_inode = reservation.api.as_ref().and_then(|_| api_inode(&step.shared.node));
+                Ok(self.reservation.insert(reservation).clone())
+            }
+            answer => Err(Obstacle::Reject(format!("the shim answers {answer:?} to a reservation"))),
+        }
+    }
+}
+
+/// The inode of the socket that containers mount.
+pub fn api_inode(node: &NodeInfo) -> Option<u64> {
+    std::fs::metadata(shim::api_socket(&node.data_dir)).ok().map(|socket| socket.ino())
+}
+
+fn unwritable(error: std::io::Error) -> Obstacle {
+    Obstacle::Reject(format!("cannot write the task's record: {}", describe(&error)))
+}
+
+const WAIT_POLL: Duration = Duration::from_millis(250);
+/// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
+const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
+const SHIM_TIMEOUT: Duration = Duration::from_secs(15);

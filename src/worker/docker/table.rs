@@ -1,0 +1,209 @@
+//! All tasks of the executor, and the thread that gives those that are due to the pools.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use super::engine::Engine;
+use super::networks::Networks;
+use super::pool::{Pool, lock};
+use super::pull::Pulls;
+use super::record::{Record, Records};
+use super::task::{Next, Order, Step, Task};
+use crate::executor::{NodeInfo, Reporter};
+use crate::shim::ShimHandle;
+use crate::sys::time::{Instant, monotonic};
+use crate::types::ObjectId;
+use crate::types::object::TaskState;
+
+/// What the executor's threads share.
+pub struct Shared {
+    pub node: NodeInfo,
+    /// The node's Docker API.
+    pub api_socket: Option<PathBuf>,
+    pub shim: ShimHandle,
+    pub reporter: Reporter,
+    pub records: Records,
+    pub networks: Networks,
+    pub pulls: Pulls,
+    pub probes: Pool,
+    starts: Pool,
+    steps: Pool,
+    table: Mutex<Table>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+pub struct Table {
+    pub entries: BTreeMap<ObjectId, Entry>,
+    /// The engine that answered last.
+    pub engine: Option<Arc<Engine>>,
+    /// Why that engine does not answer now.
+    pub outage: Option<String>,
+    /// All tasks must be gone soon, so they get little time to stop.
+    pub is_hurried: bool,
+    /// The threads must end.
+    pub is_detached: bool,
+}
+
+pub struct Entry {
+    /// `None` while a step has it.
+    task: Option<Box<Task>>,
+    /// A copy of the task's record as it was last published.
+    pub record: Record,
+    pub order: Order,
+    /// The container may have changed, and must be inspected.
+    is_stale: bool,
+    due: Option<Instant>,
+}
+
+impl Shared {
+    pub fn new(node: &NodeInfo, api_socket: Option<PathBuf>, shim: ShimHandle, reporter: Reporter) -> Self {
+        Self {
+            node: node.clone(),
+            api_socket,
+            networks: Networks::new(node, shim.clone()),
+            shim,
+            reporter,
+            records: Records::of(&node.data_dir),
+            pulls: Pulls::new(MAX_PULLS),
+            probes: Pool::new("health-check", MAX_PROBES),
+            starts: Pool::new("container-start", MAX_STARTS),
+            steps: Pool::new("container", MAX_STEPS),
+            table: Mutex::default(),
+            changed: Condvar::new(),
+        }
+    }
+
+    pub fn table(&self) -> MutexGuard<'_, Table> {
+        lock(&self.table)
+    }
+
+    /// Changes the table, and wakes the threads that wait for it.
+    pub fn update<T>(&self, change: impl FnOnce(&mut Table) -> T) -> T {
+        let result = change(&mut self.table());
+        self.changed.notify_all();
+        result
+    }
+
+    /// Returns whether the table came to meet `condition` in time.
+    pub fn wait_until(&self, timeout: Duration, condition: impl Fn(&Table) -> bool) -> bool {
+        let waited = self.changed.wait_timeout_while(self.table(), timeout, |table| !condition(table));
+        waited.is_ok_and(|(_, result)| !result.timed_out())
+    }
+
+    /// Gives a task a step soon.
+    pub fn wake(&self, id: ObjectId) {
+        self.update(|table| table.entries.get_mut(&id).map(Entry::wake));
+    }
+
+    /// Makes a task's record known to the other threads, and its status to the task manager.
+    pub fn publish(&self, id: ObjectId, record: &Record) {
+        // Under the lock, so that `Reporter::recovered` does not replace the status with an older one.
+        let mut table = self.table();
+        let Some(entry) = table.entries.get_mut(&id) else { return };
+        if entry.order != Order::Remove && entry.record.status != record.status {
+            self.reporter.status(id, record.status.clone().into());
+        }
+        entry.record = record.clone();
+    }
+
+    /// The thread `containers`.
+    pub fn dispatch(self: &Arc<Self>) {
+        let mut table = self.table();
+        while !table.is_detached {
+            let timeout = self.submit_due(&mut table).since(monotonic());
+            [&self.starts, &self.steps, &self.probes, &self.pulls.pool].into_iter().for_each(Pool::resume);
+            table = self.changed.wait_timeout(table, timeout).expect("no code panics while it holds this lock").0;
+        }
+    }
+
+    /// Returns when the next task is due.
+    fn submit_due(self: &Arc<Self>, table: &mut Table) -> Instant {
+        let now = monotonic();
+        let mut next = now + LONGEST_WAIT;
+        if table.engine.is_none() {
+            return next;
+        }
+        for entry in table.entries.values_mut() {
+            let is_new = entry.record.status.state < TaskState::Starting;
+            // Without the engine a new task is rejected, and the others wait.
+            let Some(due) = entry.due.filter(|_| is_new || table.outage.is_none()) else { continue };
+            if due > now {
+                next = next.min(due);
+            } else if let Some(task) = entry.task.take() {
+                let (shared, pool) = (self.clone(), if is_new { &self.starts } else { &self.steps });
+                pool.submit(move || shared.run_step(task));
+            }
+        }
+        next
+    }
+
+    fn run_step(self: &Arc<Self>, mut task: Box<Task>) {
+        let id = task.id;
+        let Some((step, is_stale)) = self.begin_step(id) else { return };
+        task.is_stale |= is_stale;
+        let next = task.advance(&step).unwrap_or_else(|error| {
+            log::debug!("task {id} is tried again: {error}");
+            task.is_stale = true;
+            Next::after(RETRY_PAUSE)
+        });
+        self.update(|table| match (next, table.entries.get_mut(&id)) {
+            (Next::Deleted, _) | (_, None) => drop(table.entries.remove(&id)),
+            (Next::At(time), Some(entry)) => (entry.task, entry.due) = (Some(task), entry.due.or(Some(time))),
+            (Next::OnChange, Some(entry)) => entry.task = Some(task),
+        });
+    }
+
+    /// `None` if the executor is detached.
+    fn begin_step(self: &Arc<Self>, id: ObjectId) -> Option<(Step<'_>, bool)> {
+        let mut table = self.table();
+        let engine = table.engine.clone().filter(|_| !table.is_detached)?;
+        let (outage, is_hurried) = (table.outage.clone(), table.is_hurried);
+        let entry = table.entries.get_mut(&id)?;
+        entry.due = None;
+        Some((
+            Step { shared: self, engine, outage, is_hurried, order: entry.order },
+            std::mem::take(&mut entry.is_stale),
+        ))
+    }
+}
+
+impl Table {
+    /// Adds a task unless it is known.
+    pub fn insert(&mut self, task: Task) {
+        self.entries.entry(task.id).or_insert_with(|| Entry {
+            record: task.record.clone(),
+            task: Some(Box::new(task)),
+            order: Order::Run,
+            is_stale: false,
+            due: Some(Instant::default()),
+        });
+    }
+}
+
+impl Entry {
+    /// An order never goes back.
+    pub fn command(&mut self, order: Order) {
+        self.order = self.order.max(order);
+        self.wake();
+    }
+
+    pub fn mark_stale(&mut self) {
+        self.is_stale = true;
+        self.wake();
+    }
+
+    pub fn wake(&mut self) {
+        self.due = Some(Instant::default());
+    }
+}
+
+/// More at a time do not make an engine faster.
+const MAX_STARTS: usize = 8;
+const MAX_STEPS: usize = 8;
+const MAX_PROBES: usize = 16;
+const MAX_PULLS: usize = 4;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_WAIT: Duration = Duration::from_secs(10);

@@ -1,0 +1,364 @@
+//! The life of one task, in steps that may block. `start` has the steps up to the creation of its container.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::engine::{Container, Engine, EngineError};
+use super::probe::{self, Outcome};
+use super::pull::Pull;
+use super::record::Record;
+use super::start::api_inode;
+use super::table::Shared;
+use crate::executor::Launch;
+use crate::shim::{Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation};
+use crate::sys::queue::Latest;
+use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::types::ObjectId;
+use crate::types::object::{ContainerStatus, TaskState};
+
+pub struct Task {
+    pub id: ObjectId,
+    pub record: Record,
+    /// The container must be inspected before anything else is done.
+    pub is_stale: bool,
+    /// Until the container is created.
+    pub(super) launch: Option<Arc<Launch>>,
+    pub(super) pull: Option<Arc<Pull>>,
+    pub(super) reservation: Option<Reservation>,
+    /// As last inspected.
+    container: Container,
+    health: Option<Health>,
+    /// Where the running health check puts its outcome.
+    probe: Option<Latest<Outcome>>,
+    /// Since when the task is out of the proxy and waits for its connections to close.
+    draining_since: Option<Instant>,
+}
+
+/// What the task manager wants of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Order {
+    Run,
+    Stop,
+    Remove,
+}
+
+/// The circumstances of one step.
+pub struct Step<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub engine: Arc<Engine>,
+    /// Why the engine does not answer.
+    pub outage: Option<String>,
+    pub is_hurried: bool,
+    pub order: Order,
+}
+
+/// When a task needs its next step. An order or an event brings it forward.
+#[derive(Clone, Copy, Debug)]
+pub enum Next {
+    At(Instant),
+    OnChange,
+    Deleted,
+}
+
+impl Next {
+    pub fn after(pause: Duration) -> Self {
+        Self::At(monotonic() + pause)
+    }
+}
+
+impl Task {
+    pub fn new(launch: Launch) -> Self {
+        let id = launch.task.id;
+        let mut record = Record::new(id);
+        record.set_state(TaskState::Accepted, "accepted", "");
+        Self { launch: Some(Arc::new(launch)), ..Self::recover(id, record) }
+    }
+
+    pub fn recover(id: ObjectId, record: Record) -> Self {
+        Self {
+            id,
+            record,
+            is_stale: true,
+            launch: None,
+            pull: None,
+            reservation: None,
+            container: Container::default(),
+            health: None,
+            probe: None,
+            draining_since: None,
+        }
+    }
+
+    /// A container of this node whose record was lost. It is stopped, because its ports and its health check are unknown.
+    pub fn without_record(id: ObjectId, container: String) -> Self {
+        let stop_error = Some("its node has lost the record of its container".to_owned());
+        let mut record = Record { container, stop_error, stop_grace_ms: DEFAULT_STOP_GRACE_MS, ..Record::new(id) };
+        record.set_state(TaskState::Starting, "stopping", "");
+        Self::recover(id, record)
+    }
+
+    /// Does what is due. After an error the step is repeated.
+    pub fn advance(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        if self.record.status.state < TaskState::Starting {
+            if let Some(next) = self.prepare(step)? {
+                return Ok(next);
+            }
+        } else if let Some(outage) = &step.outage {
+            return Err(EngineError::Unreachable(outage.clone()));
+        }
+        if std::mem::take(&mut self.is_stale) && !self.has_ended() {
+            self.observe(step)?;
+        }
+        if self.has_ended() {
+            return self.clean_up(step);
+        }
+        if self.record.is_attachment {
+            return self.follow_attachment(step);
+        }
+        if step.order > Order::Run {
+            self.begin_stop(step, "");
+        }
+        match self.record.stop_error {
+            Some(_) => self.continue_stop(step),
+            None => Ok(self.check_health(step)),
+        }
+    }
+
+    /// Deletes all that a task which never started has left.
+    pub fn undo(&mut self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
+        self.release(shared, engine)?;
+        match self.delete(shared, engine) {
+            // The container is found by its labels later.
+            Err(EngineError::Refused { .. }) => shared.records.delete(self.id),
+            result => result?,
+        }
+        Ok(())
+    }
+
+    /// Sets and reports a status.
+    pub(super) fn report(&mut self, step: &Step<'_>, state: TaskState, message: &str, error: &str) {
+        if self.record.set_state(state, message, error) {
+            if state >= TaskState::Starting {
+                self.save(step.shared);
+            }
+            step.shared.publish(self.id, &self.record);
+        }
+    }
+
+    /// Sets the terminal status, and drops what only a live task needs.
+    pub(super) fn end(&mut self, step: &Step<'_>, state: TaskState, error: &str) {
+        (self.launch, self.pull, self.probe, self.record.health_check) = (None, None, None, None);
+        if std::mem::take(&mut self.record.uses_shim) {
+            step.shared.shim.notify(Call::Release(self.id));
+        }
+        self.report(step, state, if state == TaskState::Complete { "finished" } else { state.name() }, error);
+    }
+
+    fn has_ended(&self) -> bool {
+        self.record.status.state.is_terminal()
+    }
+
+    fn save(&self, shared: &Shared) {
+        if let Err(error) = shared.records.save(self.id, &self.record) {
+            log::warn!("cannot write the record of task {}: {error}", self.id);
+        }
+    }
+
+    /// Inspects the container, and starts it if that is still to do.
+    fn observe(&mut self, step: &Step<'_>) -> Result<(), EngineError> {
+        let mut found = step.engine.inspect(&self.record.container)?;
+        let is_due = self.record.status.state == TaskState::Starting && self.record.stop_error.is_none();
+        if is_due && found.as_ref().is_some_and(|it| it.was_never_started() && it.error.is_empty()) {
+            if step.order > Order::Run {
+                self.end(step, TaskState::Shutdown, "");
+                return Ok(());
+            }
+            match step.engine.call("POST", &format!("/containers/{}/start", self.record.container), None) {
+                Err(EngineError::Refused { message, .. }) => {
+                    self.end(step, TaskState::Rejected, &format!("cannot start the container: {message}"));
+                    return Ok(());
+                }
+                result => drop(result?),
+            }
+            found = step.engine.inspect(&self.record.container)?;
+        }
+        match found {
+            Some(it) if it.is_alive() || self.record.is_attachment && it.was_never_started() => self.on_alive(step, it),
+            found => self.on_exit(step, found.as_ref()),
+        }
+        Ok(())
+    }
+
+    fn on_alive(&mut self, step: &Step<'_>, container: Container) {
+        if self.record.status.process.is_none() && self.record.stop_error.is_none() {
+            let container_id = container.id.clone();
+            self.record.status.process = Some(ContainerStatus { container_id, pid: container.pid, exit_code: 0 });
+            match self.record.health_check {
+                Some(_) => self.report(step, TaskState::Starting, "waiting for the health check", ""),
+                None => self.report(step, TaskState::Running, "started", ""),
+            }
+        }
+        self.container = container;
+        if self.record.api_inode.is_some_and(|inode| api_inode(&step.shared.node) != Some(inode)) {
+            self.begin_stop(step, "its Docker socket was lost when the node's shim ended");
+        }
+    }
+
+    /// `None` if the container is gone.
+    fn on_exit(&mut self, step: &Step<'_>, container: Option<&Container>) {
+        let exit_code = container.map_or(-1, |container| container.exit_code);
+        self.record.status.process =
+            Some(ContainerStatus { container_id: self.record.container.clone(), pid: 0, exit_code });
+        let (state, error) = match (self.record.stop_error.clone(), container) {
+            _ if self.record.is_attachment => (TaskState::Complete, String::new()),
+            (Some(error), _) => (if error.is_empty() { TaskState::Shutdown } else { TaskState::Failed }, error),
+            (None, None) => (TaskState::Failed, "its container was removed".to_owned()),
+            (None, Some(it)) if it.was_never_started() => {
+                (TaskState::Rejected, format!("cannot start the container: {}", it.error))
+            }
+            (None, Some(_)) if exit_code == 0 => (TaskState::Complete, String::new()),
+            (None, Some(it)) if it.was_out_of_memory => {
+                (TaskState::Failed, format!("killed: out of memory (exit code {exit_code})"))
+            }
+            (None, Some(_)) => (TaskState::Failed, format!("non-zero exit ({exit_code})")),
+        };
+        self.end(step, state, &error);
+    }
+
+    fn follow_attachment(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        if step.order == Order::Run {
+            return Ok(Next::OnChange);
+        }
+        // First, because the container keeps its address until it is disconnected.
+        self.release(step.shared, &step.engine)?;
+        self.end(step, TaskState::Shutdown, "");
+        self.clean_up(step)
+    }
+
+    fn check_health(&mut self, step: &Step<'_>) -> Next {
+        let Some(check) = self.record.health_check.clone() else { return Next::OnChange };
+        let (now, is_running) = (monotonic(), self.record.status.state == TaskState::Running);
+        let health = self.health.get_or_insert_with(|| Health::new(&check, now, is_running));
+        let Some(probe) = &self.probe else {
+            if now < health.next_probe {
+                return Next::At(health.next_probe);
+            }
+            self.probe = Some(probe::submit(step, self.id, self.record.container.clone(), check));
+            return Next::OnChange;
+        };
+        let Some(outcome) = probe.take() else { return Next::OnChange };
+        self.probe = None;
+        match outcome {
+            Outcome::Healthy => {
+                health.on_success(&check, now);
+                self.report(step, TaskState::Running, "started", "");
+            }
+            Outcome::Failed(output) => {
+                health.on_failure(&check, now);
+                if health.is_unhealthy(&check) {
+                    self.begin_stop(step, &format!("unhealthy: {output}"));
+                }
+            }
+            Outcome::Unknown => health.next_probe = now + PROBE_RETRY_PAUSE,
+        }
+        Next::At(now)
+    }
+
+    /// `error` is empty if the stop was requested.
+    fn begin_stop(&mut self, step: &Step<'_>, error: &str) {
+        if self.record.stop_error.is_some() {
+            return;
+        }
+        self.record.stop_error = Some(error.to_owned());
+        if self.record.status.state != TaskState::Running {
+            return self.save(step.shared);
+        }
+        if self.record.drain_ms > 0 {
+            (self.draining_since, self.record.uses_shim) = (Some(monotonic()), true);
+            step.shared.shim.notify(Call::Exclude(self.id));
+        }
+        match error {
+            "" => self.save(step.shared),
+            // Takes the task out of the other nodes' balancers.
+            _ => self.report(step, TaskState::Running, "stopping", error),
+        }
+    }
+
+    /// Drains, sends the stop signal, and kills after the grace period. An event tells of the container's end.
+    fn continue_stop(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        if let Some(time) = self.drain(step) {
+            return Ok(Next::At(time));
+        }
+        if self.record.signalled_ms.is_none() {
+            let signal = Some(self.container.stop_signal.as_str()).filter(|signal| !signal.is_empty());
+            step.engine.kill(&self.record.container, signal.unwrap_or("SIGTERM"))?;
+            self.record.signalled_ms = Some(wall_ms());
+            self.save(step.shared);
+        }
+        let grace_ms = self.record.stop_grace_ms.min(if step.is_hurried { HURRIED_GRACE_MS } else { u64::MAX });
+        let waited_ms = self.record.signalled_ms.map_or(0, |signalled_ms| wall_ms().saturating_sub(signalled_ms));
+        if waited_ms >= grace_ms {
+            step.engine.kill(&self.record.container, "SIGKILL")?;
+        }
+        self.is_stale = true;
+        let left = Duration::from_millis(grace_ms.saturating_sub(waited_ms));
+        Ok(Next::after(if left.is_zero() { STOP_POLL } else { left.min(STOP_POLL) }))
+    }
+
+    /// When to look again; `None` once the task may get its stop signal.
+    fn drain(&mut self, step: &Step<'_>) -> Option<Instant> {
+        let since = self.draining_since.take().filter(|_| !step.is_hurried)?;
+        let (now, earliest, latest) =
+            (monotonic(), since + Duration::from_millis(self.record.drain_ms), since + LONGEST_DRAIN);
+        let process = ContainerProcess { container_id: self.container.id.clone(), pid: self.container.pid };
+        let next = match now {
+            _ if now >= latest => return None,
+            _ if now < earliest => earliest,
+            _ => match step.shared.shim.call(Call::CheckDrained(self.id, process), latest.since(now)) {
+                Ok(Answer::Drained(true)) => return None,
+                Ok(_) => now + DRAIN_POLL,
+                Err(_) => latest,
+            },
+        };
+        self.draining_since = Some(since);
+        Some(next.min(latest))
+    }
+
+    /// The container of a task that has ended is kept for its log, until the task is removed.
+    fn clean_up(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        if let Some(outage) = &step.outage {
+            return Err(EngineError::Unreachable(outage.clone()));
+        }
+        self.release(step.shared, &step.engine)?;
+        if step.order != Order::Remove {
+            return Ok(Next::OnChange);
+        }
+        self.delete(step.shared, &step.engine).map(|()| Next::Deleted)
+    }
+
+    fn release(&mut self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
+        if !self.record.is_released {
+            let standalone = self.record.is_attachment.then_some(self.record.container.as_str());
+            shared.networks.release(engine, &self.record.member, standalone)?;
+            self.record.is_released = true;
+            self.save(shared);
+            shared.publish(self.id, &self.record);
+        }
+        Ok(())
+    }
+
+    fn delete(&self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
+        if !self.record.is_attachment && !self.record.container.is_empty() {
+            engine.remove(&self.record.container)?;
+        }
+        shared.records.delete(self.id);
+        Ok(())
+    }
+}
+
+const LONGEST_DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_POLL: Duration = Duration::from_millis(20);
+/// In case the event of a container's end is lost.
+const STOP_POLL: Duration = Duration::from_secs(2);
+const PROBE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const HURRIED_GRACE_MS: u64 = 3000;

@@ -1,0 +1,265 @@
+//! Services whose tasks are containers, on a real Docker engine.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use super::engine::{self, Host, IMAGE};
+use super::needs;
+use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually};
+use super::workloads::{pids, run_on};
+
+/// A swarm of one node.
+struct Node {
+    /// Before `host`, which must outlive it.
+    swarm: Swarm,
+    host: Host,
+}
+
+impl Node {
+    fn start(arguments: &[&str]) -> Self {
+        Self::start_on(Host::start, arguments)
+    }
+
+    fn start_on(host: fn() -> Host, arguments: &[&str]) -> Self {
+        let (swarm, host) = (Swarm::empty(), host());
+        let mut node = Self { swarm, host };
+        // Unlike the loopback, this address reaches a container without the engine's own proxy, as on a real node.
+        node.host.sh(&format!("ip address add {ADDRESS}/32 dev lo"));
+        node.swarm.join(|manager| {
+            node.host.configure(manager);
+            manager.addr = format!("{ADDRESS}:4242");
+            manager.arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
+        });
+        node
+    }
+
+    fn manager(&mut self) -> &mut Manager {
+        &mut self.swarm.managers[0]
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> Ended {
+        run_on(&self.swarm.managers[0], line)
+    }
+
+    /// Creates a service whose command is a shell script.
+    #[track_caller]
+    fn create(&self, flags: &str, script: &str) -> Ended {
+        self.run(&format!("service create {flags} {IMAGE} sh -c {}", shlex::try_quote(script).unwrap()))
+    }
+
+    #[track_caller]
+    fn tasks(&self, filter: &str) -> Vec<Value> {
+        serde_json::from_value(self.run(&format!("--json service ps {filter}")).json()).unwrap()
+    }
+
+    /// Waits until a service has a task in this state.
+    #[track_caller]
+    fn await_task(&self, service: &str, state: &str) -> Value {
+        eventually(&format!("a task of {service} is {state}"), || {
+            self.tasks(&format!("{service} -f state={state}")).pop()
+        })
+    }
+
+    /// The running container of a service.
+    #[track_caller]
+    fn container(&self, service: &str) -> String {
+        self.host.docker(&format!("ps -q -f label=com.docker.swarm.service.name={service}"))
+    }
+
+    #[track_caller]
+    fn await_engine_check(&self, level: &str) {
+        eventually(&format!("doctor says {level} of the engine"), || {
+            let findings: Vec<Value> = serde_json::from_str(&self.run("--json doctor").stdout).unwrap();
+            findings.iter().any(|it| it["check"] == "engine" && it["level"] == level).then_some(())
+        });
+    }
+}
+
+fn get(port: u16) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect((ADDRESS, port))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    Ok(answer.rsplit("\r\n").next().unwrap().trim().to_owned())
+}
+
+const ADDRESS: &str = "10.90.0.1";
+const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
+
+#[test]
+fn a_container_gets_its_spec_and_its_secrets_and_leaves_nothing() {
+    if !engine::is_possible() {
+        return;
+    }
+    let mut node = Node::start(&["--generic-resource", "gpu=a"]);
+    node.manager().skep_with_input(b"hunter2", &["secret", "create", "key", "-"]).ok();
+    node.manager().create_config("motd", b"hello");
+    let flags = "--name app --hostname 'h{{.Task.Slot}}' -e A=b -w /tmp -u 7:8 --group 9 --read-only --init \
+        --host db:10.1.2.3 --dns 10.9.9.9 --dns-search test --ulimit nofile=99:100 --sysctl net.core.somaxconn=77 \
+        --cap-drop NET_RAW --limit-memory 32M --limit-pids 50 --generic-resource gpu=1 --container-label a=b \
+        --secret source=key,uid=7,mode=0400 --config source=motd,target=/etc/motd --stop-signal USR1 \
+        --mount type=tmpfs,target=/t,tmpfs-size=1M,tmpfs-mode=1777 --mount source=data,target=/v";
+    let script =
+        "echo $(hostname) $A $PWD $(id -G) $(ulimit -n) $(cat /proc/sys/net/core/somaxconn) $DOCKER_RESOURCE_GPU
+        echo $(stat -c '%u %a' /run/secrets/key) $(stat -f -c %T /run/secrets/key /t) $(cat /run/secrets/key /etc/motd)
+        echo $(grep -h -e db -e 10.9.9.9 -e test /etc/hosts /etc/resolv.conf) $(ls /t/$(touch /t/x))
+        trap 'echo stopped >&2; exit' USR1; sleep 1000 & wait";
+    node.create(flags, script).ok();
+    let expected =
+        "h1 b /tmp 8 9 99 77 a\n7 400 tmpfs tmpfs hunter2hello\n10.1.2.3 db search test nameserver 10.9.9.9 x";
+    let logs = |flags: &str| node.run(&format!("service logs --raw {flags} app"));
+    assert_eq!(eventually("three lines", || Some(logs("").ok()).filter(|it| it.lines().count() == 3)), expected);
+    assert_eq!(logs("--tail 1").ok(), expected.lines().last().unwrap());
+
+    let container: Value =
+        serde_json::from_str(&node.host.docker(&format!("inspect {}", node.container("app")))).unwrap();
+    let (config, task) = (&container[0]["HostConfig"], node.await_task("app", "running"));
+    let fields = ["Memory", "PidsLimit", "ReadonlyRootfs", "Init"].map(|name| &config[name]);
+    assert_eq!(json!(fields), json!([32 << 20, 50, true, true]));
+    assert_eq!(container[0]["Name"], format!("/app.1.{}", task["id"].as_str().unwrap()));
+    assert_eq!((&container[0]["State"]["Pid"], &container[0]["Config"]["Labels"]["a"]), (&task["pid"], &json!("b")));
+
+    node.run("service update --force app").ok();
+    node.await_task("app", "shutdown");
+    assert!(logs("").stderr.contains("stopped"));
+    node.run("service rm app").ok();
+    eventually("the containers are gone", || node.host.docker("ps -aq").is_empty().then_some(()));
+    eventually("the secrets are gone", || node.host.sh("find /run -name 'skep-task-*'").is_empty().then_some(()));
+    assert_eq!(node.host.docker("volume ls -q"), "data");
+}
+
+#[test]
+fn a_task_that_ends_says_why() {
+    if !engine::is_possible() {
+        return;
+    }
+    let node = Node::start(&[]);
+    let once = "-d --restart-condition none --stop-grace-period 100ms";
+    let check = "--health-interval 100ms --health-timeout 1s --health-retries 1 --health-cmd";
+    node.create(&format!("{once} --name done"), "true").ok();
+    node.create(&format!("{once} --name code"), "exit 3").ok();
+    node.create(&format!("{once} --name sick {check} 'echo ill; false'"), "sleep 1000").ok();
+    node.create(&format!("{once} --name slow {check} 'sleep 1000'"), "sleep 1000").ok();
+    node.create(&format!("{once} --name bind --mount type=bind,source=/missing,target=/m"), "true").ok();
+    node.run(&format!("service create {once} --name typo {IMAGE} missing")).ok();
+    node.run(&format!("service create {once} --name image {IMAGE}-missing")).ok();
+    for (service, state, error) in [
+        ("done", "complete", ""),
+        ("code", "failed", "non-zero exit (3)"),
+        ("sick", "failed", "unhealthy: "),
+        ("slow", "failed", "unhealthy: the health check timed out"),
+        ("bind", "rejected", "bind source path does not exist"),
+        ("typo", "rejected", "executable file not found"),
+        ("image", "rejected", "cannot pull"),
+    ] {
+        let task = node.await_task(service, state);
+        assert!(task["error"].as_str().unwrap().contains(error), "{task}");
+    }
+}
+
+#[test]
+fn a_rolling_update_fails_no_request_on_a_node_without_processes() {
+    if !engine::is_possible() {
+        return;
+    }
+    let node = Node::start(&["--executor", "docker"]);
+    let flags = "--name web --replicas 2 -p 8080:80 -e V=1 --update-monitor 0s --health-cmd 'wget -qO- 127.0.0.1'";
+    node.create(flags, &format!("echo $V >/www/index.html; httpd -h /www; {IDLE}")).ok();
+    eventually("the port answers", || node.host.inside(|| get(8080)).ok());
+    let is_done = AtomicBool::new(false);
+    let load = || std::iter::from_fn(|| (!is_done.load(Ordering::Relaxed)).then(|| get(8080).unwrap())).collect();
+    let (update, answers): (_, std::collections::BTreeSet<String>) = std::thread::scope(|scope| {
+        let load = scope.spawn(|| node.host.inside(load));
+        let update = node.run("service update --env-add V=2 web");
+        is_done.store(true, Ordering::Relaxed);
+        (update, load.join().unwrap())
+    });
+    update.ok();
+    assert_eq!(Vec::from_iter(answers), ["1", "2"]);
+}
+
+#[test]
+fn containers_outlive_the_daemon_and_the_engine_and_others_are_left_alone() {
+    if !engine::is_possible() {
+        return;
+    }
+    let mut node = Node::start_on(Host::without_engine, &[]);
+    node.await_engine_check("warn");
+    node.host.start_engine();
+    node.host.import(IMAGE, &[]);
+    node.await_engine_check("ok");
+    node.create("--name app -p 8080:80", &format!("echo up >/www/index.html; httpd -h /www; {IDLE}")).ok();
+    node.create("--name short --restart-condition none", "trap 'exit 4' TERM; sleep 1000 & wait").ok();
+    let before = pids(&node.tasks("app"));
+    // It has all the labels of a task.
+    node.host.docker(&format!("commit {} copy", node.container("app")));
+    let other = node.host.docker("run -d copy");
+
+    node.manager().kill();
+    node.host.docker(&format!("stop {}", node.container("short")));
+    eventually("the port answers without the daemon", || node.host.inside(|| get(8080)).ok().filter(|it| it == "up"));
+    node.manager().start();
+    assert_eq!(node.await_task("short", "failed")["exit_code"], 4);
+
+    node.host.stop_engine();
+    node.await_engine_check("warn");
+    node.run("service create --name process host sleep 1000").ok();
+    node.host.start_engine();
+    node.create("--name later", IDLE).ok();
+    assert_eq!(pids(&node.tasks("app")), before);
+
+    node.manager().stop();
+    node.manager().arguments = vec!["--executor".to_owned(), "process".to_owned()];
+    node.manager().start();
+    assert_eq!(node.host.docker("ps -aq --no-trunc"), other);
+}
+
+#[test]
+fn an_image_is_pulled_with_the_stored_credentials_and_brings_its_health_check() {
+    if !engine::is_possible() || !needs::tool("docker-registry") {
+        return;
+    }
+    let mut node = Node::start(&[]);
+    let dir = node.host.path().display().to_string();
+    std::fs::write(format!("{dir}/users"), REGISTRY_USER).unwrap();
+    let config = json!({
+        "version": "0.1",
+        "storage": { "filesystem": { "rootdirectory": format!("{dir}/registry") } },
+        "http": { "addr": "127.0.0.1:5000" },
+        "auth": { "htpasswd": { "realm": "test", "path": format!("{dir}/users") } },
+    });
+    std::fs::write(format!("{dir}/registry.yml"), config.to_string()).unwrap();
+    node.host.spawn("docker-registry", &["serve", &format!("{dir}/registry.yml")]);
+    eventually("the registry listens", || node.host.inside(|| TcpStream::connect("127.0.0.1:5000")).ok());
+    let image = "127.0.0.1:5000/private:1";
+    node.host.import(image, &["HEALTHCHECK --interval=1h CMD test -e /tmp/ready", "CMD [\"sleep\", \"1000\"]"]);
+    for line in ["login -u me -p hunter2 127.0.0.1:5000", &format!("push {image}"), &format!("rmi {image}")] {
+        node.host.docker(line);
+    }
+
+    node.run(&format!("service create -d --name anonymous --restart-condition none {image}")).ok();
+    assert!(node.await_task("anonymous", "rejected")["error"].as_str().unwrap().contains("no basic auth credentials"));
+    let socket = node.manager().socket();
+    super::swarm::skep(|command| {
+        command.env("DOCKER_CONFIG", &dir).arg("--socket").arg(socket);
+        command.args(["service", "create", "-d", "--name", "app", "--with-registry-auth", image]);
+    })
+    .ok();
+    eventually("it waits", || {
+        (node.await_task("app", "starting")["message"] == "waiting for the health check").then_some(())
+    });
+    node.host.docker(&format!("exec {} touch /tmp/ready", node.container("app")));
+    node.await_task("app", "running");
+    let seen = node.run("service inspect app").ok() + &node.manager().log_since(0);
+    let kept = node.host.sh(&format!("cat {}/containers/*", node.swarm.managers[0].dir.display()));
+    // Every encoded JSON object begins with the second.
+    assert!(["hunter2", "eyJ"].iter().all(|part| !seen.contains(part) && !kept.contains(part)), "{seen}{kept}");
+}
+
+/// `me` with the password `hunter2`.
+const REGISTRY_USER: &str = "me:$2y$04$abcdefghijklmnopqrstuuV3duMsC0HpUex6N9qapiuOHHWkwRXVm\n";
