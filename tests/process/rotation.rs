@@ -77,7 +77,7 @@ fn a_manager_that_is_down_is_waited_for_by_name_and_moves_when_it_is_back() {
     assert!(status.contains("2 of 3 nodes") && status.contains(&name), "{status}");
     let both = [swarm.managers[up].name.clone(), name];
     let refused = swarm.managers[up].skep(&["ca", "rotate", "--skip", &both[0], "--skip", &both[1]]);
-    refused.refused_with_hint(3, &["skipping 2 of 3 managers"]);
+    refused.refused_with_hint(3, &["skipping 2 of 3 voting managers"]);
 
     swarm.managers[down].arguments.clear();
     swarm.managers[down].start();
