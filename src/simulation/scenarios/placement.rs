@@ -69,7 +69,11 @@ fn each_filter_keeps_a_task_off_a_node_and_says_so() {
         (one.clone().publish(PublishMode::Host, 80), 1, "has port 80/tcp in use"),
         (one.clone().reserve(|it| it.nano_cpus = 500_000_000), 0, "has 0 CPUs of the 0.5 needed"),
         (one.clone().placement(|it| it.platforms = vec![platform]), 0, "has another platform"),
-        (one.container(|it| it.image = "nginx".to_owned()), 0, "lacks the docker executor"),
+        (
+            one.with(|it| it.task.runtime = Runtime::Generic { kind: "wasm".into(), payload: vec![] }),
+            0,
+            "lacks the wasm executor",
+        ),
     ] {
         let world = settled(1, &spec);
         assert_eq!(world.serving("a").len(), running, "{why}");
