@@ -95,6 +95,10 @@ impl Batch {
         self.bytes >= BATCH_BYTES
     }
 
+    pub const fn is_half_full(&self) -> bool {
+        self.bytes >= BATCH_BYTES / 2
+    }
+
     /// The id for the next object that it creates.
     pub fn new_id(&self) -> ObjectId {
         ObjectId(crate::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))

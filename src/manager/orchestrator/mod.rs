@@ -1,9 +1,10 @@
 //! Makes, replaces, stops and deletes the tasks of services and jobs.
 //!
-//! The orchestrator keeps no state of its own. A pass over a service reads its tasks, groups them into slots (`view`), and
+//! The orchestrator keeps nothing that it cannot rebuild. A pass over a service reads its tasks, groups them into slots (`view`), and
 //! takes at most one step in each slot (`plan`). The step's commit causes the next pass. What a later pass must know, such as
 //! restart counts and the failures of an update, is in the labels of the slot's newest task (`record`). That task is never
-//! reaped, so a new leader continues exactly where the old one was.
+//! reaped, so a new leader continues exactly where the old one was. While the slots of a replicated service are independent,
+//! a change costs a look at its slot alone (`replicated`).
 //!
 //! | file | decides |
 //! |---|---|
@@ -19,7 +20,7 @@
 //! its slot has ended or is on a lost node; only the orchestrator and the enforcer set desired states, and no controller
 //! reports a task as ended while its node may still be heard from.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::allocator::Allocator;
 use crate::controller::{Batch, Changed, Controller, Dirty};
@@ -43,6 +44,7 @@ pub mod update;
 mod view;
 
 use plan::Plan;
+use replicated::Agenda;
 use view::View;
 
 /// All controllers of a term.
@@ -58,9 +60,16 @@ pub fn controllers() -> Vec<Box<dyn Controller>> {
 
 #[derive(Debug, Default)]
 struct Orchestrator {
-    dirty: Dirty<ObjectId>,
-    /// Services that are gone. Their tasks are stopped in batches of their own, which a leader with a low disk still takes.
-    removed: Dirty<ObjectId>,
+    /// Services that need a pass over all their slots.
+    services: Dirty<ObjectId>,
+    /// The services whose slots are independent.
+    agendas: BTreeMap<ObjectId, Agenda>,
+    /// Slots of those.
+    slots: Dirty<(ObjectId, u64)>,
+    /// A batch holds passes over services or over slots, so that no slot gets two steps. They take turns.
+    is_turn_of_slots: bool,
+    /// Tasks whose service is gone. They are stopped in batches of their own, which a leader with a low disk still takes.
+    abandoned: Dirty<ObjectId>,
     /// The services that any change of a node concerns.
     global: BTreeSet<ObjectId>,
 }
@@ -69,67 +78,111 @@ impl Controller for Orchestrator {
     fn rebuild(&mut self, state: &State) {
         *self = Self::default();
         state.services().for_each(|service| self.changed(state, Changed::Service { old: None, new: Some(service) }));
-        self.removed
-            .extend(state.all_tasks().filter_map(|task| task.service_id).filter(|id| state.service(*id).is_none()));
+        let is_abandoned = |task: &&Task| task.service_id.is_some_and(|id| state.service(id).is_none());
+        self.abandoned.extend(state.all_tasks().filter(is_abandoned).map(|task| task.id));
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
         match change {
             Changed::Service { old, new } => {
                 let Some(service) = new.or(old) else { return };
-                if new.is_some() { &mut self.dirty } else { &mut self.removed }.mark(service.id);
+                self.agendas.remove(&service.id);
+                self.services.mark(service.id);
+                if new.is_none() {
+                    self.abandoned.extend(state.tasks(Selector::Service(service.id)).map(|task| task.id));
+                }
                 match new {
                     Some(_) if service.spec.mode.is_global() => self.global.insert(service.id),
                     _ => self.global.remove(&service.id),
                 };
             }
             Changed::Task { old: Some(old), new: Some(new) } if is_plain_progress(old, new) => {}
-            Changed::Task { old, new } => self.dirty.extend(new.or(old).and_then(|task| task.service_id)),
+            Changed::Task { old, new } => new.or(old).into_iter().for_each(|task| self.mark(task)),
             Changed::Node { old: Some(old), new: Some(new) } if is_same_for_tasks(old, new) => {}
             Changed::Node { old, new } => {
                 let on_node = new.or(old).into_iter().flat_map(|node| state.tasks(Selector::Node(node.id.into())));
-                self.dirty.extend(on_node.filter_map(|task| task.service_id).chain(self.global.iter().copied()));
+                on_node.for_each(|task| self.mark(task));
+                self.services.extend(self.global.iter().copied());
             }
             Changed::Network { .. } | Changed::Cluster => {}
         }
     }
 
     fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
-        self.removed.drain(now_ms, batch, |service, batch| reconcile(now_ms, state, service, batch));
-        if batch.is_empty() {
-            self.dirty.drain(now_ms, batch, |service, batch| reconcile(now_ms, state, service, batch));
+        self.abandoned.drain(now_ms, batch, |id, batch| {
+            let task = state.task(id).filter(|task| task.desired_state < TaskState::Remove)?;
+            batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
+            None
+        });
+        for _ in 0..2 {
+            if batch.is_empty() {
+                self.is_turn_of_slots = !self.is_turn_of_slots;
+                match self.is_turn_of_slots {
+                    true => self.reconcile_slots(now_ms, state, batch),
+                    false => self.reconcile_services(now_ms, state, batch),
+                }
+            }
         }
     }
 
     fn retry(&mut self) {
-        self.removed.retry();
-        self.dirty.retry();
+        self.abandoned.retry();
+        self.services.retry();
+        self.slots.retry();
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.removed.next_deadline().or(self.dirty.next_deadline())
+        [self.abandoned.next_deadline(), self.services.next_deadline(), self.slots.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
-/// Adds the operations that bring one service closer to its spec. Returns when to look again if nothing changes.
-fn reconcile(now_ms: u64, state: &State, id: ObjectId, batch: &mut Batch) -> Option<u64> {
-    let Some(service) = state.service(id) else {
-        for task in state.tasks(Selector::Service(id)).filter(|task| task.desired_state < TaskState::Remove) {
-            if batch.is_full() {
-                break;
-            }
-            batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
+impl Orchestrator {
+    fn mark(&mut self, task: &Task) {
+        match task.service_id {
+            Some(service) if self.agendas.contains_key(&service) => self.slots.mark((service, task.slot)),
+            service => self.services.extend(service),
         }
-        return None;
-    };
-    let view = View::new(now_ms, state, service);
-    let mut plan = Plan::new(&view, batch);
-    match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicated::reconcile(&mut plan, replicas),
-        ServiceMode::Global => global::reconcile(&mut plan),
-        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => jobs::reconcile(&mut plan),
     }
-    plan.finish()
+
+    /// Adds the operations that bring services closer to their specs.
+    fn reconcile_services(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+        self.services.drain(now_ms, batch, |id, batch| {
+            self.agendas.remove(&id);
+            let view = View::new(now_ms, state, state.service(id)?);
+            let mut plan = Plan::new(&view, batch);
+            match view.service.spec.mode {
+                ServiceMode::Replicated { replicas } => {
+                    if let Some(mut agenda) = replicated::reconcile(&mut plan, replicas) {
+                        self.slots.extend(std::mem::take(&mut agenda.postponed).into_iter().map(|slot| (id, slot)));
+                        self.agendas.insert(id, agenda);
+                    }
+                }
+                ServiceMode::Global => global::reconcile(&mut plan),
+                ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => jobs::reconcile(&mut plan),
+            }
+            plan.finish()
+        });
+    }
+
+    fn reconcile_slots(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+        // The slots of one service follow each other, and share a view and a guard.
+        let mut current: Option<(View<'_>, bool)> = None;
+        self.slots.drain(now_ms, batch, |(id, number), batch| {
+            let (agenda, service) = self.agendas.get(&id).zip(state.service(id))?;
+            current.take_if(|(view, _)| view.service.id != id);
+            let (view, is_guarded) = current.get_or_insert_with(|| (View::new(now_ms, state, service), false));
+            let mut plan = Plan::resume(view, batch, *is_guarded);
+            if !agenda.reconcile_slot(&mut plan, number) {
+                self.agendas.remove(&id);
+                self.services.mark(id);
+            }
+            *is_guarded = plan.is_guarded();
+            plan.finish()
+        });
+    }
 }
 
 /// Whether the first task of a slot has only come closer to running, which no step waits for.

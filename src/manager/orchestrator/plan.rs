@@ -21,7 +21,21 @@ pub(super) struct Plan<'p, 'a> {
 
 impl<'p, 'a> Plan<'p, 'a> {
     pub const fn new(view: &'p View<'a>, batch: &'p mut Batch) -> Self {
-        Self { view, batch, is_guarded: false, service: None }
+        Self::resume(view, batch, false)
+    }
+
+    /// `is_guarded`: an earlier plan in this batch has already demanded that the service is unchanged.
+    pub const fn resume(view: &'p View<'a>, batch: &'p mut Batch, is_guarded: bool) -> Self {
+        Self { view, batch, is_guarded, service: None }
+    }
+
+    pub const fn is_guarded(&self) -> bool {
+        self.is_guarded
+    }
+
+    /// A pass that stops here leaves the batch room, so its service does not stay dirty.
+    pub const fn is_half_full(&self) -> bool {
+        self.batch.is_half_full()
     }
 
     /// Whether the pass should take no more steps. The service then stays dirty.
@@ -34,7 +48,7 @@ impl<'p, 'a> Plan<'p, 'a> {
         if let Some(service) = self.service {
             self.batch.push(Operation::Update(service.into()));
         }
-        self.view.next_deadline_ms()
+        self.view.take_next_deadline_ms()
     }
 
     /// Creates the next task of a slot, from the service's spec or as a copy of `model`.

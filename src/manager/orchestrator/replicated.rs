@@ -1,43 +1,99 @@
 //! The slots of a replicated service: as many as it has replicas, numbered from 1.
+//!
+//! Outside updates, drains and rebalances no step in a slot depends on another slot. A pass over the whole service then leaves
+//! an [`Agenda`], and from there on only the slots that change are looked at.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::Plan;
-use super::update;
 use super::view::{Slot, SlotKey};
+use super::{slot, update};
 
-pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) {
+/// What a pass over a service with independent slots has left for later.
+#[derive(Debug, Default)]
+pub(super) struct Agenda {
+    /// Free slots that should get a task.
+    to_fill: BTreeSet<u64>,
+    /// Slots that should go.
+    to_remove: BTreeSet<u64>,
+    /// The slots that the pass had no room to look at.
+    pub postponed: Vec<u64>,
+}
+
+/// Returns `None` if the slots depend on each other.
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) -> Option<Agenda> {
     let slots = plan.view.slots();
     let occupied: Vec<&Slot<'_>> = slots.values().filter(|slot| slot.newest().is_some()).collect();
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
-    if occupied.len() > replicas {
-        return scale_down(plan, &occupied, occupied.len() - replicas);
+    let surplus = surplus(plan, &occupied, occupied.len().saturating_sub(replicas));
+    let free = (1..).filter(|number| slots.get(&SlotKey::Number(*number)).is_none_or(|slot| slot.newest().is_none()));
+    let free = free.take(replicas.saturating_sub(occupied.len()));
+    if !plan.view.is_updating() && occupied.iter().all(|slot| update::replacement_due(plan.view, slot).is_none()) {
+        let to_remove = surplus.iter().filter_map(|slot| slot.key.number()).collect();
+        let mut agenda = Agenda { to_fill: free.collect(), to_remove, postponed: Vec::new() };
+        let numbers: Vec<u64> =
+            occupied.iter().filter_map(|it| it.key.number()).chain(agenda.to_fill.clone()).collect();
+        for number in numbers {
+            if plan.is_half_full() {
+                agenda.postponed.push(number);
+            } else {
+                let key = SlotKey::Number(number);
+                agenda.step(plan, slots.get(&key).unwrap_or(&Slot::empty(key)), number);
+            }
+        }
+        return Some(agenda);
     }
-    update::reconcile(plan, &occupied, occupied.len() < replicas);
-    let free = (1..).map(SlotKey::Number).filter(|key| slots.get(key).is_none_or(|slot| slot.newest().is_none()));
-    for key in free.take(replicas - occupied.len()) {
+    if surplus.is_empty() {
+        update::reconcile(plan, &occupied, occupied.len() < replicas);
+    }
+    for slot in surplus {
+        if !plan.is_full() {
+            plan.remove_slot(slot);
+        }
+    }
+    for key in free.map(SlotKey::Number) {
         if plan.is_full() {
             break;
         }
         // The slot may still have a task that a scale-down is stopping.
         plan.create(slots.get(&key).unwrap_or(&Slot::empty(key)), None, plan.view.first_record(), false);
     }
+    None
 }
 
-/// Removes first the slots that do not run, then those on the nodes with the most replicas, then the highest.
-fn scale_down(plan: &mut Plan<'_, '_>, occupied: &[&Slot<'_>], surplus: usize) {
+impl Agenda {
+    /// Takes the next step in one slot. Returns false if the slot needs a paced replacement, and with it a whole pass.
+    pub fn reconcile_slot(&self, plan: &mut Plan<'_, '_>, number: u64) -> bool {
+        let slot = plan.view.slot(number);
+        let is_independent = self.to_remove.contains(&number) || update::replacement_due(plan.view, &slot).is_none();
+        if is_independent {
+            self.step(plan, &slot, number);
+        }
+        is_independent
+    }
+
+    fn step(&self, plan: &mut Plan<'_, '_>, slot: &Slot<'_>, number: u64) {
+        match slot.newest() {
+            Some(_) if self.to_remove.contains(&number) => plan.remove_slot(slot),
+            Some(_) => _ = slot::step(plan, slot),
+            None if self.to_fill.contains(&number) => plan.create(slot, None, plan.view.first_record(), false),
+            None => {}
+        }
+    }
+}
+
+/// The slots to remove: first those that do not run, then those on the nodes with the most replicas, then the highest.
+fn surplus<'s, 'a>(plan: &Plan<'_, '_>, occupied: &[&'s Slot<'a>], count: usize) -> Vec<&'s Slot<'a>> {
+    if count == 0 {
+        return Vec::new();
+    }
     let mut on_node = BTreeMap::new();
     let mut ranked = Vec::new();
     for slot in occupied {
         let task = slot.running().filter(|task| !plan.view.is_unreachable(task));
         let copy = task.map_or(0, |task| *on_node.entry(task.node_id).and_modify(|count| *count += 1).or_insert(1));
-        ranked.push(((task.is_none(), task.is_some_and(|task| plan.view.is_drained(task)), copy, slot.key), slot));
+        ranked.push(((task.is_none(), task.is_some_and(|task| plan.view.is_drained(task)), copy, slot.key), *slot));
     }
     ranked.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
-    for (_, slot) in ranked.into_iter().take(surplus) {
-        if plan.is_full() {
-            break;
-        }
-        plan.remove_slot(slot);
-    }
+    ranked.into_iter().take(count).map(|(_, slot)| slot).collect()
 }

@@ -32,6 +32,12 @@ pub(super) enum SlotKey {
     Node(NodeId),
 }
 
+impl SlotKey {
+    pub const fn number(self) -> Option<u64> {
+        if let Self::Number(number) = self { Some(number) } else { None }
+    }
+}
+
 /// One place for a task, and the tasks that have filled it, oldest first.
 #[derive(Debug)]
 pub(super) struct Slot<'a> {
@@ -74,6 +80,14 @@ impl<'a> View<'a> {
         slots
     }
 
+    /// One slot of a replicated service.
+    pub fn slot(&self, number: u64) -> Slot<'a> {
+        let tasks = self.state.tasks(Selector::Slot(self.service.id, number));
+        let mut entries: Vec<Entry<'a>> = tasks.map(|task| Entry { task, record: Record::of(task) }).collect();
+        entries.sort_by_key(|entry| entry.record.sequence);
+        Slot { key: SlotKey::Number(number), entries }
+    }
+
     /// Whether `span_ms` has passed since `since_ms`. If not, the service is looked at again when it has.
     pub fn has_passed(&self, since_ms: u64, span_ms: u64) -> bool {
         if span_ms == 0 || span_ms == u64::MAX {
@@ -92,8 +106,8 @@ impl<'a> View<'a> {
         self.next_deadline_ms.set(Some(self.next_deadline_ms.get().map_or(at_ms, |earlier| earlier.min(at_ms))));
     }
 
-    pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.next_deadline_ms.get()
+    pub fn take_next_deadline_ms(&self) -> Option<u64> {
+        self.next_deadline_ms.take()
     }
 
     pub fn update_state(&self) -> UpdateState {
