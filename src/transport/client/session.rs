@@ -1,5 +1,6 @@
 //! A node's session with a manager: what the swarm wants of it, as long as the connection lasts.
 
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use super::connection::offset_ms;
@@ -53,6 +54,18 @@ impl Session {
     /// The manager's clock minus ours, milliseconds, once it is known.
     pub const fn clock_offset_ms(&self) -> Option<i64> {
         self.clock_offset_ms
+    }
+
+    /// Becomes readable when the manager has sent something.
+    pub(crate) fn socket(&self) -> Option<BorrowedFd<'_>> {
+        self.client.connection.as_ref().map(|connection| connection.socket())
+    }
+
+    /// Keeps the session alive without waiting, for a caller that wants none of its items.
+    pub(crate) fn discard_items(&mut self, is_readable: bool) -> Result<(), ClientError> {
+        self.client.connection.iter_mut().filter(|_| is_readable).try_for_each(|it| it.read_available())?;
+        while self.next_until(Instant::default())?.is_some() {}
+        Ok(())
     }
 
     /// The next item, or `None` once the deadline has passed. The manager is pinged meanwhile: one that says nothing for

@@ -17,6 +17,5 @@ mod launch;
 mod machine;
 mod run;
 
-#[cfg(test)]
 pub use machine::{Effect, Machine};
 pub use run::{Connector, TaskManager};

@@ -49,6 +49,8 @@ pub enum BenchCommand {
         #[command(flatten)]
         watch: WatchBenchArgs,
     },
+    /// Join simulated nodes to the swarm, time the start of tasks on them, and remove both again
+    Swarm(crate::cli::bench::SwarmBenchArgs),
 }
 
 #[derive(Clone, Debug, Default, Args)]

@@ -31,10 +31,12 @@ mod driver;
 mod histogram;
 mod report;
 mod seen;
+mod swarm;
 
 use counters::Sample;
 use histogram::Histogram;
 use report::report;
+pub use swarm::SwarmBenchArgs;
 
 /// What the clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,18 +147,19 @@ impl Measured {
 
 /// `skep bench`.
 pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<Exit, Failure> {
+    let stop: Arc<AtomicBool> = Arc::default();
+    // The second time it ends at once.
+    signal_hook::flag::register_conditional_shutdown(SIGINT, i32::from(Exit::Internal as u8), stop.clone())
+        .and_then(|_| signal_hook::flag::register(SIGINT, stop.clone()))
+        .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
     let (creates, everything) = (WriteBenchArgs::default(), WatchBenchArgs::default());
     let (work, args, write, watch) = match command {
         BenchCommand::Write { bench, write } => (Work::Write, bench, write, &everything),
         BenchCommand::Read(bench) => (Work::Read, bench, &creates, &everything),
         BenchCommand::Mixed { bench, write } => (Work::Mixed, bench, write, &everything),
         BenchCommand::Watch { bench, watch } => (Work::Watch, bench, &creates, watch),
+        BenchCommand::Swarm(args) => return swarm::run(common, args, stop, out),
     };
-    let stop: Arc<AtomicBool> = Arc::default();
-    // The second time it ends at once.
-    signal_hook::flag::register_conditional_shutdown(SIGINT, i32::from(Exit::Internal as u8), stop.clone())
-        .and_then(|_| signal_hook::flag::register(SIGINT, stop.clone()))
-        .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
     let plan = prepare(common, work, args, write, watch, stop)?;
     let look = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();
     let before = look().inspect_err(|_| tell_what_is_left(&plan.extension, "the operation was not attempted"))?;

@@ -1,0 +1,121 @@
+//! The blocking part of a simulated node: getting a certificate, and opening its two connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::{AssignmentStream, Client, ClientError, Session, TlsTarget};
+use crate::pki::{self, NodeIdentity, PkiError, Trust};
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::types::api::{Answer, Call, IssueRequest, ReportRequest, SessionRequest};
+use crate::types::object::{Availability, NodeDescription, Sensitive};
+use crate::types::{ChangeId, Code, NodeId, Status};
+
+/// What a node needs to join.
+#[derive(Debug)]
+pub struct Swarm {
+    /// The name of the executor, and the beginning of the nodes' names.
+    pub name: String,
+    pub managers: Vec<String>,
+    /// PEM.
+    pub root: String,
+    pub token: Sensitive,
+}
+
+/// A node without connections. It keeps what it has got, so that a failed attempt is not repeated whole.
+#[derive(Debug)]
+pub struct Dialer {
+    pub number: usize,
+    /// Counts its attempts, each of which goes to the next manager.
+    attempts: usize,
+    certificate: Option<Certificate>,
+    has_reported: bool,
+}
+
+#[derive(Debug)]
+struct Certificate {
+    node: NodeId,
+    issuer: String,
+    config: Arc<rustls::ClientConfig>,
+}
+
+#[derive(Debug)]
+pub struct Link {
+    pub session: Session,
+    pub assignments: AssignmentStream,
+}
+
+impl Dialer {
+    pub const fn new(number: usize) -> Self {
+        Self { number, attempts: 0, certificate: None, has_reported: false }
+    }
+
+    pub fn node(&self) -> Option<NodeId> {
+        self.certificate.as_ref().map(|certificate| certificate.node)
+    }
+
+    pub fn dial(&mut self, swarm: &Swarm) -> Result<Link, ClientError> {
+        let addr = &swarm.managers[(self.number + self.attempts) % swarm.managers.len()];
+        self.attempts += 1;
+        let description = describe(&swarm.name, self.number);
+        let certificate = match &mut self.certificate {
+            Some(certificate) => certificate,
+            none => none.insert(join(swarm, addr, &description)?),
+        };
+        let (mut client, issuer) = (connect(addr, certificate.config.clone())?, certificate.issuer.clone());
+        if !self.has_reported {
+            let (change, after) = (ChangeId(OsEntropy.next_u128()), client.hello().revision);
+            let (description, issuer) = (description.clone(), issuer.clone());
+            client.call(
+                Call::Report,
+                &ReportRequest { change, after, description, issuer, addr: String::new() },
+                TIMEOUT,
+            )?;
+            self.has_reported = true;
+        }
+        let session = Session::begin(client, &SessionRequest { description, issuer }, TIMEOUT)?;
+        Ok(Link { session, assignments: AssignmentStream::open(connect(addr, certificate.config.clone())?)? })
+    }
+}
+
+fn describe(name: &str, number: usize) -> NodeDescription {
+    let mut description = NodeDescription {
+        hostname: format!("{name}-{number}"),
+        nano_cpus: 4_000_000_000,
+        memory_bytes: 8 << 30,
+        ..NodeDescription::default()
+    };
+    description.state_feature_level();
+    description.add_executor(name, None);
+    description
+}
+
+fn join(swarm: &Swarm, addr: &str, description: &NodeDescription) -> Result<Certificate, ClientError> {
+    let unusable = |error: PkiError| ClientError::Refused(error.into());
+    let config = |identity: Option<&NodeIdentity>| {
+        pki::client_config(identity, Trust::Roots(swarm.root.clone())).map_err(unusable)
+    };
+    let (mut client, key) = (connect(addr, config(None)?)?, pki::generate_key(&mut OsEntropy));
+    let request = IssueRequest {
+        change: ChangeId(OsEntropy.next_u128()),
+        after: client.hello().revision,
+        csr: pki::signing_request(&key).map_err(unusable)?,
+        token: swarm.token.clone(),
+        role: None,
+        description: description.clone(),
+        availability: Availability::Active,
+    };
+    let Answer::Certificate { node_id: node, chain, .. } = client.call(Call::Issue, &request, TIMEOUT)? else {
+        return Err(ClientError::Refused(Status::new(Code::Internal, "the manager sent no certificate")));
+    };
+    let identity = NodeIdentity::new(&chain, key).map_err(unusable)?;
+    let issuer = pki::issuer_of(identity.chain_pem(), &swarm.root).unwrap_or_default();
+    Ok(Certificate { node, issuer, config: config(Some(&identity))? })
+}
+
+fn connect(addr: &str, config: Arc<rustls::ClientConfig>) -> Result<Client, ClientError> {
+    let target =
+        TlsTarget { addr: addr.to_owned(), server_name: pki::manager_name(), config, expected: None, hello: None };
+    Client::tls(target, TIMEOUT)
+}
+
+const TIMEOUT: Duration = Duration::from_secs(10);

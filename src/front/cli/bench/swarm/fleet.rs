@@ -1,0 +1,241 @@
+//! The threads of the simulated nodes: one that serves all connections, and a few that open them.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use rustix::buffer::spare_capacity;
+use rustix::event::{PollFlags, Timespec, epoll};
+
+use super::dial::{Dialer, Link, Swarm};
+use super::node::{Readable, SimulatedNode};
+use crate::client::ClientError;
+use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic};
+use crate::sys::wake::Wake;
+use crate::types::{Code, NodeId, Status};
+
+/// What the nodes have seen.
+#[derive(Clone, Debug, Default)]
+pub struct Counts {
+    pub connected: usize,
+    /// Since the beginning.
+    pub connections: usize,
+    pub started: usize,
+    pub stopped: usize,
+    /// Tasks that run, and of which the managers have stored that.
+    pub confirmed: usize,
+    /// Tasks that the nodes have, running or ended.
+    pub held: usize,
+    pub last_error: Option<Status>,
+    /// A node was turned away for good.
+    pub is_refused: bool,
+}
+
+pub struct Fleet {
+    shared: Arc<Shared>,
+    threads: Vec<Thread>,
+}
+
+struct Shared {
+    swarm: Swarm,
+    counts: Mutex<Counts>,
+    counted: Condvar,
+    /// The nodes that have a certificate.
+    joined: Mutex<BTreeSet<NodeId>>,
+    wake: Wake,
+    must_fail_a_task: AtomicBool,
+    must_stop: AtomicBool,
+}
+
+type Dialed = (Dialer, Result<Link, ClientError>);
+
+impl Fleet {
+    pub fn start(swarm: Swarm, nodes: usize) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            swarm,
+            counts: Mutex::default(),
+            counted: Condvar::new(),
+            joined: Mutex::default(),
+            wake: Wake::new()?,
+            must_fail_a_task: AtomicBool::new(false),
+            must_stop: AtomicBool::new(false),
+        });
+        // A node is in at most one of the queues, so neither is ever full.
+        let ((to_dial, dials), (to_serve, dialed)) = (bounded(nodes), bounded(nodes));
+        (0..nodes).try_for_each(|number| to_dial.try_send(Dialer::new(number))).map_err(io::Error::other)?;
+        let mut threads = Vec::new();
+        for _ in 0..DIALERS {
+            let (shared, dials, to_serve) = (shared.clone(), dials.clone(), to_serve.clone());
+            threads.push(thread::spawn("dial", move || dial(&shared, &dials, &to_serve))?);
+        }
+        let server = Server {
+            nodes: (0..nodes).map(|_| (SimulatedNode::new(&shared.swarm.name), None, None)).collect(),
+            epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
+            timers: BTreeSet::new(),
+            counts: Counts::default(),
+            next_victim: 0,
+            shared: shared.clone(),
+            to_dial,
+            dialed,
+        };
+        threads.push(thread::spawn("fleet", move || server.run())?);
+        Ok(Self { shared, threads })
+    }
+
+    pub fn counts(&self) -> Counts {
+        lock(&self.shared.counts).clone()
+    }
+
+    /// The counts when `is_done` holds, or after `timeout`.
+    pub fn wait(&self, timeout: Duration, is_done: impl Fn(&Counts) -> bool) -> Counts {
+        let waited = self.shared.counted.wait_timeout_while(lock(&self.shared.counts), timeout, |it| !is_done(it));
+        waited.expect("no code panics while it holds this lock").0.clone()
+    }
+
+    pub fn fail_a_task(&self) {
+        self.shared.must_fail_a_task.store(true, SeqCst);
+        self.shared.wake.wake();
+    }
+
+    /// Closes all connections. Returns the nodes that have joined.
+    pub fn stop(self) -> Vec<NodeId> {
+        self.shared.must_stop.store(true, SeqCst);
+        self.shared.wake.wake();
+        for thread in self.threads {
+            thread.join(Duration::from_secs(30));
+        }
+        lock(&self.shared.joined).iter().copied().collect()
+    }
+}
+
+fn dial(shared: &Shared, dials: &Receiver<Dialer>, to_serve: &Sender<Dialed>) {
+    for mut dialer in dials.iter().take_while(|_| !shared.must_stop.load(SeqCst)) {
+        let link = dialer.dial(&shared.swarm);
+        lock(&shared.joined).extend(dialer.node());
+        // A dead manager refuses at once, and the next attempt goes to another.
+        let pause = matches!(link, Err(ClientError::Refused(_))).then_some(REFUSAL_PAUSE);
+        let pause = pause.or(link.is_err().then_some(REFUSAL_PAUSE / 100));
+        // The server has ended if this fails.
+        let _ = to_serve.try_send((dialer, link));
+        shared.wake.wake();
+        pause.into_iter().for_each(std::thread::sleep);
+    }
+}
+
+struct Server {
+    shared: Arc<Shared>,
+    /// With its dialer while it is connected, and its key in `timers`.
+    nodes: Vec<(SimulatedNode, Option<Dialer>, Option<Instant>)>,
+    epoll: OwnedFd,
+    timers: BTreeSet<(Instant, usize)>,
+    counts: Counts,
+    next_victim: usize,
+    to_dial: Sender<Dialer>,
+    dialed: Receiver<Dialed>,
+}
+
+impl Server {
+    fn run(mut self) {
+        let mut events = Vec::with_capacity(EVENTS);
+        while !self.shared.must_stop.load(SeqCst) {
+            let timeout = self.timers.first().map_or(Duration::from_secs(1), |(at, _)| at.since(monotonic()));
+            let readable = (self.epoll.as_fd(), PollFlags::IN);
+            events.clear();
+            if self.shared.wake.wait(Some(readable), timeout) {
+                // An interrupted call has no events, and the loop comes here again.
+                let _ = epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&Timespec::default()));
+            }
+            for token in events.iter().map(|event| event.data.u64() as usize) {
+                self.serve(token / 2, if token % 2 == 0 { Readable::Session } else { Readable::Assignments });
+            }
+            while let Ok((dialer, link)) = self.dialed.try_recv() {
+                self.take(dialer, link);
+            }
+            if self.shared.must_fail_a_task.swap(false, SeqCst) {
+                self.fail_a_task();
+            }
+            let now = monotonic();
+            let due = self.timers.iter().take_while(|(at, _)| *at <= now).take(EVENTS).map(|(_, number)| *number);
+            due.collect::<Vec<_>>().into_iter().for_each(|number| self.serve(number, Readable::Neither));
+            lock(&self.shared.counts).clone_from(&self.counts);
+            self.shared.counted.notify_all();
+        }
+    }
+
+    fn take(&mut self, dialer: Dialer, link: Result<Link, ClientError>) {
+        let number = dialer.number;
+        let register = |link: Link| {
+            let sockets = link.session.socket().into_iter().chain([link.assignments.socket()]);
+            for (socket, token) in sockets.zip(2 * number as u64..) {
+                epoll::add(&self.epoll, socket, epoll::EventData::new_u64(token), epoll::EventFlags::IN)
+                    .map_err(|error| ClientError::Lost(Status::new(Code::Internal, error.to_string())))?;
+            }
+            Ok(link)
+        };
+        match link.and_then(register) {
+            Ok(link) => {
+                (self.counts.connected, self.counts.connections) =
+                    (self.counts.connected + 1, self.counts.connections + 1);
+                self.nodes[number].0.connected(link);
+                self.nodes[number].1 = Some(dialer);
+                self.serve(number, Readable::Neither);
+            }
+            Err(error) => self.redial(dialer, error),
+        }
+    }
+
+    fn redial(&mut self, dialer: Dialer, error: ClientError) {
+        let status = error.into_status();
+        let is_final = matches!(status.code, Code::PermissionDenied | Code::InvalidArgument);
+        self.counts.is_refused |= is_final || crate::ca::is_waiting(&status);
+        self.counts.last_error = Some(status);
+        if !self.counts.is_refused {
+            self.to_dial.try_send(dialer).expect("the queue has room for every node");
+        }
+    }
+
+    fn serve(&mut self, number: usize, readable: Readable) {
+        let (node, dialer, timer) = &mut self.nodes[number];
+        if node.link.is_none() {
+            return;
+        }
+        let served = node.serve(monotonic(), readable, &mut self.counts);
+        if *timer != served.as_ref().ok().copied() {
+            timer.take().map(|at| self.timers.remove(&(at, number)));
+        }
+        match served {
+            Ok(at) => self.timers.extend([(*timer.insert(at), number)]),
+            Err(error) => {
+                // Closing the sockets takes them out of the epoll set.
+                node.link = None;
+                self.counts.connected -= 1;
+                dialer.take().into_iter().for_each(|dialer| self.redial(dialer, error.clone()));
+            }
+        }
+    }
+
+    /// Takes the nodes in turn, since the scheduler avoids a node whose tasks keep failing.
+    fn fail_a_task(&mut self) {
+        let count = self.nodes.len();
+        let mut numbers = (self.next_victim..count).chain(0..self.next_victim);
+        if let Some(number) = numbers.find(|number| self.nodes[*number].0.fail_a_task(&mut self.counts)) {
+            self.next_victim = (number + 1) % count;
+            self.serve(number, Readable::Neither);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no code panics while it holds this lock")
+}
+
+const DIALERS: usize = 8;
+const EVENTS: usize = 256;
+/// With all dialers pausing so, the swarm's 50 admissions a second are still used.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(200);

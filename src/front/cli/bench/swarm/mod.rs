@@ -1,0 +1,307 @@
+//! `skep bench swarm`: joins simulated nodes to a real swarm, and times what the managers do with them.
+//!
+//! The nodes have real certificates, sessions and task managers (`node`), and share one thread (`fleet`). Their executor only
+//! pretends. It has a name of its own in each run, so the benchmark's tasks reach no real node, and real tasks reach none of
+//! its nodes.
+
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::cli::args::Common;
+use crate::cli::context::{CommandContext, unexpected};
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output::{Output, tell};
+use crate::client::{Client, ClientError};
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::limits::allow_open_files;
+use crate::sys::time::{Instant, monotonic};
+use crate::types::api::{Answer, Call, QueryKind, Write};
+use crate::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec};
+use crate::types::{Code, Role, Status};
+
+mod dial;
+mod fleet;
+mod node;
+
+use dial::Swarm;
+use fleet::{Counts, Fleet};
+
+#[derive(Clone, Debug, Args)]
+pub struct SwarmBenchArgs {
+    /// Simulated nodes. After the first 500, a swarm admits 50 a second
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=30_000))]
+    nodes: u32,
+    /// Tasks in all
+    #[arg(long, value_name = "M", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=200_000))]
+    tasks: u32,
+    /// Services that share the tasks
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    services: u32,
+    /// Keep the tasks running for this long, or until Ctrl-C, and count those that start or stop meanwhile
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    hold: Option<Duration>,
+}
+
+struct Bench<'a> {
+    args: &'a SwarmBenchArgs,
+    /// The name of the executor, and the beginning of the names of services and nodes.
+    name: String,
+    client: Client,
+    socket: PathBuf,
+    timeout: Duration,
+    fleet: Fleet,
+    /// The services that were created.
+    services: Vec<String>,
+    interrupted: Arc<AtomicBool>,
+}
+
+/// `skep bench swarm`.
+pub fn run(
+    common: &Common,
+    args: &SwarmBenchArgs,
+    interrupted: Arc<AtomicBool>,
+    out: &mut Output,
+) -> Result<Exit, Failure> {
+    check(args)?;
+    let name = format!("bench-{:06x}", OsEntropy.next_u64() >> 40);
+    let mut context = CommandContext::open(common, Output::new(Box::new(std::io::sink()), out.json))?;
+    let swarm = find_swarm(&mut context, &name)?;
+    let fleet = Fleet::start(swarm, args.nodes as usize)
+        .map_err(|error| Failure::internal(format!("cannot start the simulated nodes: {error}")))?;
+    let CommandContext { client, socket, timeout, .. } = context;
+    let mut bench = Bench { args, name, client, socket, timeout, fleet, services: Vec::new(), interrupted };
+    let reported = bench.measure().and_then(|figures| report(&figures, out));
+    // The next Ctrl-C ends the cleaning up.
+    bench.interrupted.store(false, Relaxed);
+    let name = bench.name.clone();
+    let cleaned = bench.clean_up().map_err(|failure| {
+        failure.while_attempting(|| "cannot clean up".to_owned()).with_hint(format!(
+            "remove the services and nodes whose names begin with {name}: `skep service rm`, `skep node rm --force`"
+        ))
+    });
+    match (reported, cleaned) {
+        (Err(failure), Err(leftover)) => {
+            tell(&leftover.text());
+            Err(failure)
+        }
+        (reported, cleaned) => reported.and(cleaned).map(|()| Exit::Done),
+    }
+}
+
+fn check(args: &SwarmBenchArgs) -> Result<(), Failure> {
+    if args.services > args.tasks {
+        return Err(Failure::usage("--services is more than --tasks").with_hint("each service needs a task"));
+    }
+    // A node has a connection for its session and one for its tasks.
+    let needed = 2 * u64::from(args.nodes) + 64;
+    match allow_open_files(needed) {
+        allowed if allowed >= needed => Ok(()),
+        allowed => {
+            Err(Failure::usage(format!("{} nodes need {needed} open files, and the limit is {allowed}", args.nodes))
+                .with_hint("raise it with `ulimit -Hn`, for the managers too, or ask for fewer nodes"))
+        }
+    }
+}
+
+fn find_swarm(context: &mut CommandContext, name: &str) -> Result<Swarm, Failure> {
+    let (Answer::Token(token), Answer::Members(members), Answer::Root { root }) = (
+        context.query(QueryKind::Token(Role::Worker))?,
+        context.query(QueryKind::Members)?,
+        context.client.call(Call::GetRoot, &(), context.timeout)?,
+    ) else {
+        return Err(unexpected());
+    };
+    let managers = members.into_iter().map(|member| member.addr).collect();
+    Ok(Swarm { name: name.to_owned(), managers, root, token })
+}
+
+impl Bench<'_> {
+    fn measure(&mut self) -> Result<Value, Failure> {
+        let (nodes, tasks) = (self.args.nodes as usize, self.args.tasks as usize);
+        let (idle_bytes, began) = (self.manager_memory_bytes(), monotonic());
+        self.wait("nodes joined", nodes, |counts| counts.connected)?;
+        let (join, joined_bytes, began) = (monotonic().since(began), self.manager_memory_bytes(), monotonic());
+        self.create_services()?;
+        self.wait("tasks running", tasks, |counts| counts.confirmed)?;
+        let start = monotonic().since(began);
+        let running_bytes = self.manager_memory_bytes();
+        self.check_convergence()?;
+        let mut replacements = (0..REPLACEMENTS).map(|_| self.replace_one()).collect::<Result<Vec<_>, _>>()?;
+        replacements.sort();
+        let mut figures = json!({
+            "nodes": nodes,
+            "tasks": tasks,
+            "services": self.args.services,
+            "join_seconds": join.as_secs_f64(),
+            "start_seconds": start.as_secs_f64(),
+            "tasks_per_second": tasks as f64 / start.as_secs_f64(),
+            "replace_seconds": replacements[REPLACEMENTS / 2].as_secs_f64(),
+            "manager_bytes": { "idle": idle_bytes, "joined": joined_bytes, "running": running_bytes },
+        });
+        if let Some(span) = self.args.hold {
+            figures["hold"] = self.hold(span);
+        }
+        Ok(figures)
+    }
+
+    fn create_services(&mut self) -> Result<(), Failure> {
+        let (tasks, services) = (u64::from(self.args.tasks), u64::from(self.args.services));
+        for number in 0..services {
+            let name = format!("{}-{number}", self.name);
+            let spec = ServiceSpec {
+                annotations: Annotations { name: name.clone(), ..Annotations::default() },
+                mode: ServiceMode::Replicated { replicas: tasks / services + u64::from(number < tasks % services) },
+                task: TaskSpec {
+                    runtime: Runtime::Generic { kind: self.name.clone(), payload: vec![0; PAYLOAD_BYTES] },
+                    restart: Some(RestartPolicy { delay_ms: 0, ..RestartPolicy::default() }),
+                    ..TaskSpec::default()
+                },
+                ..ServiceSpec::default()
+            };
+            self.services.push(name);
+            self.client.create_service(spec, self.timeout)?;
+        }
+        Ok(())
+    }
+
+    /// The managers must count as many running tasks as the nodes do.
+    fn check_convergence(&mut self) -> Result<(), Failure> {
+        for name in &self.services {
+            let summary = self.client.service(name, false, self.timeout)?;
+            if summary.running != summary.desired {
+                let (running, desired) = (summary.running, summary.desired);
+                return Err(Failure::internal(format!("the managers count {running} of {desired} tasks of {name}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// From the failure of one task until the managers have stored that its successor runs.
+    fn replace_one(&mut self) -> Result<Duration, Failure> {
+        let (tasks, started, began) = (self.args.tasks as usize, self.fleet.counts().started, monotonic());
+        self.fleet.fail_a_task();
+        self.wait("tasks replaced", 1, |counts| usize::from(counts.started > started && counts.confirmed == tasks))?;
+        Ok(monotonic().since(began))
+    }
+
+    fn hold(&self, span: Duration) -> Value {
+        tell(&format!("holding {} tasks on {} nodes; Ctrl-C ends that", self.args.tasks, self.args.nodes));
+        let (before, began) = (self.fleet.counts(), monotonic());
+        while monotonic().since(began) < span && !self.interrupted.load(Relaxed) {
+            std::thread::sleep(PROGRESS);
+        }
+        let after = self.fleet.counts();
+        json!({
+            "seconds": monotonic().since(began).as_secs_f64(),
+            "tasks_started": after.started - before.started,
+            "tasks_stopped": after.stopped - before.stopped,
+            "reconnections": after.connections - before.connections,
+            "nodes_connected": after.connected,
+        })
+    }
+
+    /// Waits until `count` reaches `goal`, and gives up when it stands still.
+    fn wait(&self, what: &str, goal: usize, count: impl Fn(&Counts) -> usize) -> Result<(), Failure> {
+        let (mut last, mut moved_at, mut has_shown) = (0, monotonic(), false);
+        let result = loop {
+            let counts = self.fleet.wait(PROGRESS, |counts| count(counts) >= goal);
+            let (now, done): (Instant, usize) = (monotonic(), count(&counts));
+            if done >= goal {
+                break Ok(());
+            }
+            if std::mem::replace(&mut last, done) != done {
+                moved_at = now;
+            }
+            if self.interrupted.load(Relaxed) {
+                break Err(super::interrupted());
+            }
+            if counts.is_refused || now.since(moved_at) > STANDSTILL {
+                let why = counts.last_error.unwrap_or_else(|| Status::new(Code::DeadlineExceeded, "nothing moves"));
+                break Err(Failure::from(ClientError::Refused(why))
+                    .while_attempting(|| format!("only {done} of {goal} {what}")));
+            }
+            if std::io::stderr().is_terminal() {
+                eprint!("\r\x1b[K{done} of {goal} {what}");
+                has_shown = true;
+            }
+        };
+        if has_shown {
+            eprint!("\r\x1b[K");
+        }
+        result
+    }
+
+    /// The resident memory of the manager that owns the control socket.
+    fn manager_memory_bytes(&mut self) -> Option<u64> {
+        let Ok(Answer::Diagnosis(diagnosis)) = self.client.call(Call::Diagnose, &(), self.timeout) else { return None };
+        let status = std::fs::read_to_string(format!("/proc/{}/status", diagnosis.pid)).ok()?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?;
+        Some(kib.parse::<u64>().ok()? << 10)
+    }
+
+    fn clean_up(mut self) -> Result<(), Failure> {
+        for name in &self.services {
+            unless_gone(self.client.remove_service(name, self.timeout).map(drop))?;
+        }
+        let tasks = self.args.tasks as usize;
+        // The tasks of a removed node are deleted too, so a wait that fails leaves nothing.
+        let _ = self.wait("tasks removed", tasks, |counts| tasks.saturating_sub(counts.held));
+        let (nodes, socket, timeout) = (self.fleet.stop(), &self.socket, self.timeout);
+        let remove = |nodes: &[crate::types::NodeId]| {
+            let mut client = Client::local(socket, timeout)?;
+            nodes.iter().try_for_each(|node| {
+                unless_gone(client.write(Write::RemoveNode { node: node.to_string(), force: true }, timeout).map(drop))
+            })
+        };
+        std::thread::scope(|scope| {
+            let parts = nodes.chunks(nodes.len().div_ceil(REMOVERS).max(1));
+            let threads: Vec<_> = parts.map(|part| scope.spawn(|| remove(part))).collect();
+            threads.into_iter().try_for_each(|thread| thread.join().expect("removing a node does not panic"))
+        })?;
+        Ok(())
+    }
+}
+
+fn unless_gone(result: Result<(), ClientError>) -> Result<(), ClientError> {
+    result.or_else(|error| if error.status().code == Code::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn report(figures: &Value, out: &mut Output) -> Result<(), Failure> {
+    if out.json {
+        out.document(figures)?;
+        return out.flush().map(drop);
+    }
+    let number = |key: &str| figures[key].as_f64().unwrap_or_default();
+    let mib =
+        |key: &str| figures["manager_bytes"][key].as_u64().map_or("?".to_owned(), |bytes| (bytes >> 20).to_string());
+    out.line(&format!("{} nodes joined in {:.1} s", figures["nodes"], number("join_seconds")))?;
+    let (seconds, rate) = (number("start_seconds"), number("tasks_per_second"));
+    out.line(&format!("{} tasks ran after {seconds:.2} s: {rate:.0} a second", figures["tasks"]))?;
+    let replace_ms = number("replace_seconds") * 1e3;
+    out.line(&format!("a failed task was replaced in {replace_ms:.1} ms (median of {REPLACEMENTS})"))?;
+    let (idle, joined, running) = (mib("idle"), mib("joined"), mib("running"));
+    out.line(&format!(
+        "the manager's memory: {idle} MiB before, {joined} MiB with the nodes, {running} MiB with the tasks"
+    ))?;
+    if let Some(hold) = figures.get("hold") {
+        let (started, stopped, again) = (&hold["tasks_started"], &hold["tasks_stopped"], &hold["reconnections"]);
+        out.line(&format!(
+            "during the hold {started} tasks started, {stopped} stopped, and {again} nodes reconnected"
+        ))?;
+    }
+    out.flush().map(drop)
+}
+
+/// About the size of a small container spec.
+const PAYLOAD_BYTES: usize = 200;
+const REPLACEMENTS: usize = 15;
+const REMOVERS: usize = 8;
+const PROGRESS: Duration = Duration::from_millis(200);
+const STANDSTILL: Duration = Duration::from_secs(60);

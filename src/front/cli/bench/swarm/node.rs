@@ -1,0 +1,149 @@
+//! One simulated node: the real task manager's machine, and an executor whose tasks start and stop at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::dial::Link;
+use super::fleet::Counts;
+use crate::client::ClientError;
+use crate::executor::Reports;
+use crate::sys::time::{Instant, wall_ms};
+use crate::tasks::{Effect, Machine};
+use crate::template::NodeFields;
+use crate::types::object::{TaskState, TaskStatus};
+use crate::types::workload::wire::{Assignment, NodeCall};
+use crate::types::{Code, ObjectId, Status, Timestamp};
+
+#[derive(Debug)]
+pub struct SimulatedNode {
+    machine: Machine,
+    tasks: BTreeMap<ObjectId, Pretended>,
+    pub link: Option<Link>,
+    period: Duration,
+    heartbeat_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pretended {
+    Started,
+    /// The managers have stored that it runs.
+    Confirmed,
+    Ended,
+}
+
+/// Which of a node's sockets can be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readable {
+    Session,
+    Assignments,
+    Neither,
+}
+
+impl SimulatedNode {
+    pub fn new(executor: &str) -> Self {
+        let mut machine = Machine::new(NodeFields::default(), vec![executor.to_owned()]);
+        machine.reports(0, Reports { readiness: Some(Ok(())), ..Reports::default() });
+        let (period, heartbeat_at) = (Duration::from_secs(5), Instant::default());
+        Self { machine, tasks: BTreeMap::new(), link: None, period, heartbeat_at }
+    }
+
+    pub fn connected(&mut self, link: Link) {
+        self.machine.connected();
+        self.link = Some(link);
+    }
+
+    /// Returns false if no task runs here.
+    pub fn fail_a_task(&mut self, counts: &mut Counts) -> bool {
+        let running = self.tasks.iter().find(|(_, state)| **state == Pretended::Confirmed).map(|(id, _)| *id);
+        running.inspect(|id| self.end(*id, TaskState::Failed, counts)).is_some()
+    }
+
+    /// Does what is due, and returns when to do so again.
+    pub fn serve(&mut self, now: Instant, readable: Readable, counts: &mut Counts) -> Result<Instant, ClientError> {
+        let Some(mut link) = self.link.take() else { return Ok(now + self.period) };
+        let served = self.exchange(&mut link, now, readable, counts);
+        self.link = Some(link);
+        served
+    }
+
+    fn exchange(
+        &mut self,
+        link: &mut Link,
+        now: Instant,
+        readable: Readable,
+        counts: &mut Counts,
+    ) -> Result<Instant, ClientError> {
+        if readable == Readable::Assignments {
+            for record in link.assignments.receive()? {
+                self.take(record, counts)?;
+            }
+        }
+        // The first round starts and stops tasks, and the second takes note of that.
+        for _ in 0..2 {
+            self.machine.decide(wall_ms()).into_iter().for_each(|effect| self.carry_out(effect, counts));
+        }
+        if readable == Readable::Session || now >= self.heartbeat_at {
+            link.session.set_heartbeat(self.period);
+            link.session.discard_items(readable == Readable::Session)?;
+        }
+        if now >= self.heartbeat_at {
+            link.assignments.call(&NodeCall::Heartbeat)?;
+            self.heartbeat_at = now + self.period / 2;
+        }
+        while link.assignments.can_report()
+            && let Some(statuses) = self.machine.take_report(now)
+        {
+            link.assignments.report(statuses)?;
+        }
+        let report_at = self.machine.next_report().filter(|_| link.assignments.can_report());
+        Ok(report_at.map_or(self.heartbeat_at, |at| at.min(self.heartbeat_at)))
+    }
+
+    fn take(&mut self, record: Assignment, counts: &mut Counts) -> Result<(), ClientError> {
+        match &record {
+            Assignment::HeartbeatPeriod { period_ms } => self.period = Duration::from_millis((*period_ms).min(5000)),
+            Assignment::Task(task) if task.state == TaskState::Running => {
+                if let Some(state) = self.tasks.get_mut(&task.id).filter(|state| **state == Pretended::Started) {
+                    *state = Pretended::Confirmed;
+                    counts.confirmed += 1;
+                }
+            }
+            _ => {}
+        }
+        let behind = |_| ClientError::Lost(Status::new(Code::Unavailable, "the manager is behind"));
+        self.machine.assignment(record).map_err(behind)
+    }
+
+    fn carry_out(&mut self, effect: Effect, counts: &mut Counts) {
+        match effect {
+            Effect::Start(_, launch) => {
+                self.tasks.insert(launch.task.id, Pretended::Started);
+                (counts.started, counts.held) = (counts.started + 1, counts.held + 1);
+                self.report(launch.task.id, TaskState::Running);
+            }
+            Effect::Stop(_, id) => self.end(id, TaskState::Shutdown, counts),
+            Effect::Remove(_, id) => {
+                self.count_end(id, counts);
+                counts.held -= usize::from(self.tasks.remove(&id).is_some());
+            }
+            Effect::Publish(_) | Effect::Networks(_) => {}
+        }
+    }
+
+    fn end(&mut self, id: ObjectId, state: TaskState, counts: &mut Counts) {
+        self.count_end(id, counts);
+        self.report(id, state);
+    }
+
+    fn count_end(&mut self, id: ObjectId, counts: &mut Counts) {
+        let before = self.tasks.get_mut(&id).map(|state| std::mem::replace(state, Pretended::Ended));
+        counts.confirmed -= usize::from(before == Some(Pretended::Confirmed));
+        counts.stopped += usize::from(before.is_some_and(|state| state != Pretended::Ended));
+    }
+
+    fn report(&mut self, id: ObjectId, state: TaskState) {
+        let (timestamp, message) = (Timestamp(wall_ms()), state.name().to_owned());
+        let statuses = [(id, TaskStatus { timestamp, state, message, ..TaskStatus::default() })].into();
+        self.machine.reports(0, Reports { statuses, ..Reports::default() });
+    }
+}
