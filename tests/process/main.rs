@@ -43,6 +43,7 @@ mod recover;
 mod refused;
 mod roles;
 mod rotation;
+mod scale;
 mod service;
 mod services;
 mod shim;

@@ -148,3 +148,19 @@ fn no_mutation_of_a_request_makes_control_or_the_controllers_panic() {
     }
     assert!(accepted > 50, "{accepted}");
 }
+
+#[test]
+fn at_the_limit_of_tasks_writes_that_add_are_refused_and_those_that_remove_work() {
+    let mut world = World::new(1, 1);
+    world.create(&Spec::replicated("a", 150_000));
+    world.create(&Spec::replicated("b", 50_000));
+    let scale = |service: &str, replicas| WorkloadWrite::ScaleService { service: service.to_owned(), replicas };
+    for adds in [WorkloadWrite::CreateService(Spec::replicated("c", 1).0.into()), scale("b", 50_001)] {
+        assert!(world.try_write(adds).unwrap_err().message.contains("limit of 200000"));
+    }
+    world.update(&Spec::replicated("b", 50_000).env("V=2"));
+    world.scale("b", 49_999);
+    world.create(&Spec::replicated("c", 1));
+    world.try_write(WorkloadWrite::RemoveService { service: "a".to_owned(), if_version: None }).unwrap();
+    world.scale("c", 150_001);
+}

@@ -124,3 +124,23 @@ fn tasks_never_move_by_themselves_and_a_rebalance_moves_the_fewest() {
     assert_eq!((world.spread("a"), world.serving("a").intersection(&before).count()), (vec![2; 3], 4));
     assert_eq!(world.rebalance("a"), Ok(0));
 }
+
+#[test]
+fn a_service_that_takes_many_batches_is_scaled_exactly_through_failures() {
+    for seed in 0..6 {
+        let mut world = World::new(seed, 3);
+        world.trouble = 20;
+        // A batch holds about ten of these.
+        world.create(&Spec::replicated("a", 90).env(&format!("A={}", "x".repeat(12_000))));
+        for (replicas, pause_ms) in [(60, 20), (120, 5 * seed), (15, 40), (75, 10 * seed)] {
+            world.run(pause_ms);
+            world.scale("a", replicas);
+        }
+        world.run(30);
+        world.cut(1);
+        world.run(DOWN_AFTER_MS + 1000);
+        world.reconnect(1);
+        world.settle();
+        assert_eq!(world.serving("a").len(), 75, "seed {seed}");
+    }
+}
