@@ -28,8 +28,11 @@ impl Controller for Enforcer {
             Changed::Task { old, new: Some(new) } if holds_resources(new) => {
                 // The scheduler decided from a state that may be older than the node's last change.
                 let is_assignment = !old.is_some_and(holds_resources);
-                let is_down = |id: &NodeId| state.node(*id).is_none_or(|node| node.status.state == NodeState::Down);
-                self.dirty.extend(new.node_id.filter(|id| is_assignment || is_down(id)));
+                let reserves = new.spec.resources.as_ref().is_some_and(|resources| resources.reservations.is_some());
+                let may_not_fit = |node: &Node| reserves || lacks_executor(node, new);
+                let needs_look =
+                    |node: &Node| node.status.state == NodeState::Down || is_assignment && may_not_fit(node);
+                self.dirty.extend(new.node_id.filter(|id| state.node(*id).is_none_or(needs_look)));
             }
             _ => {}
         }
@@ -61,7 +64,7 @@ fn reconcile(now_ms: u64, state: &State, id: NodeId, batch: &mut Batch) -> Optio
         }
         match node {
             None => orphan(now_ms, task, "its node was removed", batch),
-            Some(node) if node.description.executor(task.spec.executor()) == ExecutorState::Missing => {
+            Some(node) if lacks_executor(node, task) => {
                 orphan(now_ms, task, "its node no longer has the executor", batch);
             }
             // A task that is still wanted belongs to a service that waits for the node.
@@ -75,6 +78,10 @@ fn reconcile(now_ms: u64, state: &State, id: NodeId, batch: &mut Batch) -> Optio
         }
     }
     orphaned_at_ms.filter(|at_ms| *at_ms > now_ms)
+}
+
+fn lacks_executor(node: &Node, task: &Task) -> bool {
+    node.description.executor(task.spec.executor()) == ExecutorState::Missing
 }
 
 /// Adds the task to `load` if the node has room for it.

@@ -1,6 +1,6 @@
 //! What the tasks on each node hold. A function of the tasks in the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::store::State;
 use crate::types::object::{
@@ -10,7 +10,11 @@ use crate::types::{NodeId, ObjectId};
 
 /// The loads of all nodes that have tasks.
 #[derive(Debug, Default)]
-pub struct Loads(BTreeMap<NodeId, NodeLoad>);
+pub struct Loads {
+    of_node: BTreeMap<NodeId, NodeLoad>,
+    /// The nodes of [`Self::list`], by their number of tasks.
+    by_tasks: BTreeSet<(i64, NodeId)>,
+}
 
 /// The maps have no entry for a count of zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +55,22 @@ impl Loads {
     }
 
     pub fn of(&self, node: NodeId) -> &NodeLoad {
-        self.0.get(&node).unwrap_or(&IDLE)
+        self.of_node.get(&node).unwrap_or(&IDLE)
+    }
+
+    /// Adds a node to [`Self::least_loaded`], or takes it out.
+    pub(super) fn list(&mut self, node: NodeId, is_listed: bool) {
+        let key = (self.of(node).tasks, node);
+        if is_listed {
+            self.by_tasks.insert(key)
+        } else {
+            self.by_tasks.remove(&key)
+        };
+    }
+
+    /// The listed nodes, those with the fewest tasks first.
+    pub(super) fn least_loaded(&self) -> impl Iterator<Item = NodeId> {
+        self.by_tasks.iter().map(|(_, node)| *node)
     }
 
     /// Adds a stored task, or with `sign` -1 takes it away.
@@ -76,10 +95,14 @@ impl Loads {
     }
 
     fn change(&mut self, node: NodeId, change: impl FnOnce(&mut NodeLoad)) {
-        let load = self.0.entry(node).or_default();
+        let load = self.of_node.entry(node).or_default();
+        let before = load.tasks;
         change(load);
+        if load.tasks != before && self.by_tasks.remove(&(before, node)) {
+            self.by_tasks.insert((load.tasks, node));
+        }
         if *load == IDLE {
-            self.0.remove(&node);
+            self.of_node.remove(&node);
         }
     }
 }

@@ -22,7 +22,7 @@ mod spread;
 
 pub use filter::{Needs, Obstacle};
 pub use load::{Loads, NodeLoad, holds_resources};
-use spread::Placer;
+use spread::{Placer, place_quickly};
 
 /// The status message of a start-first task that fits only once the task that it replaces has ended.
 pub const NEEDS_STOP_FIRST: &str = "waiting for the resources of the task that it replaces";
@@ -43,13 +43,17 @@ type Group = (Option<ObjectId>, Option<Revision>);
 impl Controller for Scheduler {
     fn rebuild(&mut self, state: &State) {
         *self = Self::default();
+        state.nodes().for_each(|node| self.loads.list(node.id, true));
         state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
     }
 
     fn changed(&mut self, _: &State, change: Changed<'_>) {
         match change {
             Changed::Task { old, new } => self.task_changed(old, new),
-            Changed::Node { .. } => self.retry_all = true,
+            Changed::Node { old, new } => {
+                self.retry_all = true;
+                new.or(old).into_iter().for_each(|node| self.loads.list(node.id, new.is_some()));
+            }
             Changed::Service { .. } | Changed::Network { .. } | Changed::Cluster => {}
         }
     }
@@ -154,8 +158,12 @@ impl<'a> Round<'a, '_> {
                 (shared, error) = (None, None);
                 continue;
             }
-            let placer = shared.get_or_insert_with(|| Placer::new(self.state, self.loads, task, self.now_ms));
-            match placer.place(self.loads, task) {
+            let quickly = shared.is_none().then(|| place_quickly(self.state, self.loads, task, self.now_ms)).flatten();
+            let placed = quickly.or_else(|| {
+                let placer = shared.get_or_insert_with(|| Placer::new(self.state, self.loads, task, self.now_ms));
+                placer.place(self.loads, task)
+            });
+            match placed {
                 Some((node, generic)) => self.assign(task, node, generic, batch),
                 None => {
                     let error = error.get_or_insert_with(|| self.no_node(task));
@@ -168,7 +176,8 @@ impl<'a> Round<'a, '_> {
     /// Places a task that has its node already, or that replaces one which still runs.
     fn schedule_alone(&mut self, task: &'a Task, outgoing: Option<&Task>, batch: &mut Batch) {
         outgoing.inspect(|old| self.loads.count_replica(old, -1));
-        let placed = Placer::new(self.state, self.loads, task, self.now_ms).place(self.loads, task);
+        let placed = place_quickly(self.state, self.loads, task, self.now_ms)
+            .or_else(|| Placer::new(self.state, self.loads, task, self.now_ms).place(self.loads, task));
         let error = if placed.is_none() { self.no_node(task) } else { String::new() };
         outgoing.inspect(|old| self.loads.count_replica(old, 1));
         if let Some((node, generic)) = placed {

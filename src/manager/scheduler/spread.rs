@@ -44,6 +44,33 @@ struct Branch<'a> {
     candidates: BTreeSet<Rank>,
 }
 
+/// Does what [`Placer::place`] would, without looking at every node, if one of the least loaded has no replica yet. That node
+/// has the lowest [`Rank`]. `None` says nothing about the other nodes.
+pub(super) fn place_quickly(
+    state: &State,
+    loads: &mut Loads,
+    task: &Task,
+    now_ms: u64,
+) -> Option<(NodeId, Vec<GenericResource>)> {
+    if task.node_id.is_some() || task.spec.placement.as_ref().is_some_and(|it| !it.preferences.is_empty()) {
+        return None;
+    }
+    let (needs, service) = (Needs::of(task), task.service_id);
+    let is_fresh = |id: &NodeId| loads.of(*id).replicas(service) == 0 && !loads.of(*id).is_failing(service, now_ms);
+    let node = loads
+        .least_loaded()
+        .take(QUICK_NODES)
+        .filter(is_fresh)
+        .filter_map(|id| state.node(id))
+        .find(|node| needs.obstacle(node, loads.of(node.id)).is_none())?;
+    let generic = needs.generic_resources(node, loads.of(node.id));
+    loads.claim(node.id, task, &generic, 1);
+    Some((node.id, generic))
+}
+
+/// Drained and down nodes are among the least loaded, and are looked at again for every task.
+const QUICK_NODES: usize = 256;
+
 impl<'a> Placer<'a> {
     pub fn new(state: &'a State, loads: &Loads, task: &'a Task, now_ms: u64) -> Self {
         Self::preferring(state, loads, task, now_ms, BTreeMap::new())
