@@ -128,6 +128,17 @@ fn a_service_may_list_unready_tasks_or_the_hosts_of_its_processes() {
 }
 
 #[test]
+fn a_host_name_yields_to_a_service_and_that_of_a_stopping_task_to_its_successor() {
+    let mut state = state();
+    for endpoint in &mut state.overlays[0].endpoints[2..] {
+        endpoint.names.extend(["web", "idle", "peer"].map(str::to_owned));
+    }
+    check(&state, ON_FRONT, "web", TYPE::A, "127.0.1.2");
+    check(&state, ON_FRONT, "peer", TYPE::A, "127.0.1.21");
+    check(&state, ON_FRONT, "idle", TYPE::A, "127.0.1.21");
+}
+
+#[test]
 fn a_task_sees_only_its_own_networks() {
     let state = state();
     check(&state, ON_FRONT, "db", TYPE::A, "Forward(Host)");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
 
@@ -61,9 +61,12 @@ struct Network {
     /// `.NAME` in lower case.
     suffix: String,
     subnet: Ipv4Net,
-    addresses: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    addresses: Addresses,
     pointers: BTreeMap<Ipv4Addr, String>,
 }
+
+/// By name, in lower case.
+type Addresses = BTreeMap<String, BTreeSet<Ipv4Addr>>;
 
 impl Zone {
     pub fn new(state: &NetworkState, hosts: &Hosts) -> Self {
@@ -124,11 +127,11 @@ impl Zone {
     }
 
     /// A container has a task for each network that it is attached to.
-    fn add_container(&mut self, namespace: &PathBuf, overlays: &[&Overlay]) {
-        self.places.insert(Place::Container { namespace: namespace.clone() });
-        let view = self.containers.entry(namespace.clone()).or_default();
+    fn add_container(&mut self, namespace: &Path, overlays: &[&Overlay]) {
+        self.places.insert(Place::Container { namespace: namespace.to_owned() });
+        let view = self.containers.entry(namespace.to_owned()).or_default();
         view.networks.extend(overlays.iter().map(|overlay| overlay.id));
-        let from = Some((namespace.clone(), OWN_LOOPBACK));
+        let from = Some((namespace.to_owned(), OWN_LOOPBACK));
         view.forwarding = Forwarding::To(vec![Upstream { address: (ENGINE_RESOLVER, PORT).into(), from }]);
     }
 }
@@ -136,14 +139,17 @@ impl Zone {
 impl Network {
     fn new(overlay: &Overlay, hosts: &Hosts) -> Self {
         let suffix = format!(".{}", overlay.name.to_ascii_lowercase());
-        let (mut addresses, mut pointers) = (BTreeMap::<String, BTreeSet<Ipv4Addr>>::new(), BTreeMap::new());
-        let mut add = |name: &str, found: &[Ipv4Addr]| {
-            addresses.entry(name.to_ascii_lowercase()).or_default().extend(found);
+        // Each hides the names of those before it: a task's host name may also be that of its successor or its service.
+        let [mut of_stopping, mut of_tasks, mut of_services] = <[Addresses; 3]>::default();
+        let add = |names: &mut Addresses, name: &str, found: &[Ipv4Addr]| {
+            names.entry(name.to_ascii_lowercase()).or_default().extend(found);
         };
+        let mut pointers = BTreeMap::new();
         let mut by_service: BTreeMap<Option<ObjectId>, Vec<(Ipv4Addr, EndpointState)>> = BTreeMap::new();
         for endpoint in &overlay.endpoints {
             by_service.entry(endpoint.service).or_default().push((endpoint.address, endpoint.state));
-            endpoint.names.iter().for_each(|name| add(name, &[endpoint.address]));
+            let names = if endpoint.state == EndpointState::Stopping { &mut of_stopping } else { &mut of_tasks };
+            endpoint.names.iter().for_each(|name| add(names, name, &[endpoint.address]));
             if let Some(name) = endpoint.names.first() {
                 pointers.insert(endpoint.address, format!("{name}{suffix}"));
             }
@@ -160,8 +166,17 @@ impl Network {
             });
             let tasks: Vec<Ipv4Addr> = containers.chain(processes).collect();
             for name in &service.names {
-                add(name, if service.virtual_ip.is_some() { service.virtual_ip.as_slice() } else { &tasks });
-                add(&format!("tasks.{name}"), &tasks);
+                let found = if service.virtual_ip.is_some() { service.virtual_ip.as_slice() } else { &tasks };
+                add(&mut of_services, name, found);
+                add(&mut of_services, &format!("tasks.{name}"), &tasks);
+            }
+        }
+        let mut addresses = of_stopping;
+        addresses.extend(of_tasks);
+        // A task must resolve its peers before any of them is ready.
+        for (name, found) in of_services {
+            if !found.is_empty() || !addresses.contains_key(&name) {
+                addresses.insert(name, found);
             }
         }
         Self { suffix, subnet: overlay.net(), addresses, pointers }
