@@ -8,7 +8,8 @@ use crate::constraint::host;
 use crate::controller::Changed;
 use crate::settings::Settings;
 use crate::store::State;
-use crate::types::object::{Node, NodeState, Service, Task, TaskState};
+use crate::template::{Context, NodeFields};
+use crate::types::object::{ContainerSpec, Node, NodeDescription, NodeState, Service, Task, TaskState};
 use crate::types::workload::DOCKER_EXECUTOR;
 use crate::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService,
@@ -84,7 +85,7 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
             host: host(node).to_owned(),
             address: of_node,
         });
-        let names = if service.is_some() { vec![task.full_name()] } else { attachment.aliases.clone() };
+        let names = if service.is_some() { task_names(task, node) } else { attachment.aliases.clone() };
         endpoints.push(OverlayEndpoint { task: task.id, service, node: node.id, address, names, state });
     }
     let services = state.find(Kind::Service, &[Selector::ReferencedNetwork(id)]).into_iter();
@@ -120,6 +121,18 @@ fn describe(service: &Service, network: ObjectId, process_hosts: BTreeSet<String
     }
 }
 
+/// Its full name, and the host name of its spec. Clustered programs know their peers by that.
+fn task_names(task: &Task, node: &Node) -> Vec<String> {
+    let hostname = task.spec.container().map(|spec| spec.hostname.clone()).unwrap_or_default();
+    let mut spec = ContainerSpec { hostname, ..ContainerSpec::default() };
+    let is_valid = !spec.hostname.contains("{{") || {
+        let NodeDescription { hostname, architecture, os, .. } = node.description.clone();
+        Context::new(task, &NodeFields { id: node.id, hostname, architecture, os }).expand_spec(&mut spec).is_ok()
+    };
+    let is_name = is_valid && (1..=MAX_HOSTNAME_BYTES).contains(&spec.hostname.len());
+    std::iter::once(task.full_name()).chain(is_name.then_some(spec.hostname)).collect()
+}
+
 fn is_container(task: &Task) -> bool {
     task.spec.executor() == DOCKER_EXECUTOR
 }
@@ -132,3 +145,6 @@ fn endpoint_state(task: &Task, node: &Node) -> EndpointState {
         _ => EndpointState::Starting,
     }
 }
+
+/// The kernel's limit.
+const MAX_HOSTNAME_BYTES: usize = 64;

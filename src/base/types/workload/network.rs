@@ -110,7 +110,7 @@ pub struct OverlayEndpoint {
     pub node: NodeId,
     /// Its address on the network.
     pub address: Ipv4Addr,
-    /// The names of this container alone: the task's full name, or a standalone container's name and aliases.
+    /// The names of this container alone: the task's full name and host name, or a standalone container's name and aliases.
     pub names: Vec<String>,
     /// Whether it takes traffic for its service.
     pub state: EndpointState,
