@@ -6,6 +6,7 @@
 //! ```text
 //! <data-dir>/containers/  ID       the record of a task
 //!                         engine   whether the engine answers, for `skep doctor`
+//! <data-dir>/networks/    ID.*     /etc/hosts and /etc/resolv.conf of a container on overlays
 //! ```
 //!
 //! A task advances in steps (`task`). The thread `containers` gives each task that is due to a pool (`table`), and a task has

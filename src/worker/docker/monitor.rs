@@ -150,6 +150,9 @@ impl Monitor {
     }
 
     fn on_event(&self, event: &Value) {
+        if event["Action"] == "start" {
+            self.shared.networks.on_start(&text(&event["Actor"]["ID"]));
+        }
         if matches!(event["Action"].as_str(), Some("die" | "died" | "destroy" | "remove")) {
             let (container, label) = (&event["Actor"]["ID"], &event["Actor"]["Attributes"][TASK_ID_LABEL]);
             let task = label.as_str().and_then(|id| id.parse().ok());

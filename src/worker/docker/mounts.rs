@@ -55,6 +55,11 @@ pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> (Vec
         let targets = secrets.chain(configs).enumerate();
         mounts.extend(targets.map(|(index, target)| bind(&dir.join(index.to_string()), &target, true)));
     }
+    for (source, target) in &setting.plan.files {
+        if !mounts.iter().any(|mount| mount["Target"].as_str().map(Path::new) == Some(Path::new(target))) {
+            mounts.push(bind(source, Path::new(target), spec.read_only));
+        }
+    }
     (mounts, tmpfs)
 }
 

@@ -75,6 +75,7 @@ impl Task {
             networks: task.networks.clone(),
             nameservers: nameservers.unwrap_or_default(),
             publishes_ports: !spec::ports(task).is_empty(),
+            standalone: None,
         };
         match &task.spec.runtime {
             Runtime::Container(spec) => self.create_container(step, launch, spec)?,
@@ -92,6 +93,7 @@ impl Task {
     fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {
         let found = step.engine.inspect(container)?;
         let found = found.ok_or_else(|| Obstacle::Reject(format!("the node has no container {container}")))?;
+        self.record.member.standalone = Some(found.id.clone());
         (self.record.container, self.record.is_attachment) = (found.id, true);
         step.shared.records.save(self.id, &self.record).map_err(unwritable)?;
         step.shared.networks.attach(&step.engine, &self.record.member, &self.record.container)
@@ -108,7 +110,7 @@ impl Task {
             self.record.container.clone_from(&name);
             step.shared.records.save(self.id, &self.record).map_err(unwritable)?;
         }
-        let plan = step.shared.networks.plan(&step.engine, &self.record.member)?;
+        let plan = step.shared.networks.plan(&step.engine, &self.record.member, spec)?;
         let reservation = self.reserve(step, launch, spec, &plan)?;
         self.record.status.ports = spec::mapped_ports(&launch.task, &plan, &reservation);
         let is_proxied = self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
@@ -126,7 +128,7 @@ impl Task {
             },
             created => text(&created?["Id"]),
         };
-        step.shared.networks.connect(&step.engine, &self.record.member, &self.record.container)
+        step.shared.networks.connect(&step.engine, &self.record.member, spec, &plan, &self.record.container)
     }
 
     /// Pulls the image, unless its name pins a digest that the engine has. A local image serves if the pull fails.

@@ -338,8 +338,7 @@ impl Task {
 
     fn release(&mut self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
         if !self.record.is_released {
-            let standalone = self.record.is_attachment.then_some(self.record.container.as_str());
-            shared.networks.release(engine, &self.record.member, standalone)?;
+            shared.networks.release(engine, &self.record.member)?;
             self.record.is_released = true;
             self.save(shared);
             shared.publish(self.id, &self.record);

@@ -90,7 +90,7 @@ impl Kernel {
         self.applied.retain(|_, plan| intact.contains(&plan.names));
         for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
             if !intact.contains(&names) {
-                destroy(&names).inspect_err(|error| log::warn!("cannot remove an overlay: {error}"))?;
+                destroy(&names).unwrap_or_else(|error| log::warn!("cannot remove an overlay: {error}"));
             }
         }
         let guard = plan::guard(self.node, plans.values());

@@ -19,6 +19,8 @@ use crate::types::object::PortConfig;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Call {
+    /// Does nothing. Like every call, it starts a shim if none runs.
+    Ping,
     /// Answered with [`Answer::Reserved`].
     Reserve(ObjectId, Needs),
     /// Takes a task out of the local proxy until it is released.

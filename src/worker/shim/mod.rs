@@ -153,7 +153,7 @@ impl Layout {
 
     /// Whether a shim has left tasks or published ports here.
     fn has_state(&self) -> bool {
-        self.routes().exists() || self.has_processes() || !self.container_ids().is_empty()
+        self.routes().exists() || self.networks().exists() || self.has_processes() || !self.container_ids().is_empty()
     }
 
     fn has_processes(&self) -> bool {

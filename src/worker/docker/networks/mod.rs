@@ -1,0 +1,182 @@
+//! Puts containers on their networks.
+//!
+//! For each overlay the engine gets a bridge network without an address (`bridges`), and the shim joins that bridge to the
+//! other nodes (`sync`). A container's default route and published ports use a second network, the gateway, on which
+//! containers cannot reach each other.
+//!
+//! [`Networks::set`] must not block. The other methods run on threads that may block, for several tasks at a time but never
+//! twice at once for one task. Each may be repeated after an error or a restart of the daemon.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::engine::{Engine, EngineError};
+use super::start::Obstacle;
+use crate::allocator::networks::parse_address;
+use crate::executor::{Detach, NodeInfo};
+use crate::shim::{ShimHandle, describe};
+use crate::types::ObjectId;
+use crate::types::object::{ContainerSpec, NetworkAttachment};
+use crate::types::workload::network::{HOST_NETWORK, Overlay};
+
+mod bridges;
+mod files;
+mod sync;
+
+use files::Files;
+use sync::Shared;
+
+#[derive(Debug)]
+pub struct Networks {
+    shared: Arc<Shared>,
+    files: Files,
+}
+
+/// What the networks need to know of a task. It is part of the task's record, so a new field needs a default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    pub task: ObjectId,
+    pub networks: Vec<NetworkAttachment>,
+    /// The DNS servers of its spec.
+    pub nameservers: Vec<String>,
+    pub publishes_ports: bool,
+    /// The id of the container that it attaches, if it has none of its own.
+    pub standalone: Option<String>,
+}
+
+/// The network settings that a container is created with.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// `HostConfig.NetworkMode`; empty for the engine's default network.
+    pub mode: String,
+    /// `NetworkingConfig.EndpointsConfig`.
+    pub endpoints: Map<String, Value>,
+    /// `HostConfig.Dns`.
+    pub nameservers: Vec<String>,
+    /// Files of the node, each with its path in the container. A mount of the spec at that path takes precedence.
+    pub files: Vec<(PathBuf, &'static str)>,
+    /// For a container behind a virtual address: how long the nodes need to drop it before it gets its stop signal.
+    pub drain: Duration,
+    /// The engine's networks that it is connected to once it exists, each with its address there.
+    further: Vec<(String, Option<Ipv4Addr>)>,
+}
+
+impl Member {
+    /// Its overlays, each with its address there.
+    fn addresses(&self) -> impl Iterator<Item = (ObjectId, Ipv4Addr)> {
+        self.networks.iter().filter_map(|it| Some((it.network_id, parse_address(it.addresses.first()?)?)))
+    }
+
+    fn has_overlays(&self) -> bool {
+        self.addresses().next().is_some()
+    }
+}
+
+impl Networks {
+    pub fn new(node: &NodeInfo, shim: ShimHandle) -> Self {
+        Self { shared: Arc::new(Shared::new(node, shim)), files: Files::of(&node.data_dir) }
+    }
+
+    /// All overlays of the node's containers.
+    pub fn set(&self, overlays: &[Overlay]) {
+        self.shared.set(overlays);
+    }
+
+    /// Whenever the engine has been connected, before tasks advance: all tasks that have not been released.
+    pub fn adopt(&self, engine: &Engine, members: &[Member]) -> Result<(), EngineError> {
+        if engine.is_podman { Ok(()) } else { self.shared.adopt(engine, members) }
+    }
+
+    /// The engine has started a container. Does not block.
+    pub fn on_start(&self, container: &str) {
+        self.shared.on_start(container);
+    }
+
+    /// Before a container is created.
+    pub fn plan(&self, engine: &Engine, member: &Member, spec: &ContainerSpec) -> Result<Plan, Obstacle> {
+        if !member.has_overlays() {
+            let mode = if member.networks.is_empty() { "" } else { HOST_NETWORK };
+            return Ok(Plan { mode: mode.to_owned(), nameservers: member.nameservers.clone(), ..Plan::default() });
+        }
+        let joined = self.shared.join(engine, member)?;
+        self.shared.confirm(member)?;
+        let bridges = &self.shared.bridges;
+        let mut networks = member.addresses().map(|(network, address)| (bridges.name(network), Some(address)));
+        let (mode, address) = networks.next().unwrap_or_default();
+        self.files.write_resolver(member.task, joined.nameserver, spec).map_err(unwritable)?;
+        self.files.write_hosts(member, spec, "").map_err(unwritable)?;
+        Ok(Plan {
+            endpoints: Map::from_iter([(mode.clone(), bridges::endpoint(address))]),
+            mode,
+            nameservers: vec![joined.nameserver.to_string()],
+            files: self.files.mounts(member.task, spec),
+            drain: DRAIN,
+            further: networks.chain(joined.has_gateway.then(|| (bridges.gateway_name(), None))).collect(),
+        })
+    }
+
+    /// Between the creation of a container and its start.
+    pub fn connect(
+        &self,
+        engine: &Engine,
+        member: &Member,
+        spec: &ContainerSpec,
+        plan: &Plan,
+        container: &str,
+    ) -> Result<(), Obstacle> {
+        if member.has_overlays() {
+            self.files.write_hosts(member, spec, container).map_err(unwritable)?;
+            bridges::connect(engine, container, &plan.further)?;
+        }
+        Ok(())
+    }
+
+    /// Connects a standalone container, for a task with `Runtime::Attachment`.
+    pub fn attach(&self, engine: &Engine, member: &Member, container: &str) -> Result<(), Obstacle> {
+        self.shared.join(engine, member)?;
+        self.shared.confirm(member)?;
+        let name = |(network, address)| (self.shared.bridges.name(network), Some(address));
+        bridges::connect(engine, container, &member.addresses().map(name).collect::<Vec<_>>())?;
+        self.shared.find_namespace(engine, container)?;
+        self.shared.confirm(member)
+    }
+
+    /// After a task has ended, also one that never had a container. A standalone container may still run, and is
+    /// disconnected. An error makes the call repeat.
+    pub fn release(&self, engine: &Engine, member: &Member) -> Result<(), EngineError> {
+        if !member.has_overlays() || engine.is_podman {
+            return Ok(());
+        }
+        if let Some(container) = &member.standalone {
+            for (network, _) in member.addresses() {
+                bridges::disconnect(engine, container, &self.shared.bridges.name(network))?;
+            }
+        }
+        self.files.delete(member.task);
+        self.shared.leave(engine, member.task)
+    }
+
+    /// The node stops. With [`Detach::RemoveTasks`] its tasks were released before. May block for two seconds.
+    pub fn detach(&self, detach: Detach) {
+        self.shared.stop(detach);
+    }
+}
+
+impl Drop for Networks {
+    fn drop(&mut self) {
+        self.shared.stop(Detach::KeepTasks);
+    }
+}
+
+fn unwritable(error: std::io::Error) -> Obstacle {
+    Obstacle::Reject(format!("cannot write the container's resolv.conf or hosts: {}", describe(&error)))
+}
+
+/// Nodes do not confirm that they have dropped a task, so it gets the longest wait. Swarm waits as long.
+const DRAIN: Duration = Duration::from_secs(2);

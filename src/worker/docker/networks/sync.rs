@@ -1,0 +1,387 @@
+//! Keeps the engine's networks and the shim's state in step with the node's overlays and tasks.
+//!
+//! The thread `overlays` sends the state to the shim, and the thread `bridges` removes networks from the engine. They are two,
+//! with a lock each, so that a slow engine does not delay a change of backends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use super::Member;
+use super::bridges::{self, Bridge, Bridges};
+use crate::docker::engine::{Engine, EngineError};
+use crate::docker::pool::lock;
+use crate::docker::start::Obstacle;
+use crate::executor::{Detach, NodeInfo};
+use crate::shim::networks::{NetworkErrors, NetworkState, NetworksClient, Resolver};
+use crate::shim::{Call, ShimHandle, describe};
+use crate::sys::thread::{self, Thread};
+use crate::types::workload::network::Overlay;
+use crate::types::{NodeId, ObjectId};
+
+#[derive(Debug)]
+pub struct Shared {
+    pub bridges: Bridges,
+    node: NodeId,
+    shim: ShimHandle,
+    client: NetworksClient,
+    /// Never held while something blocks.
+    state: Mutex<State>,
+    changed: Condvar,
+    /// Held while the engine's networks change.
+    engine_turn: Mutex<()>,
+    /// What the shim was last sent, with its answer. Held during a call, and taken after `engine_turn`.
+    sent: Mutex<Option<(NetworkState, NetworkErrors)>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// `None` until the managers have sent them. Until then the shim keeps those that it has.
+    overlays: Option<Vec<Overlay>>,
+    /// The tasks that have joined their overlays and have not been released.
+    members: BTreeMap<ObjectId, Member>,
+    /// The network namespaces of the standalone containers that run, by id.
+    namespaces: BTreeMap<String, PathBuf>,
+    /// The standalone containers whose namespace must be looked up.
+    started: BTreeSet<String>,
+    /// The engine's networks, as last listed.
+    bridges: Vec<Bridge>,
+    engine: Option<Engine>,
+    must_send: bool,
+    stop: Option<Detach>,
+    sweeper: Option<Thread>,
+}
+
+/// What a container needs to know of the overlays that it has joined.
+pub struct Joined {
+    pub nameserver: Ipv4Addr,
+    pub has_gateway: bool,
+}
+
+impl Shared {
+    pub fn new(node: &NodeInfo, shim: ShimHandle) -> Self {
+        Self {
+            bridges: Bridges::of(node),
+            node: node.id,
+            shim,
+            client: NetworksClient::new(&node.data_dir),
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            engine_turn: Mutex::default(),
+            sent: Mutex::default(),
+        }
+    }
+
+    pub fn set(&self, overlays: &[Overlay]) {
+        let own = overlays.iter().filter(|overlay| overlay.address_of(self.node).is_some()).cloned().collect();
+        self.update(|state| state.overlays = Some(own));
+    }
+
+    pub fn adopt(self: &Arc<Self>, engine: &Engine, members: &[Member]) -> Result<(), EngineError> {
+        let _turn = lock(&self.engine_turn);
+        self.list(engine)?;
+        // Later lists of members may be older than what is known here.
+        if lock(&self.state).engine.is_none() {
+            let members: Vec<&Member> = members.iter().filter(|member| member.has_overlays()).collect();
+            self.update(|state| state.members = members.iter().map(|it| (it.task, (*it).clone())).collect());
+            members.iter().flat_map(|it| &it.standalone).try_for_each(|it| self.find_namespace(engine, it))?;
+            let (sender, sweeper) = (self.clone(), self.clone());
+            thread::spawn("overlays", move || sender.run_sender())?;
+            let sweeper = thread::spawn("bridges", move || sweeper.run_sweeper())?;
+            self.update(|state| state.sweeper = Some(sweeper));
+        }
+        self.update(|state| state.engine = Some(engine.clone()));
+        Ok(())
+    }
+
+    /// A container gets a new namespace each time it starts.
+    pub fn on_start(&self, container: &str) {
+        if lock(&self.state).is_attached(container) {
+            self.update(|state| drop(state.started.insert(container.to_owned())));
+        }
+    }
+
+    pub fn find_namespace(&self, engine: &Engine, container: &str) -> Result<(), EngineError> {
+        let found = bridges::namespace(engine, container)?;
+        self.update(|state| match found {
+            Some(path) => drop(state.namespaces.insert(container.to_owned(), path.into())),
+            None => drop(state.namespaces.remove(container)),
+        });
+        Ok(())
+    }
+
+    /// Creates the engine's networks that a task needs, and keeps them until it leaves.
+    pub fn join(&self, engine: &Engine, member: &Member) -> Result<Joined, Obstacle> {
+        if engine.is_podman {
+            return Err(Obstacle::Reject(format!("overlay networks need Docker, and the node has {}", engine.name)));
+        }
+        let overlays = lock(&self.state).overlays_of(member, self.node);
+        let overlays =
+            overlays.ok_or_else(|| Obstacle::Wait("waiting for the addresses of its networks".to_owned()))?;
+        let has_way_out = member.publishes_ports || overlays.iter().any(|(overlay, _)| !overlay.internal);
+        let has_gateway = has_way_out && member.standalone.is_none();
+        let _turn = lock(&self.engine_turn);
+        self.list(engine)?;
+        for (overlay, router) in &overlays {
+            self.ensure_bridge(engine, overlay, *router)?;
+        }
+        if has_gateway && !lock(&self.state).bridges.iter().any(|bridge| bridge.name == self.bridges.gateway_name()) {
+            self.bridges.create_gateway(engine).map_err(|error| refused("the gateway network", error))?;
+            self.list(engine)?;
+        }
+        self.update(|state| drop(state.members.insert(member.task, member.clone())));
+        Ok(Joined { nameserver: overlays.first().map_or(Ipv4Addr::UNSPECIFIED, |(_, router)| *router), has_gateway })
+    }
+
+    /// Returns when the shim routes and resolves for a task that has joined.
+    pub fn confirm(&self, member: &Member) -> Result<(), Obstacle> {
+        let errors = self.send(false).map_err(Obstacle::Reject)?;
+        let mut ids = member.addresses().map(|(network, _)| network).chain([member.task]);
+        match ids.find_map(|id| errors.get(&id)) {
+            Some(error) => Err(Obstacle::Reject(format!("cannot set up its overlay network: {error}"))),
+            None => Ok(()),
+        }
+    }
+
+    pub fn leave(&self, engine: &Engine, task: ObjectId) -> Result<(), EngineError> {
+        self.update(|state| {
+            let container = state.members.remove(&task).and_then(|member| member.standalone);
+            container.filter(|it| !state.is_attached(it)).and_then(|it| state.namespaces.remove(&it));
+        });
+        self.sweep(engine)
+    }
+
+    /// Ends the threads. A node that leaves the swarm removes its networks first.
+    pub fn stop(&self, detach: Detach) {
+        let mut sweeper = None;
+        self.update(|state| {
+            if *state.stop.get_or_insert(detach) == Detach::RemoveTasks {
+                (state.overlays, sweeper) = (Some(Vec::new()), state.sweeper.take());
+            }
+        });
+        if sweeper.is_some_and(|thread| !thread.join(LEAVE_PATIENCE)) {
+            log::warn!("some networks of this node were not removed; `docker network ls` shows them");
+        }
+    }
+
+    /// A bridge in the way belongs to a removed network, or is from a time when the node had another address.
+    fn ensure_bridge(&self, engine: &Engine, overlay: &Overlay, router: Ipv4Addr) -> Result<(), Obstacle> {
+        let (name, subnet) = (self.bridges.name(overlay.id), overlay.net());
+        let found = lock(&self.state).bridges.clone();
+        if found.iter().any(|bridge| bridge.name == name && bridge.router == Some(router)) {
+            return Ok(());
+        }
+        let mtu = self.call(|client| client.probe(self.node, overlay)).and_then(|answer| answer);
+        let mtu = mtu.map_err(Obstacle::Reject)?;
+        for bridge in found.iter().filter(|bridge| bridge.overlaps(subnet)) {
+            if lock(&self.state).has_members(bridge) {
+                let whose = if bridge.name == name { "earlier tasks on" } else { "tasks of a removed network in" };
+                return Err(Obstacle::Wait(format!("waiting for {whose} the subnet {subnet} to stop")));
+            }
+            self.remove(engine, bridge)?;
+        }
+        let created = self.bridges.create(engine, overlay, router, mtu);
+        created.map_err(|error| refused(&format!("network {} with the subnet {subnet}", overlay.name), error))?;
+        Ok(self.list(engine)?)
+    }
+
+    fn list(&self, engine: &Engine) -> Result<(), EngineError> {
+        let bridges = self.bridges.list(engine)?;
+        self.update(|state| state.bridges = bridges);
+        Ok(())
+    }
+
+    /// The shim lets go of the bridge first.
+    fn remove(&self, engine: &Engine, bridge: &Bridge) -> Result<(), EngineError> {
+        self.update(|state| state.bridges.retain(|other| other != bridge));
+        if let Err(error) = self.send(false) {
+            log::debug!("the shim was not told of a removed network: {error}");
+        }
+        bridge.remove(engine).inspect_err(|_| self.update(|state| state.bridges.push(bridge.clone())))
+    }
+
+    /// Removes the networks that nothing needs. One that somebody else's container runs on is tried again later.
+    fn sweep(&self, engine: &Engine) -> Result<(), EngineError> {
+        let _turn = lock(&self.engine_turn);
+        let mut tried = BTreeSet::new();
+        loop {
+            let next = lock(&self.state).unused().find(|bridge| !tried.contains(&bridge.name)).cloned();
+            let Some(bridge) = next else { return Ok(()) };
+            match self.remove(engine, &bridge) {
+                Err(EngineError::Refused { message, .. }) => log::debug!("network {} stays: {message}", bridge.name),
+                result => result?,
+            }
+            tried.insert(bridge.name);
+        }
+    }
+
+    /// Returns the shim's errors. `repeats` sends an unchanged state too, in case the shim is a new one.
+    fn send(&self, repeats: bool) -> Result<NetworkErrors, String> {
+        let mut sent = lock(&self.sent);
+        let Some(state) = lock(&self.state).for_shim(self.node) else { return Ok(NetworkErrors::new()) };
+        let errors = match sent.take() {
+            Some((before, errors)) if before == state && !repeats => errors,
+            _ if state.overlays.is_empty() && !self.client.has_state() => NetworkErrors::new(),
+            _ => self.call(|client| client.apply(&state))?,
+        };
+        Ok(sent.insert((state, errors)).1.clone())
+    }
+
+    /// Starts a shim if none answers.
+    fn call<T>(&self, request: impl Fn(&NetworksClient) -> io::Result<T>) -> Result<T, String> {
+        request(&self.client).or_else(|_| {
+            self.shim.call(Call::Ping, SHIM_PATIENCE)?;
+            request(&self.client).map_err(|error| format!("the shim does not answer: {}", describe(&error)))
+        })
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let mut state = lock(&self.state);
+        change(&mut state);
+        state.must_send = true;
+        self.changed.notify_all();
+    }
+
+    /// Waits until `is_due`, a stop, or the end of an interval. Returns whether it was the interval.
+    fn wait(&self, is_due: impl Fn(&State) -> bool) -> bool {
+        let is_idle = |state: &mut State| state.stop.is_none() && !is_due(state);
+        let waited = self.changed.wait_timeout_while(lock(&self.state), INTERVAL, is_idle);
+        waited.expect("no code panics while it holds this lock").1.timed_out()
+    }
+
+    fn run_sender(&self) {
+        let mut repeats = false;
+        while lock(&self.state).stop.is_none() {
+            lock(&self.state).must_send = false;
+            if let Err(error) = self.send(repeats) {
+                log::debug!("the shim was not sent the networks: {error}");
+            }
+            repeats = self.wait(|state| state.must_send);
+        }
+    }
+
+    fn run_sweeper(&self) {
+        let mut is_stuck = false;
+        loop {
+            // What the last round could not do waits for the interval.
+            self.wait(|state| !state.started.is_empty() || (!is_stuck && state.unused().next().is_some()));
+            let (engine, stop, started) = {
+                let mut state = lock(&self.state);
+                (state.engine.clone(), state.stop, std::mem::take(&mut state.started))
+            };
+            if let Some(engine) = engine.filter(|_| stop != Some(Detach::KeepTasks)) {
+                let found = started.iter().try_for_each(|container| self.find_namespace(&engine, container));
+                found.and_then(|()| self.sweep(&engine)).unwrap_or_else(|error| log::debug!("networks: {error}"));
+            }
+            if stop.is_some() {
+                return;
+            }
+            is_stuck = lock(&self.state).unused().next().is_some();
+        }
+    }
+}
+
+impl State {
+    /// Each with the node's address on it. `None` if one is missing.
+    fn overlays_of(&self, member: &Member, node: NodeId) -> Option<Vec<(Overlay, Ipv4Addr)>> {
+        let find = |(id, _)| {
+            let overlay = self.overlays.as_ref()?.iter().find(|overlay| overlay.id == id)?;
+            Some((overlay.clone(), overlay.address_of(node)?))
+        };
+        member.addresses().map(find).collect()
+    }
+
+    fn is_attached(&self, container: &str) -> bool {
+        self.members.values().any(|member| member.standalone.as_deref() == Some(container))
+    }
+
+    fn has_members(&self, bridge: &Bridge) -> bool {
+        self.members.values().flat_map(Member::addresses).any(|(network, _)| Some(network) == bridge.overlay)
+    }
+
+    /// The gateway goes with the last overlay.
+    fn unused(&self) -> impl Iterator<Item = &Bridge> {
+        self.bridges.iter().filter(|bridge| match bridge.overlay {
+            Some(id) => !self.overlays.iter().flatten().any(|overlay| overlay.id == id) && !self.has_members(bridge),
+            None => self.bridges.iter().all(|other| other.overlay.is_none()),
+        })
+    }
+
+    fn for_shim(&self, node: NodeId) -> Option<NetworkState> {
+        let has_bridge = |overlay: &&Overlay| self.bridges.iter().any(|bridge| bridge.overlay == Some(overlay.id));
+        let resolver = |member: &Member| match &member.standalone {
+            Some(container) => Some(Resolver::Engine { namespace: self.namespaces.get(container)?.clone() }),
+            None if member.nameservers.is_empty() => None,
+            None => Some(Resolver::Servers(member.nameservers.iter().filter_map(|it| it.parse().ok()).collect())),
+        };
+        Some(NetworkState {
+            node,
+            overlays: self.overlays.as_ref()?.iter().filter(has_bridge).cloned().collect(),
+            resolvers: self.members.values().filter_map(|member| Some((member.task, resolver(member)?))).collect(),
+        })
+    }
+}
+
+fn refused(what: &str, error: EngineError) -> Obstacle {
+    match error {
+        EngineError::Refused { message, .. } => Obstacle::Reject(format!("the engine cannot create {what}: {message}")),
+        EngineError::Unreachable(_) => Obstacle::Engine(error),
+    }
+}
+
+/// How often the state is repeated to the shim, and a network that could not be removed is tried again.
+const INTERVAL: Duration = Duration::from_secs(2);
+const SHIM_PATIENCE: Duration = Duration::from_secs(15);
+const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::types::object::NetworkAttachment;
+
+    fn bridge(overlay: Option<u128>) -> Bridge {
+        Bridge { name: format!("{overlay:?}"), overlay: overlay.map(ObjectId), subnet: None, router: None }
+    }
+
+    fn overlay(id: u128) -> Overlay {
+        Overlay {
+            id: ObjectId(id),
+            name: String::new(),
+            subnet: [10, 0, 1, 0].into(),
+            prefix_len: 24,
+            vxlan_id: 4097,
+            mtu: None,
+            internal: false,
+            nodes: Vec::new(),
+            services: Vec::new(),
+            endpoints: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_bridge_stays_while_it_is_listed_or_has_a_task_and_the_gateway_goes_last() {
+        let addresses = vec!["10.0.1.5/24".to_owned()];
+        let networks = vec![NetworkAttachment { network_id: ObjectId(2), addresses, ..NetworkAttachment::default() }];
+        let mut state = State {
+            overlays: Some(vec![overlay(1)]),
+            members: [(ObjectId(9), Member { networks, ..Member::default() })].into(),
+            bridges: [None, Some(1), Some(2), Some(3)].map(bridge).into(),
+            ..State::default()
+        };
+        assert_eq!(Vec::from_iter(state.unused()), [&bridge(Some(3))]);
+        state.bridges.truncate(1);
+        assert_eq!(Vec::from_iter(state.unused()), [&bridge(None)]);
+    }
+
+    #[test]
+    fn the_shim_hears_nothing_before_the_managers_and_then_only_of_overlays_with_a_bridge() {
+        let mut state = State { bridges: vec![bridge(Some(2))], ..State::default() };
+        assert_eq!(state.for_shim(NodeId(1)), None);
+        state.overlays = Some(vec![overlay(1), overlay(2)]);
+        assert_eq!(state.for_shim(NodeId(1)).unwrap().overlays, [overlay(2)]);
+    }
+}
