@@ -103,6 +103,7 @@
 //! | `worker/docker` | the executor for containers: a client of the node's Docker or Podman engine |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
+//! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `front/cli` | what a person types and reads |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
@@ -132,6 +133,8 @@ mod controller;
 pub mod dispatcher;
 #[path = "worker/docker/mod.rs"]
 pub mod docker;
+#[path = "front/docker_api/mod.rs"]
+mod docker_api;
 #[path = "worker/executor/mod.rs"]
 pub mod executor;
 #[path = "base/http/mod.rs"]

@@ -50,6 +50,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};
 pub(crate) use datadir::lock_data_dir;

@@ -213,6 +213,9 @@ pub struct RunArgs {
     /// Refuse an empty data directory, so that an unmounted disk does not lead to a new swarm
     #[arg(long)]
     pub existing: bool,
+    /// Serve the Docker Engine API on this socket [default: <data-dir>/docker.sock]
+    #[arg(long, value_name = "PATH")]
+    pub docker_socket: Option<PathBuf>,
     /// Let this group use the control socket
     #[arg(long, value_name = "G")]
     pub socket_group: Option<String>,

@@ -41,6 +41,7 @@ mod ca;
 mod commands;
 mod context;
 mod daemon;
+mod docker_socket;
 mod doctor;
 mod exit;
 #[doc(hidden)]

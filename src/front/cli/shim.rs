@@ -9,8 +9,9 @@ use clap::Args;
 
 use super::args::{Common, RunArgs};
 use super::context::data_dir;
+use super::docker_socket::DockerSocket;
 use super::exit::{Ended, Exit, Failure};
-use super::{daemon, logger, run};
+use super::{logger, run};
 use crate::docker::{self, Discovery, DockerExecutor};
 use crate::node;
 use crate::shim::{self, ProcessExecutor, ServeOptions};
@@ -109,10 +110,11 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     }
     // Now, because an upgrade may replace the file later.
     let program = shim::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
+    let mut docker_socket = None;
     run::run(common, args, |options, while_waiting| {
         let data_dir = options.data_dir.clone();
-        let api_socket = std::path::absolute(&data_dir).unwrap_or_else(|_| data_dir.clone()).join("docker.sock");
-        let (processes, discovery) = (flags.process_executor(&program), flags.discovery(&api_socket));
+        let api = docker_socket.insert(DockerSocket::new(args.docker_socket.as_deref(), &data_dir));
+        let (processes, discovery) = (flags.process_executor(&program), flags.discovery(api.path()));
         let shim = processes.shim();
         if !choice.docker {
             remove_earlier_containers(&data_dir)?;
@@ -120,7 +122,8 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         if !choice.process && (!choice.docker || shim::has_processes(&data_dir)) {
             stop_earlier_processes(&program, &data_dir, choice.docker)?;
         }
-        let daemon = daemon::start(options, flags.options(processes, discovery, &api_socket), while_waiting)?;
+        let tasks = flags.options(processes, discovery.clone(), api.path());
+        let daemon = api.start_node(options, tasks, discovery, while_waiting)?;
         if !choice.docker && shim::has_containers(&data_dir) {
             shim.notify(shim::Call::Retain(BTreeSet::new()));
         }

@@ -135,7 +135,11 @@ pub fn has_platform(spec: &TaskSpec, node: &Node) -> bool {
 
 /// The IP address or host name at which others reach a node, without port and brackets.
 pub fn host(node: &Node) -> &str {
-    let addr = node.status.addr.as_str();
+    host_of(&node.status.addr)
+}
+
+/// The host of `HOST`, `HOST:PORT` or `[HOST]:PORT`.
+pub fn host_of(addr: &str) -> &str {
     match addr.strip_prefix('[') {
         Some(bracketed) => bracketed.split(']').next().unwrap_or(bracketed),
         None => addr.split_once(':').filter(|(_, port)| !port.contains(':')).map_or(addr, |(host, _)| host),
@@ -143,7 +147,7 @@ pub fn host(node: &Node) -> &str {
 }
 
 /// Images and `uname -m` name the same processors differently.
-fn architecture(name: &str) -> &str {
+pub fn architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

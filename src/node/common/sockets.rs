@@ -102,47 +102,70 @@ fn advertise(config: &Config, local: SocketAddr) -> String {
 
 fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
     let path = config.socket.clone().unwrap_or_else(|| config.data_dir.join("skep.sock"));
-    let what = format!("cannot make the control socket {}", path.display());
+    let name = SocketName { noun: "the control socket", flag: "--socket" };
     if config.socket_group.is_some() && path.starts_with(&config.data_dir) {
         let why = "the group of --socket-group has no access to the data directory";
-        return Err(StartError::refused(what, why, "put the socket elsewhere, such as --socket /run/skep/skep.sock"));
+        let hint = "put the socket elsewhere, such as --socket /run/skep/skep.sock";
+        return Err(StartError::refused(name.attempt(&path), why, hint));
     }
-    match UnixStream::connect(reachable(&path)?.0) {
+    bind_private_socket(&path, config.socket_group.as_deref(), name).map(|listener| (listener, path))
+}
+
+/// How errors speak of a unix socket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SocketName {
+    pub noun: &'static str,
+    /// The flag that sets its path.
+    pub flag: &'static str,
+}
+
+impl SocketName {
+    fn attempt(self, path: &Path) -> String {
+        format!("cannot make {} {}", self.noun, path.display())
+    }
+}
+
+/// Binds a socket that only its owner and `group` can open. Replaces one that nobody listens on.
+pub(crate) fn bind_private_socket(
+    path: &Path,
+    group: Option<&str>,
+    name: SocketName,
+) -> Result<UnixListener, StartError> {
+    let (what, flag) = (name.attempt(path), name.flag);
+    let (reach, _dir) = reachable(path, name)?;
+    match UnixStream::connect(&reach) {
         Ok(_) => {
-            let hint = "connect to that process with --socket, or choose another path";
+            let hint = format!("connect to that process, or choose another path with {flag}");
             return Err(StartError::refused(what, "another process is listening on it", hint));
         }
         // Connecting to a file that is no socket is refused as well, and that file is somebody's.
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_socket(&path) => {
-            std::fs::remove_file(&path).map_err(|error| internal(what.clone(), error))?;
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_socket(path) => {
+            std::fs::remove_file(path).map_err(|error| internal(what.clone(), error))?;
         }
         Err(_) => {}
     }
-    let (reach, _dir) = reachable(&path)?;
     let listener = UnixListener::bind(&reach).map_err(|error| {
         let hint = match error.kind() {
-            io::ErrorKind::NotFound => "its directory does not exist: create it, or choose another path with --socket",
-            io::ErrorKind::AddrInUse => {
-                "a file that is not a socket is in the way: move it, or choose another path with --socket"
-            }
-            _ => "choose another path with --socket",
+            io::ErrorKind::NotFound => "its directory does not exist: create it, or choose another path",
+            io::ErrorKind::AddrInUse => "a file that is not a socket is in the way: move it, or choose another path",
+            _ => "choose another path",
         };
-        StartError::new(StartFailure::Internal, &what, error, hint)
+        StartError::new(StartFailure::Internal, &what, error, format!("{hint} with {flag}"))
     })?;
-    if let Some(group) = &config.socket_group {
+    if let Some(group) = group {
         let id = group_id(group)
             .ok_or_else(|| StartError::refused(&what, format!("there is no group {group}"), "see `getent group`"))?;
-        std::os::unix::fs::chown(&path, None, Some(id)).map_err(|error| {
+        std::os::unix::fs::chown(path, None, Some(id)).map_err(|error| {
             let hint =
                 format!("run as a member of the group; under systemd, add SupplementaryGroups={group} to the unit");
             StartError::new(StartFailure::Internal, &what, error, hint)
         })?;
     }
     // The group is set before it is let in.
-    let mode = if config.socket_group.is_some() { 0o660 } else { 0o600 };
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))
+    let mode = if group.is_some() { 0o660 } else { 0o600 };
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
         .map_err(|error| internal(what.clone(), error))?;
-    Ok((listener, path))
+    Ok(listener)
 }
 
 fn is_socket(path: &Path) -> bool {
@@ -150,12 +173,11 @@ fn is_socket(path: &Path) -> bool {
 }
 
 /// A name for a socket that the system takes: a long path is reached through its directory's descriptor.
-fn reachable(path: &Path) -> Result<(PathBuf, Option<std::fs::File>), StartError> {
+fn reachable(path: &Path, socket: SocketName) -> Result<(PathBuf, Option<std::fs::File>), StartError> {
     if path.as_os_str().len() <= MAX_SOCKET_PATH {
         return Ok((path.to_owned(), None));
     }
-    let what = format!("cannot make the control socket {}", path.display());
-    let hint = "choose a shorter path with --socket";
+    let (what, hint) = (socket.attempt(path), &format!("choose a shorter path with {}", socket.flag));
     let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(StartError::refused(what, "it has no file name", hint));
     };

@@ -159,8 +159,17 @@ impl NodeFile {
 /// What stands in a new state directory besides ours without meaning that it is somebody else's.
 /// Some of it a node writes that ends, when somebody has moved the rest away already.
 /// The shim makes its folder before the daemon starts, where it has a unit of its own.
-const HARMLESS: [&str; 8] =
-    ["shim", "containers", "lost+found", "LOCK", "skep.sock", ".node.json.new", "stopped.json", ".stopped.json.new"];
+const HARMLESS: [&str; 9] = [
+    "shim",
+    "containers",
+    "lost+found",
+    "LOCK",
+    "skep.sock",
+    "docker.sock",
+    ".node.json.new",
+    "stopped.json",
+    ".stopped.json.new",
+];
 /// What version control, packages, file managers and storage systems put into a directory that is otherwise empty.
 const PLACEHOLDERS: [&str; 8] =
     [".keep", ".gitkeep", ".gitignore", ".placeholder", ".DS_Store", ".snapshot", ".snapshots", ".zfs"];

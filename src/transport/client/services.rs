@@ -9,7 +9,7 @@ use super::{Client, ClientError, Pauses, WriteId, Written};
 use crate::codec::envelope;
 use crate::sys::time::monotonic;
 use crate::types::api::{Call, Filter};
-use crate::types::object::ServiceSpec;
+use crate::types::object::{Sensitive, ServiceSpec};
 use crate::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
@@ -163,6 +163,19 @@ impl Client {
             if !waits || !pauses.wait(deadline) {
                 return Ok(summary);
             }
+        }
+    }
+
+    /// Whether a secret has this data. No read returns the data itself.
+    pub(crate) fn secret_equals(
+        &mut self,
+        secret: ObjectId,
+        data: Sensitive,
+        timeout: Duration,
+    ) -> Result<bool, ClientError> {
+        match self.read_workload(WorkloadRead::SecretEquals { secret, data }, false, timeout)? {
+            WorkloadAnswer::Equals(equals) => Ok(equals),
+            _ => Err(self.unexpected()),
         }
     }
 

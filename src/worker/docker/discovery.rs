@@ -3,8 +3,10 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use super::engine::{Engine, EngineError};
+use crate::client::connect_unix;
 
 /// Where to look for the engine. Clones share what they have found.
 #[derive(Clone, Debug)]
@@ -49,6 +51,13 @@ impl Discovery {
             first_error.get_or_insert_with(|| format!("no engine answers at {}: {why}", socket.display()));
         }
         Err(first_error.unwrap_or_else(|| "found no socket of Docker or Podman".to_owned()))
+    }
+
+    /// The first socket that takes a connection. Unlike [`Self::find`], it does not wait for an engine that hangs.
+    pub fn listening_socket(&self) -> Option<PathBuf> {
+        let candidates = self.chosen.get().map_or(self.candidates.as_slice(), std::slice::from_ref);
+        let listens = |socket: &&PathBuf| !self.is_own(socket) && connect_unix(socket, Duration::from_secs(1)).is_ok();
+        candidates.iter().find(listens).cloned()
     }
 
     /// Keeps to this socket, if it is a candidate and none was chosen before.

@@ -101,6 +101,11 @@ pub(crate) enum WorkloadRead {
         after: Option<ObjectId>,
     },
     Network(String),
+    /// Whether a secret has this data.
+    SecretEquals {
+        secret: ObjectId,
+        data: Sensitive,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -111,6 +116,7 @@ pub(crate) enum WorkloadAnswer {
     Moves(Vec<TaskMove>),
     Logs(LogPages),
     Networks(Page<Network>),
+    Equals(bool),
 }
 
 /// A part of a list, in order of id.

@@ -1,0 +1,28 @@
+//! The Docker Engine API on a unix socket, so that the `docker` CLI and other Swarm clients work unchanged.
+//!
+//! The swarm's endpoints are translated to calls of [`crate::client`] on the node's control socket. Every other request is
+//! passed to the node's container engine, if it has one. Events, networks and `/info` are merged from both.
+//!
+//! - `server` accepts connections, runs a thread for each, and enforces the limits.
+//! - `routes` has the table of endpoints and a file for each resource.
+//! - `model` has Docker's JSON shapes and their conversion to and from the stored objects. It does no I/O.
+//! - `engine` passes requests through.
+//!
+//! Not here: validation of specs, which the leader does, and any state. Nothing is cached between requests.
+//!
+//! Invariant: a value that the stored objects cannot hold is refused with the name of its field, unless it is a default.
+
+mod engine;
+mod error;
+mod exchange;
+mod filters;
+mod json;
+mod model;
+mod routes;
+mod server;
+mod version;
+
+pub(crate) use server::{Options, serve};
+
+/// The socket's name in the data directory.
+pub(crate) const SOCKET_FILE: &str = "docker.sock";

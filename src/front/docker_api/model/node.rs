@@ -1,0 +1,102 @@
+//! Nodes.
+
+use serde::Serialize;
+
+use super::super::json::{Word, model, words};
+use super::swarm::{TlsInfo, TrustRoots};
+use super::{Labels, Meta, Platform, Resources, convert_all};
+use crate::constraint;
+use crate::types::Role;
+use crate::types::api::MemberReport;
+use crate::types::object::{self as stored, Availability, MembershipState, NodeState};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Node {
+    #[serde(flatten)]
+    meta: Meta,
+    spec: NodeSpec,
+    description: Description,
+    status: NodeStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    manager_status: Option<ManagerStatus>,
+}
+
+model! {
+    struct NodeSpec {
+        "Name" name: String,
+        "Labels" labels: Option<Labels>,
+        "Role" role: Word<Role>,
+        "Availability" availability: Word<Availability>,
+    }
+
+    struct Description {
+        "Hostname" hostname: String,
+        "Platform" platform: Option<Platform>,
+        "Resources" resources: Option<Resources>,
+        "Engine" engine: Option<EngineDescription>,
+        "TLSInfo" tls: Option<TlsInfo>,
+    }
+
+    struct EngineDescription {
+        "EngineVersion" version: String,
+        "Labels" labels: Labels,
+        "Plugins" plugins: Vec<Plugin>,
+    }
+
+    struct Plugin {
+        "Type" kind: String,
+        "Name" name: String,
+    }
+
+    struct NodeStatus {
+        "State" state: Word<NodeState>,
+        "Message" message: String,
+        "Addr" addr: String,
+    }
+
+    struct ManagerStatus {
+        "Leader" leader: bool,
+        "Reachability" reachability: String,
+        "Addr" addr: String,
+    }
+}
+
+words! {
+    Role { "worker" Worker, "manager" Manager, }
+    Availability { "active" Active, "pause" Pause, "drain" Drain, }
+    NodeState { "unknown" Unknown, "down" Down, "ready" Ready, "disconnected" Disconnected, }
+    MembershipState { "pending" Pending, "accepted" Accepted, "leaving" Leaving, }
+}
+
+impl Node {
+    pub fn new(node: stored::Node, members: &[MemberReport], roots: &TrustRoots) -> Self {
+        let (addr, tls) = (constraint::host(&node).to_owned(), roots.of_node(&node));
+        let manager_status = members.iter().find(|member| member.node_id == node.id).map(|member| ManagerStatus {
+            leader: member.leader,
+            reachability: if member.reachable { "reachable" } else { "unreachable" }.to_owned(),
+            addr: member.addr.clone(),
+        });
+        let (spec, it) = (node.spec, node.description);
+        let plugins = it.plugins.into_iter().map(|(kind, name)| Plugin { kind, name }).collect();
+        let generic = convert_all(it.generic_resources);
+        Self {
+            meta: Meta::new(node.id, node.meta),
+            spec: NodeSpec {
+                name: spec.annotations.name,
+                labels: Some(spec.annotations.labels),
+                role: spec.desired_role.into(),
+                availability: spec.availability.into(),
+            },
+            description: Description {
+                hostname: it.hostname,
+                platform: Some(Platform { architecture: it.architecture, os: it.os }),
+                resources: Some(Resources { nano_cpus: it.nano_cpus, memory_bytes: it.memory_bytes, generic }),
+                engine: Some(EngineDescription { version: it.engine_version, labels: it.engine_labels, plugins }),
+                tls: Some(tls),
+            },
+            status: NodeStatus { state: node.status.state.into(), message: node.status.message, addr },
+            manager_status,
+        }
+    }
+}

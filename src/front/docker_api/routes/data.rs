@@ -1,0 +1,73 @@
+//! `/secrets` and `/configs`.
+
+use super::super::error::{ApiError, Result};
+use super::super::exchange::{Call, Reply, TIMEOUT};
+use super::super::model::data::{Data, DataSpec};
+use super::{created, dropped_labels};
+use crate::types::Kind;
+use crate::types::api::Write;
+use crate::types::object::Sensitive;
+use crate::types::workload::wire::WorkloadWrite;
+
+pub fn list(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
+    let filter = call.filters(&["id", "name", "names", "label"])?.to_stored();
+    let objects = call.list(kind, &filter, false)?;
+    Ok(Reply::json(200, &objects.into_iter().filter_map(Data::new).collect::<Vec<_>>()))
+}
+
+pub fn inspect(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
+    Ok(Reply::json(200, &Data::new(call.inspect(kind, call.id, false)?)))
+}
+
+pub fn create_secret(call: &mut Call<'_>) -> Result<Reply> {
+    let spec = call.json::<DataSpec>()?.into_secret()?;
+    let write = match spec.templating {
+        // The plain write works while some managers still run a release without services.
+        None => Write::CreateSecret { name: spec.annotations.name, labels: spec.annotations.labels, data: spec.data },
+        Some(_) => return create_template(call, WorkloadWrite::CreateSecret(spec.into())),
+    };
+    Ok(created(call.manager()?.write(write, TIMEOUT)?))
+}
+
+pub fn create_config(call: &mut Call<'_>) -> Result<Reply> {
+    let spec = call.json::<DataSpec>()?.into_config();
+    let write = match spec.templating {
+        None => Write::CreateConfig { name: spec.annotations.name, labels: spec.annotations.labels, data: spec.data },
+        Some(_) => return create_template(call, WorkloadWrite::CreateConfig(spec.into())),
+    };
+    Ok(created(call.manager()?.write(write, TIMEOUT)?))
+}
+
+/// Changes the labels. `docker stack deploy` sends the data again, which passes if it is the same.
+pub fn update(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
+    let (wanted, object): (DataSpec, _) = (call.json()?, call.inspect(kind, call.id, false)?);
+    let (id, version) = (object.id(), call.expect_version(object.meta().version)?);
+    let current = Data::new(object).ok_or_else(ApiError::unexpected)?.spec;
+    let has_same_data = match kind {
+        _ if wanted.data.0.is_empty() => true,
+        Kind::Secret => call.manager()?.secret_equals(id, Sensitive(wanted.data.0), TIMEOUT)?,
+        _ => wanted.data == current.data,
+    };
+    let has_same_drivers = wanted.driver == current.driver
+        && (wanted.templating.name.is_empty() || wanted.templating == current.templating);
+    if wanted.name != current.name || !has_same_data || !has_same_drivers {
+        let hint = format!("give the changed {kind} another name; `skep stack deploy` does that by itself");
+        return Err(ApiError::invalid(format!("only updates to Labels are allowed\nhint: {hint}")));
+    }
+    let (set, labels) = (wanted.labels.unwrap_or_default(), current.labels.unwrap_or_default());
+    if set != labels {
+        let (object, remove) = (id.to_string(), dropped_labels(&labels, &set));
+        call.manager()?.write(Write::UpdateLabels { kind, object, set, remove, if_version: Some(version) }, TIMEOUT)?;
+    }
+    Ok(Reply::empty(200))
+}
+
+pub fn remove(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
+    let write = Write::Remove { kind, object: call.id.to_owned(), if_version: None };
+    call.manager()?.write(write, TIMEOUT)?;
+    Ok(Reply::empty(204))
+}
+
+fn create_template(call: &mut Call<'_>, write: WorkloadWrite) -> Result<Reply> {
+    Ok(created(call.manager()?.write_workload(write, None, TIMEOUT)?))
+}

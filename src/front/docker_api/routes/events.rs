@@ -1,0 +1,201 @@
+//! `/events`: the store's changes as Docker's events, merged with those of the node's engine.
+
+use std::collections::VecDeque;
+use std::io::{self, BufRead, Read as _};
+use std::net::Shutdown;
+use std::time::Duration;
+
+use super::super::engine::EngineStream;
+use super::super::error::{ApiError, Result};
+use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
+use super::super::filters::Filters;
+use super::super::model::event::{Event, KINDS, NAME_FILTERS};
+use crate::client::{Client, ClientError, Watch};
+use crate::sys::time::{monotonic, wall_ms};
+use crate::types::api::{WatchItem, WatchRequest};
+use crate::types::{Code, Revision};
+
+/// `since` looks back over at most so many changes of any kind, if the manager's watch ring still has them.
+const REPLAYED_REVISIONS: u64 = 65_536;
+/// Docker keeps as many.
+const REPLAYED_EVENTS: usize = 256;
+/// How soon a stream notices that its client or its engine is gone.
+const POLL_PERIOD: Duration = Duration::from_millis(250);
+const MAX_ENGINE_EVENT_BYTES: u64 = 1 << 20;
+
+pub fn stream(call: &mut Call<'_>) -> Result<Reply> {
+    let filters = call.filters(&[&["type", "event", "scope", "label"], &NAME_FILTERS[..]].concat())?;
+    let (since_ns, until_ns) = (call.time_ns("since")?, call.time_ns("until")?);
+    let window = Window { since_ns: since_ns.unwrap_or(0), until_ns: until_ns.unwrap_or(u64::MAX) };
+    if window.since_ns > window.until_ns {
+        return Err(ApiError::invalid("`since` time cannot be after `until` time"));
+    }
+    // A worker has the engine's events only.
+    let (mut past, mut watch) = (Vec::new(), None);
+    if filters.allows_exactly("scope", "swarm") && call.manager().is_ok() {
+        let revision = call.status(TIMEOUT)?.revision;
+        if since_ns.is_some() || until_ns.is_some() {
+            past = replay(call.manager()?, revision, window)?;
+        }
+        watch = Some(watch_from(call.manager()?, revision)?);
+    }
+    let is_engines = |kind: &str| kind == "network" || KINDS.iter().all(|own| own.name() != kind);
+    let engine =
+        call.engine().filter(|_| filters.allows("type", is_engines) && filters.allows_exactly("scope", "local"));
+    let engine = engine.and_then(|engine| {
+        let stream = engine.stream(&format!("/events?{}", call.query));
+        stream.inspect_err(|error| log::warn!("the engine's events are left out: {}", error.message)).ok()
+    });
+    let events = Events { filters, window, watch };
+    Ok(Reply::Stream { content_type: "application/json", write: Box::new(move |sink| events.run(past, engine, sink)) })
+}
+
+#[derive(Clone, Copy)]
+struct Window {
+    since_ns: u64,
+    until_ns: u64,
+}
+
+struct Events {
+    filters: Filters,
+    window: Window,
+    watch: Option<Watch>,
+}
+
+impl Events {
+    fn run(mut self, past: Vec<Event>, engine: Option<EngineStream>, sink: &Sink<'_>) -> io::Result<()> {
+        past.iter().try_for_each(|event| self.send(event, sink))?;
+        let Some(EngineStream { socket, body }) = engine else { return self.follow(sink, || false) };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("docker-api-events".to_owned());
+            let relay = thread.spawn_scoped(scope, || relay(body, sink))?;
+            // When the engine restarts, the stream ends as Docker's would, so that the client connects again.
+            let is_endless = self.window.until_ns == u64::MAX;
+            let result = self.follow(sink, || is_endless && relay.is_finished());
+            // The engine ends its stream at `until` too, but may still be replaying.
+            let deadline = monotonic() + TIMEOUT;
+            while result.is_ok() && !relay.is_finished() && monotonic() < deadline {
+                if sink.check_open(POLL_PERIOD / 10).is_err() {
+                    break;
+                }
+            }
+            let _ = socket.shutdown(Shutdown::Both);
+            result
+        })
+    }
+
+    /// Sends the swarm's events until `until`, or until `is_over` says so.
+    fn follow(&mut self, sink: &Sink<'_>, is_over: impl Fn() -> bool) -> io::Result<()> {
+        while now_ns() < self.window.until_ns && !is_over() {
+            let Some(watch) = &mut self.watch else {
+                sink.check_open(POLL_PERIOD)?;
+                continue;
+            };
+            let item = watch.next_until(Some(monotonic() + POLL_PERIOD)).map_err(io::Error::other)?;
+            sink.check_open(Duration::ZERO)?;
+            let Some(WatchItem::Change { events, .. }) = item else { continue };
+            for mut event in events.into_iter().filter_map(Event::new) {
+                let time_ns = *event.time_ns.get_or_insert_with(now_ns);
+                if (self.window.since_ns..=self.window.until_ns).contains(&time_ns) {
+                    self.send(&event, sink)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&self, event: &Event, sink: &Sink<'_>) -> io::Result<()> {
+        if event.matches(&self.filters) { sink.send(event.to_line().as_bytes()) } else { Ok(()) }
+    }
+}
+
+/// Copies whole lines, so that the swarm's events come between two of the engine's.
+fn relay(mut body: impl BufRead, sink: &Sink<'_>) {
+    let mut line = Vec::new();
+    while body.by_ref().take(MAX_ENGINE_EVENT_BYTES).read_until(b'\n', &mut line).is_ok()
+        && line.ends_with(b"\n")
+        && sink.send(&line).is_ok()
+    {
+        line.clear();
+    }
+}
+
+fn watch_from(client: &Client, revision: Revision) -> std::result::Result<Watch, ClientError> {
+    let from = Some((client.hello().lineage, revision));
+    client.watch(WatchRequest { from, kinds: KINDS.to_vec(), include_old: true, ..WatchRequest::default() }, TIMEOUT)
+}
+
+/// The events in `window` up to the revision `end`, as far back as the manager remembers.
+fn replay(client: &Client, end: Revision, window: Window) -> Result<Vec<Event>> {
+    let mut reach = REPLAYED_REVISIONS.min(end.0);
+    while reach > 0 {
+        match read_between(client, Revision(end.0 - reach), end) {
+            Err(error) if error.status().code == Code::OutOfRange => reach -= reach.div_ceil(4),
+            events => return Ok(within(events?.into(), window, now_ns())),
+        }
+    }
+    Ok(Vec::new())
+}
+
+fn read_between(client: &Client, start: Revision, end: Revision) -> std::result::Result<VecDeque<Event>, ClientError> {
+    let (mut watch, mut all, deadline) = (watch_from(client, start)?, VecDeque::new(), monotonic() + TIMEOUT);
+    while watch.position().is_none_or(|(_, at)| at < end) {
+        match watch.next_until(Some(deadline))? {
+            Some(WatchItem::Change { revision, events }) if revision <= end => {
+                all.extend(events.into_iter().filter_map(Event::new));
+                all.drain(..all.len().saturating_sub(REPLAYED_EVENTS));
+            }
+            Some(_) => {}
+            None => break,
+        }
+    }
+    Ok(all)
+}
+
+/// Keeps the past events that lie in `window`. The store has no time for a removal, only for the changes around it. A
+/// removal is kept if it may lie in the window, and gets the earliest time in the window that it can have.
+fn within(mut events: Vec<Event>, window: Window, now_ns: u64) -> Vec<Event> {
+    let mut latest_ns = now_ns;
+    let mut latest: Vec<u64> = Vec::with_capacity(events.len());
+    for event in events.iter().rev() {
+        latest_ns = event.time_ns.unwrap_or(latest_ns);
+        latest.push(latest_ns);
+    }
+    let mut earliest_ns = 0;
+    events.retain_mut(|event| {
+        earliest_ns = event.time_ns.unwrap_or(earliest_ns.max(event.updated_ns));
+        event.time_ns = Some(earliest_ns.max(window.since_ns));
+        latest.pop().is_some_and(|latest_ns| latest_ns >= window.since_ns) && earliest_ns <= window.until_ns
+    });
+    events
+}
+
+fn now_ns() -> u64 {
+    wall_ms().saturating_mul(1_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Timestamp;
+    use crate::types::api::{Action, WatchEvent};
+    use crate::types::object::{Config, Meta};
+
+    #[test]
+    fn a_replayed_removal_is_shown_if_it_may_lie_in_the_window() {
+        let times_ms = |since_ms: u64, until_ms: u64| -> Vec<u64> {
+            let event = |(action, updated_ms)| {
+                let meta = Meta { updated_at: Timestamp(updated_ms), ..Meta::default() };
+                Event::new(WatchEvent { action, object: Config { meta, ..Config::default() }.into(), old: None })
+            };
+            let events = [(Action::Create, 10), (Action::Remove, 10), (Action::Create, 30), (Action::Remove, 30)];
+            let window = Window { since_ns: since_ms * 1_000_000, until_ns: until_ms * 1_000_000 };
+            let kept = within(events.into_iter().filter_map(event).collect(), window, 50_000_000);
+            kept.iter().filter_map(|event| Some(event.time_ns? / 1_000_000)).collect()
+        };
+        assert_eq!(times_ms(0, 60), [10, 10, 30, 30]);
+        assert_eq!(times_ms(20, 25), [20]);
+        assert_eq!(times_ms(40, 60), [40]);
+        assert_eq!(times_ms(0, 5), [0; 0]);
+    }
+}

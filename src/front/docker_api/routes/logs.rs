@@ -1,0 +1,149 @@
+//! `/services/{id}/logs` and `/tasks/{id}/logs`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use time::OffsetDateTime;
+use time::macros::format_description;
+
+use super::super::error::{ApiError, Result};
+use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
+use super::{services, tasks};
+use crate::client::{Client, LogEvent, LogOptions, Logs};
+use crate::http::{Frame, Stream};
+use crate::types::ObjectId;
+use crate::types::object::TaskSpec;
+use crate::types::workload::{LogLine, LogStream, TaskFilter};
+
+/// Lines are sent when so many bytes have gathered, or when there are no more for now.
+const BATCH_BYTES: usize = 32 << 10;
+
+pub fn of_service(call: &mut Call<'_>) -> Result<Reply> {
+    let service = services::find(call)?.service;
+    stream(call, TaskFilter::of_service(service.id.to_string()), &service.spec.task)
+}
+
+pub fn of_task(call: &mut Call<'_>) -> Result<Reply> {
+    let task = tasks::find(call)?;
+    stream(call, TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() }, &task.spec)
+}
+
+fn stream(call: &mut Call<'_>, filter: TaskFilter, spec: &TaskSpec) -> Result<Reply> {
+    let format = Format {
+        stdout: call.flag("stdout"),
+        stderr: call.flag("stderr"),
+        timestamps: call.flag("timestamps"),
+        details: call.flag("details"),
+        is_raw: spec.container().is_some_and(|container| container.tty),
+    };
+    if !format.stdout && !format.stderr {
+        return Err(ApiError::invalid("Bad parameters: you must choose at least one stream"));
+    }
+    let tail = match call.query.get("tail").unwrap_or_default() {
+        "" | "all" => None,
+        text => {
+            let invalid = |_| ApiError::invalid(format!("tail: {text:.80?} is neither a number nor all"));
+            u64::try_from(text.parse::<i64>().map_err(invalid)?).ok()
+        }
+    };
+    let since_ns = call.time_ns("since")?.unwrap_or(0);
+    let options = LogOptions { follow: call.flag("follow"), tail, since_ns, stale: false };
+    let logs = call.manager()?.logs(filter, options, TIMEOUT)?;
+    // A stream is the last reply of its connection.
+    let client = call.client.take().ok_or_else(ApiError::unexpected)?;
+    let content_type = match format.is_raw {
+        true => "application/vnd.docker.raw-stream",
+        false => "application/vnd.docker.multiplexed-stream",
+    };
+    Ok(Reply::Stream { content_type, write: Box::new(move |sink| copy(logs, client, &format, sink)) })
+}
+
+fn copy(logs: Logs, mut client: Client, format: &Format, sink: &Sink<'_>) -> io::Result<()> {
+    let (mut batch, mut details, mut problems) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    for event in logs {
+        match event {
+            Ok(LogEvent::Line { line, .. }) if !format.details => format.append(&line, "", &mut batch),
+            // The CLI looks up the task of each line, and stops if it is gone.
+            Ok(LogEvent::Line { task, line, .. }) => {
+                if let Some(details) = details.entry(task).or_insert_with(|| details_of(&mut client, task)) {
+                    format.append(&line, details, &mut batch);
+                }
+            }
+            Ok(LogEvent::NodeUnavailable { node_name, reason }) => {
+                problems.insert(format!("node {node_name}"), reason);
+            }
+            Ok(LogEvent::CaughtUp) => {
+                sink.send(&std::mem::take(&mut batch))?;
+                sink.check_open(Duration::ZERO)?;
+            }
+            Err(error) => {
+                problems.insert("the manager".to_owned(), error.to_string());
+                break;
+            }
+        }
+        if batch.len() >= BATCH_BYTES {
+            sink.send(&std::mem::take(&mut batch))?;
+        }
+    }
+    // An error frame ends the stream for the client, so it comes last.
+    if !problems.is_empty() {
+        let causes: Vec<String> = problems.iter().map(|(who, why)| format!("{who} did not answer: {why}")).collect();
+        format.frame(Stream::Error, format!("incomplete log stream: {}\n", causes.join("; ")).into_bytes(), &mut batch);
+    }
+    sink.send(&batch)
+}
+
+fn details_of(client: &mut Client, id: ObjectId) -> Option<String> {
+    let task = client.task(&id.to_string(), true, TIMEOUT).ok()?.task;
+    let (node, service) = (task.node_id?, task.service_id?);
+    Some(format!(
+        "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={id} "
+    ))
+}
+
+struct Format {
+    stdout: bool,
+    stderr: bool,
+    timestamps: bool,
+    details: bool,
+    /// The output of a task with a terminal has no frames.
+    is_raw: bool,
+}
+
+impl Format {
+    fn append(&self, line: &LogLine, details: &str, out: &mut Vec<u8>) {
+        let stream = match line.stream {
+            LogStream::Stdout if self.stdout => Stream::Stdout,
+            LogStream::Stderr if self.stderr => Stream::Stderr,
+            _ => return,
+        };
+        let timestamp = self.timestamps.then(|| timestamp(line.time_ns)).flatten().unwrap_or_default();
+        self.frame(stream, [timestamp.as_bytes(), details.as_bytes(), &line.text, b"\n"].concat(), out);
+    }
+
+    fn frame(&self, stream: Stream, payload: Vec<u8>, out: &mut Vec<u8>) {
+        if self.is_raw { out.extend(payload) } else { Frame { stream, payload }.encode(out) }
+    }
+}
+
+/// RFC 3339 with nine digits of fraction, and a space.
+fn timestamp(time_ns: u64) -> Option<String> {
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:9]Z ");
+    OffsetDateTime::from_unix_timestamp_nanos(time_ns.into()).ok()?.format(format).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_one_frame_with_its_time_and_details_unless_its_stream_is_left_out() {
+        let format = Format { stdout: false, stderr: true, timestamps: true, details: true, is_raw: false };
+        let mut out = Vec::new();
+        for stream in [LogStream::Stdout, LogStream::Stderr] {
+            format.append(&LogLine::new(1_000_000_500, stream, b"\xffx".to_vec()), "a=b ", &mut out);
+        }
+        assert_eq!(out, b"\x02\0\0\0\0\0\0\x261970-01-01T00:00:01.000000500Z a=b \xffx\n");
+    }
+}

@@ -1,0 +1,97 @@
+//! The endpoints that skep serves itself.
+
+mod data;
+mod events;
+mod logs;
+mod networks;
+mod nodes;
+mod services;
+mod swarm;
+mod system;
+mod tasks;
+
+use std::net::{IpAddr, ToSocketAddrs as _};
+
+use serde_json::json;
+
+use super::error::Result;
+use super::exchange::{Call, Reply};
+use super::model::Labels;
+use crate::client::Written;
+use crate::types::Kind;
+
+pub type Handler = fn(&mut Call<'_>) -> Result<Reply>;
+
+/// The handler of a request and the object that it names. `path` is decoded and has no version. `None`: it is the engine's.
+pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
+    let parts: Vec<&str> = path.strip_prefix('/')?.trim_end_matches('/').split('/').collect();
+    let handler: Handler = match (method, parts.as_slice()) {
+        ("GET" | "HEAD", ["_ping"]) => system::ping,
+        ("GET", ["version"]) => system::version,
+        ("GET", ["info"]) => system::info,
+        ("GET", ["events"]) => events::stream,
+        ("GET", ["distribution", "host" | "host:latest", "json"]) => system::host_image,
+
+        ("GET", ["swarm"]) => swarm::inspect,
+        ("GET", ["swarm", "unlockkey"]) => swarm::unlock_key,
+        ("POST", ["swarm", "update"]) => swarm::update,
+        ("POST", ["swarm", "unlock"]) => swarm::unlock,
+        ("POST", ["swarm", "init" | "join"]) => swarm::enter,
+        ("POST", ["swarm", "leave"]) => swarm::leave,
+
+        ("GET", ["nodes"]) => nodes::list,
+        ("GET", ["nodes", _]) => nodes::inspect,
+        ("POST", ["nodes", _, "update"]) => nodes::update,
+        ("DELETE", ["nodes", _]) => nodes::remove,
+
+        ("GET", ["services"]) => services::list,
+        ("GET", ["services", _]) => services::inspect,
+        ("GET", ["services", _, "logs"]) => logs::of_service,
+        ("POST", ["services", "create"]) => services::create,
+        ("POST", ["services", _, "update"]) => services::update,
+        ("DELETE", ["services", _]) => services::remove,
+
+        ("GET", ["tasks"]) => tasks::list,
+        ("GET", ["tasks", _]) => tasks::inspect,
+        ("GET", ["tasks", _, "logs"]) => logs::of_task,
+
+        ("GET", ["secrets"]) => |call| data::list(call, Kind::Secret),
+        ("GET", ["secrets", _]) => |call| data::inspect(call, Kind::Secret),
+        ("POST", ["secrets", "create"]) => data::create_secret,
+        ("POST", ["secrets", _, "update"]) => |call| data::update(call, Kind::Secret),
+        ("DELETE", ["secrets", _]) => |call| data::remove(call, Kind::Secret),
+
+        ("GET", ["configs"]) => |call| data::list(call, Kind::Config),
+        ("GET", ["configs", _]) => |call| data::inspect(call, Kind::Config),
+        ("POST", ["configs", "create"]) => data::create_config,
+        ("POST", ["configs", _, "update"]) => |call| data::update(call, Kind::Config),
+        ("DELETE", ["configs", _]) => |call| data::remove(call, Kind::Config),
+
+        ("GET", ["networks"]) => networks::list,
+        ("GET", ["networks", _]) => networks::inspect,
+        ("POST", ["networks", "create"]) => networks::create,
+        ("POST", ["networks", _, "connect"]) => networks::connect,
+        ("POST", ["networks", _, "disconnect"]) => networks::disconnect,
+        ("DELETE", ["networks", _]) => networks::remove,
+
+        // The engine's own swarm mode must stay out of reach.
+        (_, ["swarm" | "nodes" | "services" | "tasks" | "secrets" | "configs", ..]) => system::not_found,
+        _ => return None,
+    };
+    Some((handler, parts.get(1).copied().unwrap_or_default()))
+}
+
+fn created(written: Written) -> Reply {
+    Reply::json(201, &json!({ "ID": written.id }))
+}
+
+/// The keys to remove so that the labels `current` can become `wanted`.
+fn dropped_labels(current: &Labels, wanted: &Labels) -> Vec<String> {
+    current.keys().filter(|key| !wanted.contains_key(*key)).cloned().collect()
+}
+
+/// A node's IP address or host name as a CIDR address, which clients parse strictly. IPv4 is preferred.
+fn host_cidr(host: &str) -> Option<String> {
+    let address = (host, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6)?;
+    Some(ipnet::IpNet::from(address).to_string())
+}

@@ -1,0 +1,132 @@
+//! `/services`.
+
+use serde_json::json;
+
+use super::super::error::{ApiError, Result};
+use super::super::exchange::{Call, Reply, TIMEOUT};
+use super::super::filters::Filters;
+use super::super::model::service::{Service, ServiceSpec, ServiceStatus};
+use super::super::model::task::{CONTAINER_RUNTIME, runtime_name};
+use super::{created, host_cidr};
+use crate::constraint;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::types::api::Filter;
+use crate::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
+use crate::types::workload::ServiceSummary;
+
+const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
+
+pub fn list(call: &mut Call<'_>) -> Result<Reply> {
+    let filters = call.filters(&["id", "name", "label", "mode", "runtime"])?;
+    if let Some(mode) = filters.values("mode").iter().find(|mode| !MODES.contains(&mode.as_str())) {
+        return Err(ApiError::invalid(format!("invalid filter: mode {mode:.80?} is not one of {}", MODES.join(", "))));
+    }
+    let mut summaries = call.manager()?.services(&filters.to_stored(), false, TIMEOUT)?;
+    summaries.retain(|summary| {
+        let spec = &summary.service.spec;
+        filters.allows_exactly("mode", spec.mode.name()) && allows_runtime(&filters, &spec.task)
+    });
+    add_ingress_addresses(call, &mut summaries)?;
+    let with_status = call.flag("status");
+    let render = |summary: ServiceSummary| {
+        let status = with_status.then(|| ServiceStatus::from(&summary));
+        let mut service = Service::from(summary.service);
+        service.service_status = status;
+        service
+    };
+    Ok(Reply::json(200, &summaries.into_iter().map(render).collect::<Vec<_>>()))
+}
+
+pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
+    let mut summary = find(call)?;
+    add_ingress_addresses(call, std::slice::from_mut(&mut summary))?;
+    let mut service = Service::from(summary.service);
+    if call.flag("insertDefaults") {
+        service.spec.insert_defaults();
+    }
+    Ok(Reply::json(200, &service))
+}
+
+pub fn create(call: &mut Call<'_>) -> Result<Reply> {
+    let mut spec = read_spec(call)?;
+    if spec.annotations.name.is_empty() {
+        spec.annotations.name = format!("service_{:08x}", OsEntropy.next_u64() as u32);
+    }
+    Ok(created(call.manager()?.create_service(spec, TIMEOUT)?))
+}
+
+pub fn update(call: &mut Call<'_>) -> Result<Reply> {
+    let current = find(call)?.service;
+    let (id, version) = (current.id.to_string(), call.expect_version(current.meta.version)?);
+    match call.query.get("rollback").unwrap_or_default() {
+        "previous" => call.manager()?.rollback_service(&id, TIMEOUT)?,
+        "" | "none" => {
+            let mut spec = read_spec(call)?;
+            if spec.annotations.name.is_empty() {
+                spec.annotations.name.clone_from(&current.spec.annotations.name);
+            }
+            if spec.annotations.name != current.spec.annotations.name {
+                return Err(ApiError::new(501, "renaming services is not supported"));
+            }
+            if spec.mode.name() != current.spec.mode.name() {
+                return Err(ApiError::new(501, "service mode change is not allowed"));
+            }
+            call.manager()?.update_service(&id, spec, Some(version), TIMEOUT)?
+        }
+        other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
+    };
+    Ok(Reply::json(200, &json!({ "Warnings": null })))
+}
+
+pub fn remove(call: &mut Call<'_>) -> Result<Reply> {
+    let id = call.id;
+    call.manager()?.remove_service(id, TIMEOUT)?;
+    Ok(Reply::empty(200))
+}
+
+pub fn find(call: &mut Call<'_>) -> Result<ServiceSummary> {
+    let id = call.id;
+    Ok(call.manager()?.service(id, false, TIMEOUT)?)
+}
+
+/// Without the filter `runtime`, lists have only what clients can show: processes and containers.
+pub fn allows_runtime(filters: &Filters, spec: &stored::TaskSpec) -> bool {
+    match filters.values("runtime") {
+        [] => runtime_name(spec) == CONTAINER_RUNTIME,
+        _ => filters.allows_exactly("runtime", runtime_name(spec)),
+    }
+}
+
+fn read_spec(call: &mut Call<'_>) -> Result<stored::ServiceSpec> {
+    let spec: ServiceSpec = call.json()?;
+    let client = call.manager()?;
+    let mut spec =
+        spec.into_stored(&mut |name| match client.network(name, false, TIMEOUT).map_err(ApiError::from) {
+            Ok(network) => Ok(network.id),
+            // To a client, 404 would mean that the service is missing.
+            Err(error) if error.is_not_found() => Err(ApiError::invalid(error.message)),
+            Err(error) => Err(error),
+        })?;
+    if let (Runtime::Container(container), Some(auth)) = (&mut spec.task.runtime, call.headers.get("X-Registry-Auth")) {
+        container.registry_auth = Sensitive(auth.as_bytes().to_vec());
+    }
+    Ok(spec)
+}
+
+/// Shows this node's address as the virtual IP on the ingress network. Nothing is allocated there, but Prometheus makes its
+/// targets of virtual IPs and published ports, and this node does serve those ports.
+fn add_ingress_addresses(call: &mut Call<'_>, summaries: &mut [ServiceSummary]) -> Result<()> {
+    let endpoints = summaries.iter_mut().filter_map(|summary| summary.service.endpoint.as_mut());
+    let mut published =
+        endpoints.filter(|it| it.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress)).peekable();
+    if published.peek().is_none() {
+        return Ok(());
+    }
+    let client = call.manager()?;
+    let ingress = client.networks(&Filter::default(), true, TIMEOUT)?.into_iter().find(|it| it.spec.ingress);
+    if let (Some(ingress), Some(addr)) = (ingress, host_cidr(constraint::host_of(&client.hello().advertise))) {
+        let address = VirtualIp { network_id: ingress.id, addr };
+        published.for_each(|endpoint| endpoint.virtual_ips.insert(0, address.clone()));
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! `/_ping`, `/version` and `/info`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::super::error::{ApiError, Result};
+use super::super::exchange::{Call, Reply, TIMEOUT};
+use super::super::model::swarm::Swarm;
+use super::super::version::ApiVersion;
+use super::{nodes, swarm};
+use crate::constraint;
+use crate::types::api::{Filter, RaftState, StatusReport};
+use crate::types::{Kind, Object};
+
+/// The CLI gives a ping two seconds, and then assumes the oldest API.
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub fn ping(call: &mut Call<'_>) -> Result<Reply> {
+    let mut headers = vec![("Content-Type", "text/plain; charset=utf-8"), ("Cache-Control", "no-cache")];
+    if let Ok(status) = call.status(PING_TIMEOUT) {
+        let state = match (local_state(&status), status.role) {
+            (ACTIVE, RaftState::Worker) => "active/worker",
+            (ACTIVE, _) => "active/manager",
+            (state, _) => state,
+        };
+        headers.push(("Swarm", state));
+    }
+    Ok(Reply::Whole { status: 200, headers, body: b"OK".to_vec() })
+}
+
+pub fn version(_: &mut Call<'_>) -> Result<Reply> {
+    let uname = rustix::system::uname();
+    let machine = uname.machine().to_string_lossy();
+    let details = json!({
+        "ApiVersion": ApiVersion::CURRENT.to_string(),
+        "MinAPIVersion": ApiVersion::OLDEST.to_string(),
+        "Os": "linux",
+        "Arch": constraint::architecture(&machine),
+        "KernelVersion": uname.release().to_string_lossy(),
+    });
+    let mut version = details.clone();
+    version["Version"] = VERSION.into();
+    version["Platform"] = json!({ "Name": "skep" });
+    version["Components"] = json!([{ "Name": "Engine", "Version": VERSION, "Details": details }]);
+    Ok(Reply::json(200, &version))
+}
+
+/// The engine's information, or a few facts of the machine, with skep's swarm in it.
+pub fn info(call: &mut Call<'_>) -> Result<Reply> {
+    let status = call.status(TIMEOUT)?;
+    let from_engine = call.engine().and_then(|engine| engine.get("/info").ok()).filter(Value::is_object);
+    let mut info = from_engine.unwrap_or_else(|| machine_info(&status));
+    info["Swarm"] = json!({
+        "NodeID": status.node_id,
+        "NodeAddr": "",
+        "LocalNodeState": local_state(&status),
+        "ControlAvailable": false,
+        "Error": "",
+        "RemoteManagers": Vec::from_iter(status.manager.iter().map(|(id, addr)| json!({ "NodeID": id, "Addr": addr }))),
+    });
+    if local_state(&status) == ACTIVE
+        && status.role != RaftState::Worker
+        && let Err(error) = add_manager_info(call, &status, &mut info["Swarm"])
+    {
+        info["Swarm"]["Error"] = error.message.into();
+    }
+    Ok(Reply::json(200, &info))
+}
+
+/// `host` is no image, so the client must not pin it to what a registry has under that name. Without a digest it keeps the
+/// tag, and prints no warning.
+pub fn host_image(_: &mut Call<'_>) -> Result<Reply> {
+    Ok(Reply::json(200, &json!({ "Descriptor": {}, "Platforms": [] })))
+}
+
+pub fn not_found(_: &mut Call<'_>) -> Result<Reply> {
+    Err(ApiError::new(404, "page not found"))
+}
+
+/// Reads this manager's own store, so that it works without a leader.
+fn add_manager_info(call: &mut Call<'_>, status: &StatusReport, info: &mut Value) -> Result<()> {
+    info["ControlAvailable"] = true.into();
+    if status.leader.is_none() {
+        info["Error"] = "The swarm does not have a leader: `skep status` shows why.".into();
+    }
+    let members = nodes::members(call)?;
+    info["Managers"] = members.len().into();
+    info["RemoteManagers"] = members.iter().map(|it| json!({ "NodeID": it.node_id, "Addr": it.addr })).collect();
+    let own_host = |object| match object {
+        Object::Node(node) if node.id == status.node_id => Some(constraint::host(&node).to_owned()),
+        _ => None,
+    };
+    let hosts = call.manager()?.list_as(Kind::Node, &Filter::default(), true, TIMEOUT, own_host)?;
+    info["Nodes"] = hosts.len().into();
+    info["NodeAddr"] = hosts.into_iter().flatten().next().unwrap_or_default().into();
+    info["Cluster"] = json!(Swarm::from(swarm::cluster(call, true)?));
+    Ok(())
+}
+
+fn machine_info(status: &StatusReport) -> Value {
+    let (uname, memory) = (rustix::system::uname(), rustix::system::sysinfo());
+    json!({
+        "ID": status.node_id,
+        "Name": status.name,
+        "ServerVersion": VERSION,
+        "OSType": "linux",
+        "OperatingSystem": uname.sysname().to_string_lossy(),
+        "KernelVersion": uname.release().to_string_lossy(),
+        "Architecture": uname.machine().to_string_lossy(),
+        "NCPU": std::thread::available_parallelism().map_or(1, usize::from),
+        "MemTotal": u128::from(memory.totalram) * u128::from(memory.mem_unit),
+        // Older CLIs look up the credentials of Docker Hub under this name.
+        "IndexServerAddress": "https://index.docker.io/v1/",
+        // With none, older CLIs make up warnings about the engine's missing features.
+        "Warnings": ["WARNING: no container engine answers on this node, so only the swarm's commands work"],
+    })
+}
+
+const ACTIVE: &str = "active";
+
+fn local_state(status: &StatusReport) -> &'static str {
+    match status.state.as_str() {
+        "locked" => "locked",
+        "joining" => "pending",
+        _ => ACTIVE,
+    }
+}

@@ -1,0 +1,127 @@
+//! `/tasks`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::error::Result;
+use super::super::exchange::{Call, Reply, TIMEOUT};
+use super::super::model::network::TaskNetwork;
+use super::super::model::task::Task;
+use super::{host_cidr, nodes, services};
+use crate::constraint;
+use crate::settings::TaskTemplate;
+use crate::types::api::Filter;
+use crate::types::object::{self as stored, NetworkAttachment};
+use crate::types::workload::{PROCESS_EXECUTOR, TaskFilter};
+use crate::types::{Kind, NodeId, ObjectId, Revision};
+
+/// With more objects than this, reading all is as cheap as naming them.
+const MAX_NAMED: usize = 100;
+
+pub fn list(call: &mut Call<'_>) -> Result<Reply> {
+    let filters = call.filters(&["id", "name", "label", "service", "node", "desired-state", "runtime", UP_TO_DATE])?;
+    let filter = TaskFilter {
+        services: filters.values("service").to_vec(),
+        nodes: filters.values("node").to_vec(),
+        desired_states: filters.words("desired-state")?,
+        id_prefixes: filters.values("id").to_vec(),
+        name_prefixes: filters.values("name").to_vec(),
+        labels: filters.labels(),
+        ..TaskFilter::default()
+    };
+    let mut tasks = call.manager()?.tasks_as(&filter, false, TIMEOUT, |summary| summary.task)?;
+    tasks.retain(|task| services::allows_runtime(&filters, &task.spec));
+
+    let only_current = !filters.values(UP_TO_DATE).is_empty();
+    let needs_service = |task: &&stored::Task| only_current || task.status.state.is_terminal();
+    let specs = current_specs(call, tasks.iter().filter(needs_service).filter_map(|task| task.service_id).collect())?;
+    tasks.retain(|task| match task.service_id.map(|id| specs.get(&id)) {
+        Some(Some(current)) => !only_current || current.is_of(task),
+        // `docker stack rm --detach=false` can loop for ever once it has seen a finished task of a removed service.
+        Some(None) => !needs_service(&task),
+        None => true,
+    });
+    Ok(Reply::json(200, &render(call, tasks)?))
+}
+
+pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
+    let task = find(call)?;
+    Ok(Reply::json(200, &render(call, vec![task])?.first()))
+}
+
+pub fn find(call: &mut Call<'_>) -> Result<stored::Task> {
+    let id = call.id;
+    Ok(call.manager()?.task(id, false, TIMEOUT)?.task)
+}
+
+const UP_TO_DATE: &str = "_up-to-date";
+
+/// What the tasks of a service should be made from now.
+struct CurrentSpec {
+    version: Option<Revision>,
+    template: TaskTemplate,
+}
+
+impl CurrentSpec {
+    fn is_of(&self, task: &stored::Task) -> bool {
+        let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
+        task.spec_version == self.version || TaskTemplate::new(&task.spec, ports) == self.template
+    }
+}
+
+/// Has no entry for a service that was removed.
+fn current_specs(call: &mut Call<'_>, ids: BTreeSet<ObjectId>) -> Result<BTreeMap<ObjectId, CurrentSpec>> {
+    let Some(filter) = by_ids(&ids) else { return Ok(BTreeMap::new()) };
+    let current = |object| match object {
+        stored::Object::Service(service) => {
+            Some((service.id, CurrentSpec { version: service.spec_version, template: TaskTemplate::of(&service.spec) }))
+        }
+        _ => None,
+    };
+    // Stale reads suffice from here on: the read of the tasks has brought this manager up to date.
+    Ok(call.manager()?.list_as(Kind::Service, &filter, true, TIMEOUT, current)?.into_iter().flatten().collect())
+}
+
+fn render(call: &mut Call<'_>, tasks: Vec<stored::Task>) -> Result<Vec<Task>> {
+    let ids = tasks.iter().flat_map(|task| &task.networks).map(|attachment| attachment.network_id).collect();
+    let mut networks = BTreeMap::new();
+    if let Some(filter) = by_ids(&ids) {
+        networks.extend(call.manager()?.networks(&filter, true, TIMEOUT)?.into_iter().map(|it| (it.id, it)));
+    }
+    // A process, and a container on the network `host`, is reached at its node's address.
+    let host_of = |task: &stored::Task, attachment: &NetworkAttachment| {
+        let is_host = networks.get(&attachment.network_id).is_some_and(stored::Network::is_host);
+        task.node_id.filter(|_| is_host || task.spec.executor() == PROCESS_EXECUTOR)
+    };
+    let hosts = tasks.iter().flat_map(|task| task.networks.iter().filter_map(|attachment| host_of(task, attachment)));
+    let addresses = node_addresses(call, hosts.map(ObjectId::from).collect())?;
+    let render = |task: stored::Task| {
+        // A network that was removed is not shown.
+        let show = |attachment: &NetworkAttachment| {
+            let own = match host_of(&task, attachment) {
+                Some(node) => addresses.get(&node).cloned().into_iter().collect(),
+                None => attachment.addresses.clone(),
+            };
+            Some(TaskNetwork::new(networks.get(&attachment.network_id)?, own))
+        };
+        let attachments = task.networks.iter().filter_map(show).collect();
+        Task::new(task, attachments)
+    };
+    Ok(tasks.into_iter().map(render).collect())
+}
+
+fn node_addresses(call: &mut Call<'_>, ids: BTreeSet<ObjectId>) -> Result<BTreeMap<NodeId, String>> {
+    let Some(filter) = by_ids(&ids) else { return Ok(BTreeMap::new()) };
+    let nodes = nodes::matching(call, &filter, true)?.into_iter().filter(|node| ids.contains(&node.id.into()));
+    Ok(nodes.filter_map(|node| Some((node.id, host_cidr(constraint::host(&node))?))).collect())
+}
+
+/// A filter that admits at least these objects; `None` if there are none.
+fn by_ids(ids: &BTreeSet<ObjectId>) -> Option<Filter> {
+    match ids.len() {
+        0 => None,
+        1..=MAX_NAMED => {
+            Some(Filter { id_prefixes: ids.iter().map(ObjectId::to_string).collect(), ..Filter::default() })
+        }
+        _ => Some(Filter::default()),
+    }
+}

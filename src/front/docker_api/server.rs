@@ -1,0 +1,252 @@
+//! The listener, and the thread of each connection.
+
+use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use zeroize::Zeroizing;
+
+use super::engine::{self, Engine};
+use super::error::{ApiError, Result};
+use super::exchange::{Call, Reply, Sink};
+use super::routes;
+use super::version::ApiVersion;
+use crate::client::Client;
+use crate::docker::Discovery;
+use crate::http::{self, Body, Framing, Request, Response};
+use crate::sys::thread;
+use crate::sys::time::{Instant, monotonic};
+
+/// Each takes a thread, and up to two connections to the control socket.
+const MAX_CONNECTIONS: usize = 512;
+/// Holds the largest config in base64. Bodies that are passed to the engine have no limit.
+const MAX_BODY_BYTES: usize = 2 << 20;
+/// Between two requests.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// From the first byte of a request to its last. Also how long a client may take nothing of a reply that is no stream.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a refused client may go on sending. Closing at once would fail its write, and it would not read the refusal.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The value of the `Server` header begins with this.
+pub const SERVER_PREFIX: &str = "skep/";
+
+/// What the server needs of its node.
+pub(crate) struct Options {
+    pub control_socket: PathBuf,
+    /// The socket's file mode admits a group. Otherwise only root and the daemon's user are admitted.
+    pub admits_group: bool,
+    /// Where the node's container engine is looked for, if it may have one.
+    pub engine: Option<Discovery>,
+}
+
+/// Serves `listener` until the process ends.
+pub(crate) fn serve(listener: UnixListener, options: Options) -> io::Result<()> {
+    let options = Arc::new(options);
+    let accept = move || {
+        loop {
+            if let Err(error) = listener.accept().and_then(|(socket, _)| admit(socket, &options)) {
+                log::warn!("cannot accept a connection to the Docker API: {error}");
+                // The process is out of descriptors or threads, and would fail again at once.
+                std::thread::sleep(Duration::from_secs(1));
+            }
+        }
+    };
+    thread::spawn("docker-api", accept).map(drop)
+}
+
+fn admit(socket: UnixStream, options: &Arc<Options>) -> io::Result<()> {
+    // The accepting thread holds one reference, and each connection another.
+    if Arc::strong_count(options) > MAX_CONNECTIONS {
+        let error = ApiError::new(503, format!("the Docker API has its limit of {MAX_CONNECTIONS} connections"));
+        // The reply fits into the buffer of a new socket, so this does not block.
+        send_error(&socket, error);
+        return Ok(());
+    }
+    let reader = BufReader::new(Timed { socket, deadline: Instant::default() });
+    let connection = Connection { options: options.clone(), reader, client: None };
+    let run = move || {
+        if let Err(error) = connection.run() {
+            log::debug!("a connection to the Docker API ended: {error}");
+        }
+    };
+    thread::spawn("docker-api-conn", run).map(drop)
+}
+
+struct Connection {
+    options: Arc<Options>,
+    reader: BufReader<Timed>,
+    client: Option<Client>,
+}
+
+/// What happens to a connection after a request.
+enum Next {
+    KeepAlive,
+    Close,
+    /// The engine takes the connection over. The bytes are the body, if it has been read already.
+    PassThrough(Engine, Request, Zeroizing<Vec<u8>>),
+}
+
+impl Connection {
+    fn run(mut self) -> io::Result<()> {
+        if let Err(error) = self.check_peer() {
+            return self.refuse(error);
+        }
+        loop {
+            self.allow(IDLE_TIMEOUT);
+            if self.reader.fill_buf()?.is_empty() {
+                return Ok(());
+            }
+            self.allow(REQUEST_TIMEOUT);
+            match self.exchange() {
+                Ok(Next::KeepAlive) => {}
+                Ok(Next::Close) => return Ok(()),
+                Ok(Next::PassThrough(engine, request, body)) => {
+                    let (Timed { socket, .. }, buffered) = http::upgrade(self.reader);
+                    drop(self.client);
+                    if let Err(error) = engine.pass_through(request, &[&body[..], &buffered].concat(), &socket) {
+                        send_error(&socket, error);
+                    }
+                    return Ok(());
+                }
+                Err(error) => return self.refuse(error),
+            }
+        }
+    }
+
+    fn check_peer(&self) -> Result<()> {
+        let owner = rustix::process::geteuid();
+        let peer = rustix::net::sockopt::socket_peercred(self.socket());
+        if self.options.admits_group || peer.is_ok_and(|peer| peer.uid.is_root() || peer.uid == owner) {
+            return Ok(());
+        }
+        Err(ApiError::new(403, format!("this socket is for root and user {}", owner.as_raw())))
+    }
+
+    /// Handles one request. After an error the request's end is unknown, so the connection cannot go on.
+    fn exchange(&mut self) -> Result<Next> {
+        let Some(mut request) = Request::read(&mut self.reader).map_err(|error| unreadable(&error, 431))? else {
+            return Ok(Next::Close);
+        };
+        let framing = request.framing().map_err(|error| unreadable(&error, 400))?;
+        let (version, path) = ApiVersion::split(request.path());
+        version.map_or(Ok(()), ApiVersion::check)?;
+        let path = http::decode_path(path).into_owned();
+        let Some((handler, id)) = routes::find(&request.method, &path) else {
+            let engine = Engine::find(&self.options).ok_or_else(|| engine::missing(&request.method, &path))?;
+            return Ok(Next::PassThrough(engine, request, Zeroizing::default()));
+        };
+        let body = self.read_body(&request, framing).map_err(|error| unreadable(&error, 413))?;
+        let (options, client, query) = (&*self.options, &mut self.client, request.query());
+        let mut call = Call { options, client, id, query, headers: &request.headers, body: &body };
+        let reply = match handler(&mut call).unwrap_or_else(Reply::from) {
+            Reply::PassThrough => match Engine::find(options) {
+                Some(engine) => {
+                    request.headers.remove("Transfer-Encoding");
+                    request.headers.remove("Expect");
+                    return Ok(Next::PassThrough(engine, request.with("Content-Length", body.len()), body));
+                }
+                None => engine::missing(&request.method, &path).into(),
+            },
+            reply => reply,
+        };
+        let keep_alive = request.keep_alive() && !matches!(reply, Reply::Stream { .. });
+        Ok(match send(self.socket(), reply, &request, keep_alive) {
+            Ok(()) if keep_alive => Next::KeepAlive,
+            _ => Next::Close,
+        })
+    }
+
+    fn read_body(&mut self, request: &Request, framing: Framing) -> io::Result<Zeroizing<Vec<u8>>> {
+        let is_too_large = matches!(framing, Framing::Length(bytes) if bytes > MAX_BODY_BYTES as u64);
+        if request.headers.has_token("Expect", "100-continue") && !is_too_large {
+            Response::new(100).write(&mut self.socket())?;
+        }
+        Body::new(&mut self.reader, framing).read_all(MAX_BODY_BYTES).map(Zeroizing::new)
+    }
+
+    fn refuse(mut self, error: ApiError) -> io::Result<()> {
+        send_error(self.socket(), error);
+        self.socket().shutdown(Shutdown::Write)?;
+        self.allow(LINGER);
+        io::copy(&mut self.reader, &mut io::sink()).map(drop)
+    }
+
+    fn allow(&mut self, time: Duration) {
+        self.reader.get_mut().deadline = monotonic() + time;
+    }
+
+    fn socket(&self) -> &UnixStream {
+        &self.reader.get_ref().socket
+    }
+}
+
+/// Sends the last reply of a connection, if its client is still there.
+pub fn send_error(socket: &UnixStream, error: ApiError) {
+    let _ = send(socket, error.into(), &Request::new("GET", "/"), false);
+}
+
+fn send(mut socket: &UnixStream, reply: Reply, request: &Request, keep_alive: bool) -> io::Result<()> {
+    let head = |status| {
+        let head = Response::new(status)
+            .with("Api-Version", ApiVersion::CURRENT)
+            .with("Docker-Experimental", false)
+            .with("Ostype", "linux")
+            .with("Server", format_args!("{SERVER_PREFIX}{}", env!("CARGO_PKG_VERSION")));
+        if keep_alive { head } else { head.with("Connection", "close") }
+    };
+    match reply {
+        Reply::Whole { status, headers, body } => {
+            let mut head = headers.into_iter().fold(head(status), |head, (name, value)| head.with(name, value));
+            if status != 204 {
+                head.headers.set("Content-Length", body.len());
+            }
+            socket.set_write_timeout(Some(REQUEST_TIMEOUT))?;
+            head.write(&mut socket)?;
+            socket.write_all(if request.method == "HEAD" { &[] } else { &body })
+        }
+        Reply::Stream { content_type, write } => {
+            let mut head = head(200).with("Content-Type", content_type);
+            if !request.legacy {
+                head.headers.set("Transfer-Encoding", "chunked");
+            }
+            // The reader may be a pager.
+            socket.set_write_timeout(None)?;
+            head.write(&mut socket)?;
+            let sink = Sink::new(socket, !request.legacy);
+            write(&sink)?;
+            sink.finish()
+        }
+        Reply::PassThrough => unreachable!("the connection has passed the request on"),
+    }
+}
+
+fn unreadable(error: &io::Error, too_large_status: u16) -> ApiError {
+    match error.kind() {
+        io::ErrorKind::FileTooLarge => ApiError::new(too_large_status, error.to_string()),
+        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => {
+            ApiError::new(408, format!("the request did not arrive within {} s", REQUEST_TIMEOUT.as_secs()))
+        }
+        _ => ApiError::invalid(error.to_string()),
+    }
+}
+
+/// Reads until a deadline. A timeout for each read would let a client send one byte at a time for ever.
+struct Timed {
+    socket: UnixStream,
+    deadline: Instant,
+}
+
+impl Read for Timed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let left = self.deadline.since(monotonic());
+        if left.is_zero() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        self.socket.set_read_timeout(Some(left))?;
+        self.socket.read(buffer)
+    }
+}
