@@ -155,6 +155,7 @@ fn the_readmes_first_ten_minutes() {
     let _down = Down(&cluster);
     let said = cluster(&["up", "3"]);
     assert!(said.contains("m1") && said.contains("m3") && said.contains("export SKEP_SOCKET="), "{said}");
+    assert!(said.contains("export DOCKER_HOST=unix://"), "{said}");
     let on = |name: &str, arguments: &[&str]| {
         let socket = dir.join(name).join("data/skep.sock");
         super::swarm::skep_with_input(b"hello\n", |command| {
