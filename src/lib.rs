@@ -104,6 +104,7 @@
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
+//! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags and stack files |
 //! | `front/cli` | what a person types and reads |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
@@ -169,6 +170,8 @@ mod simulation;
 struct EmbeddingPage;
 #[path = "consensus/store/mod.rs"]
 pub mod store;
+#[path = "front/syntax/mod.rs"]
+mod syntax;
 #[path = "base/sys/mod.rs"]
 pub mod sys;
 #[path = "worker/tasks/mod.rs"]

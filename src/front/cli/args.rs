@@ -19,8 +19,8 @@ pub use self::objects::*;
 pub use self::recovery::*;
 pub use self::swarm::*;
 use super::parse;
-use super::service::spec::values;
 use super::service::{ServiceCommand, TaskCommand};
+use crate::syntax::values;
 use crate::types::object::{Profile, Sensitive};
 
 /// Docker Swarm mode in one binary: run services across a group of machines

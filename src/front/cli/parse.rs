@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use fundu::{CustomDurationParser, CustomTimeUnit, SaturatingInto, TimeUnit};
-
 use super::exit::Failure;
 use crate::client::WriteId;
+pub use crate::syntax::values::{any_duration, pair};
 use crate::types::api::Filter;
 use crate::types::limits::MAX_CONFIG_BYTES;
 use crate::types::object::{Kind, Sensitive};
@@ -41,45 +40,6 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         return Err("the duration must be a whole number of milliseconds".to_owned());
     }
     Ok(duration)
-}
-
-/// `0`, or numbers with units. One that is too long for a [`Duration`] gives the longest.
-pub fn any_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let parser = CustomDurationParser::builder().time_units(UNITS).disable_exponent().disable_infinity().build();
-    // fundu would also take a sign, or a number without a unit. It cannot find the parts of `1h.5m` by itself.
-    let is_number = |character: char| character.is_ascii_digit() || character == '.';
-    let parse = |part: &[u8]| {
-        let part =
-            str::from_utf8(part).ok().filter(|part| part.starts_with(is_number) && !part.ends_with(is_number))?;
-        parser.parse(part).ok().map(SaturatingInto::<Duration>::saturating_into)
-    };
-    let parts = text.as_bytes().chunk_by(|left, right| !left.is_ascii_alphabetic() || right.is_ascii_alphabetic());
-    parts.map(parse).reduce(|sum, part| Some(sum?.saturating_add(part?)))?
-}
-
-/// `M` is no unit: it could mean minutes or months.
-const UNITS: &[CustomTimeUnit<'_>] = &[
-    CustomTimeUnit::with_default(TimeUnit::NanoSecond, &["ns", "nsec", "nanos"]),
-    CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "\u{b5}s", "\u{3bc}s", "usec"]),
-    CustomTimeUnit::with_default(TimeUnit::MilliSecond, &["ms", "msec", "millis"]),
-    CustomTimeUnit::with_default(TimeUnit::Second, &["s", "sec", "secs", "second", "seconds"]),
-    CustomTimeUnit::with_default(TimeUnit::Minute, &["m", "min", "mins", "minute", "minutes"]),
-    CustomTimeUnit::with_default(TimeUnit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
-    CustomTimeUnit::with_default(TimeUnit::Day, &["d", "day", "days"]),
-    CustomTimeUnit::with_default(TimeUnit::Week, &["w", "wk", "wks", "week", "weeks"]),
-    CustomTimeUnit::with_default(TimeUnit::Month, &["month", "months"]),
-    CustomTimeUnit::with_default(TimeUnit::Year, &["y", "yr", "yrs", "year", "years"]),
-];
-
-/// `K=V`. The value may be empty and may hold `=`.
-pub fn pair(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("expected KEY=VALUE".to_owned()),
-    }
 }
 
 /// A revision, as `version` in JSON shows it.

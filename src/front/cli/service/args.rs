@@ -3,9 +3,10 @@
 use clap::{Args, Subcommand};
 
 use super::logs;
-use super::spec::{CreateFlags, UpdateFlags, values};
+use super::spec::{CreateFlags, UpdateFlags};
 use crate::cli::args::{LsArgs, VersionArg, WriteArgs};
 use crate::cli::parse::{self, FilterTerm};
+use crate::syntax::values;
 use crate::types::object::TaskState;
 
 #[derive(Clone, Debug, Subcommand)]

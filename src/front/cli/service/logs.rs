@@ -13,12 +13,12 @@ use time::{OffsetDateTime, UtcDateTime};
 
 use super::args::LogArgs;
 use super::rows::SHORT_ID;
-use super::spec::values::{self, BILLION};
 use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
 use crate::cli::output::{Output, Written, warn};
 use crate::cli::watch::is_read;
 use crate::client::{Client, LogEvent, LogOptions};
+use crate::syntax::values::{self, BILLION};
 use crate::sys::time::wall_ms;
 use crate::types::ObjectId;
 use crate::types::workload::{LogLine, LogStream, TaskFilter};

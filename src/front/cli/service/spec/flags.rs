@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::mounts;
-use super::ports::{self, Ports};
-use super::values::{self, FileReference, Words};
 use crate::cli::parse;
+use crate::syntax::mounts;
+use crate::syntax::ports::{self, Ports};
+use crate::syntax::values::{self, FileReference, Words};
 use crate::types::object::{
     CredentialSpec, FailureAction, GenericResource, Isolation, Mount, ResolutionMode, RestartCondition, ServiceMode,
     Ulimit, UpdateOrder,

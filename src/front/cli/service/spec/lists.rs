@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::environment::{self, name_of};
 use super::flags::{Additions, Removals};
-use super::values::{self, FileReference};
 use super::{container_of, edit};
 use crate::cli::exit::Failure;
+use crate::syntax::values::{self, FileReference};
 use crate::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement, PortConfig,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,

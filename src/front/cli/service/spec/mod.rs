@@ -8,11 +8,8 @@
 mod environment;
 mod flags;
 mod lists;
-mod mounts;
-mod ports;
 mod registry;
 mod settings;
-pub mod values;
 
 pub use flags::{CreateFlags, UpdateFlags};
 

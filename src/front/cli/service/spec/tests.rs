@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cli::args::{Cli, Command};
 use crate::cli::service::ServiceCommand;
+use crate::syntax::values;
 
 fn parse(line: &str) -> Result<ServiceCommand, String> {
     let words = shlex::split(&format!("skep service {line}")).unwrap();

@@ -1,8 +1,10 @@
 //! The values of flags in Docker's syntax, which allows more than skep's own flags do (`cli::parse`).
 
 use std::net::IpAddr;
+use std::time::Duration;
 
-use crate::cli::parse;
+use fundu::{CustomDurationParser, CustomTimeUnit, SaturatingInto, TimeUnit};
+
 use crate::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
@@ -11,12 +13,43 @@ use crate::types::size::{self, SizeError};
 
 /// A duration as Go writes it (`0`, `1.5s`, `1m30s`) or in days, in milliseconds, rounded up.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
-    let duration = parse::any_duration(text)
-        .ok_or("expected numbers with the units d, h, m, s, ms, us or ns, such as 1m30s or 1.5s")?;
+    let duration =
+        any_duration(text).ok_or("expected numbers with the units d, h, m, s, ms, us or ns, such as 1m30s or 1.5s")?;
     // Go's limit, about 292 years.
     let total_ns = i64::try_from(duration.as_nanos()).map_err(|_| "the duration is too long".to_owned())?;
     Ok(total_ns.unsigned_abs().div_ceil(1_000_000))
 }
+
+/// `0`, or numbers with units. One that is too long for a [`Duration`] gives the longest.
+pub fn any_duration(text: &str) -> Option<Duration> {
+    if text == "0" {
+        return Some(Duration::ZERO);
+    }
+    let parser = CustomDurationParser::builder().time_units(UNITS).disable_exponent().disable_infinity().build();
+    // fundu would also take a sign, or a number without a unit. It cannot find the parts of `1h.5m` by itself.
+    let is_number = |character: char| character.is_ascii_digit() || character == '.';
+    let parse = |part: &[u8]| {
+        let part =
+            str::from_utf8(part).ok().filter(|part| part.starts_with(is_number) && !part.ends_with(is_number))?;
+        parser.parse(part).ok().map(SaturatingInto::<Duration>::saturating_into)
+    };
+    let parts = text.as_bytes().chunk_by(|left, right| !left.is_ascii_alphabetic() || right.is_ascii_alphabetic());
+    parts.map(parse).reduce(|sum, part| Some(sum?.saturating_add(part?)))?
+}
+
+/// `M` is no unit: it could mean minutes or months.
+const UNITS: &[CustomTimeUnit<'_>] = &[
+    CustomTimeUnit::with_default(TimeUnit::NanoSecond, &["ns", "nsec", "nanos"]),
+    CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "\u{b5}s", "\u{3bc}s", "usec"]),
+    CustomTimeUnit::with_default(TimeUnit::MilliSecond, &["ms", "msec", "millis"]),
+    CustomTimeUnit::with_default(TimeUnit::Second, &["s", "sec", "secs", "second", "seconds"]),
+    CustomTimeUnit::with_default(TimeUnit::Minute, &["m", "min", "mins", "minute", "minutes"]),
+    CustomTimeUnit::with_default(TimeUnit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
+    CustomTimeUnit::with_default(TimeUnit::Day, &["d", "day", "days"]),
+    CustomTimeUnit::with_default(TimeUnit::Week, &["w", "wk", "wks", "week", "weeks"]),
+    CustomTimeUnit::with_default(TimeUnit::Month, &["month", "months"]),
+    CustomTimeUnit::with_default(TimeUnit::Year, &["y", "yr", "yrs", "year", "years"]),
+];
 
 /// `512M`, `1.5GiB`, `64kb`: bytes. Every unit is a power of 1024.
 pub fn bytes(text: &str) -> Result<i64, String> {
@@ -55,9 +88,17 @@ pub fn words(text: &str) -> Result<Words, String> {
     shlex::split(text).map(Words).ok_or_else(|| "a quote is not closed, or the text ends in a backslash".to_owned())
 }
 
+/// `K=V`. The value may be empty and may hold `=`.
+pub fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("expected KEY=VALUE".to_owned()),
+    }
+}
+
 /// `KEY` or `KEY=VALUE`.
 pub fn label(text: &str) -> Result<(String, String), String> {
-    if text.is_empty() || text.contains('=') { parse::pair(text) } else { Ok((text.to_owned(), String::new())) }
+    if text.is_empty() || text.contains('=') { pair(text) } else { Ok((text.to_owned(), String::new())) }
 }
 
 /// `spread=LABEL`: the label.
@@ -72,14 +113,14 @@ pub fn preference(text: &str) -> Result<String, String> {
 pub fn ulimit(text: &str) -> Result<Ulimit, String> {
     let bad = || "expected NAME=SOFT[:HARD], such as nofile=1024:4096".to_owned();
     let number = |text: &str| if text == "unlimited" { Ok(-1) } else { text.parse().map_err(|_| bad()) };
-    let (name, limits) = parse::pair(text).map_err(|_| bad())?;
+    let (name, limits) = pair(text).map_err(|_| bad())?;
     let (soft, hard) = limits.split_once(':').unwrap_or((&limits, &limits));
     Ok(Ulimit { name, soft: number(soft)?, hard: number(hard)? })
 }
 
 /// `KIND=COUNT`. The scheduler chooses among named resources, so a service cannot ask for one by name.
 pub fn generic_resource(text: &str) -> Result<GenericResource, String> {
-    let parsed = parse::pair(text).ok().and_then(|(kind, count)| Some((kind, count.parse().ok()?)));
+    let parsed = pair(text).ok().and_then(|(kind, count)| Some((kind, count.parse().ok()?)));
     let (kind, value) = parsed.ok_or("expected KIND=COUNT, such as gpu=2")?;
     Ok(GenericResource::Discrete { kind, value })
 }
