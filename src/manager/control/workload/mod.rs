@@ -10,5 +10,7 @@ mod read;
 mod validate;
 mod write;
 
+pub(crate) use networks::check_spec as check_network;
 pub(crate) use read::read;
-pub(crate) use write::{decide, ended};
+pub(crate) use validate::service as check_service;
+pub(crate) use write::{check_data, decide, ended};

@@ -144,7 +144,7 @@ pub(super) fn check_attachments(task: &TaskSpec) -> Checked {
     Ok(())
 }
 
-fn check_spec(spec: &NetworkSpec) -> Checked {
+pub(crate) fn check_spec(spec: &NetworkSpec) -> Checked {
     let (name, bytes) = (&spec.annotations.name, envelope::encoded_len(spec));
     let message = || format!("the network's spec has {bytes} bytes, and the limit is {MAX_SPEC_BYTES}");
     demand(bytes <= MAX_SPEC_BYTES, message, "use fewer labels and options")?;

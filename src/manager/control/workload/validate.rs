@@ -39,7 +39,7 @@ pub(super) fn heartbeat(period_ms: u64) -> Checked {
     demand(HEARTBEAT_MS.contains(&period_ms), message, "a node is down after six periods; the default is 5s")
 }
 
-pub(super) fn service(spec: &ServiceSpec) -> Checked {
+pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     let bytes = envelope::encoded_len(spec);
     let message = || format!("the spec has {bytes} bytes, and the limit is {MAX_SPEC_BYTES}");
     demand(bytes <= MAX_SPEC_BYTES, message, "put large data into a config: `skep config create NAME FILE`")?;

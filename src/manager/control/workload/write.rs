@@ -117,8 +117,7 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             Ok(vec![Operation::Remove { kind: Kind::Service, id, version: *if_version }])
         }
         WorkloadWrite::CreateSecret(spec) => {
-            validate_data::secret_data(&spec.data.0)?;
-            check_file(Kind::Secret, &spec.annotations, spec.templating.as_ref(), &spec.data.0)?;
+            check_data(Kind::Secret, &spec.annotations, spec.templating.as_ref(), &spec.data.0)?;
             if spec.driver.is_some() {
                 return Err(Reject::Invalid(Status::new(Code::InvalidArgument, "secret drivers are not supported")));
             }
@@ -126,8 +125,7 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             create_named(state, Secret { id, meta: Meta::default(), spec: (**spec).clone(), internal: false }.into())
         }
         WorkloadWrite::CreateConfig(spec) => {
-            validate_data::config_data(&spec.data)?;
-            check_file(Kind::Config, &spec.annotations, spec.templating.as_deref(), &spec.data)?;
+            check_data(Kind::Config, &spec.annotations, spec.templating.as_deref(), &spec.data)?;
             let id = object_id(request.change, Kind::Config);
             create_named(state, Config { id, meta: Meta::default(), spec: (**spec).clone() }.into())
         }
@@ -291,7 +289,14 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
 /// Of all desired tasks together. Each manager holds them in memory, and their history too.
 const MAX_TASK_SPEC_MIB: u64 = 256;
 
-fn check_file(kind: Kind, annotations: &Annotations, templating: Option<&Driver>, data: &[u8]) -> Result<(), Status> {
+/// What a secret or config may be, whatever the state is.
+pub(crate) fn check_data(
+    kind: Kind,
+    annotations: &Annotations,
+    templating: Option<&Driver>,
+    data: &[u8],
+) -> Result<(), Status> {
+    if kind == Kind::Secret { validate_data::secret_data(data) } else { validate_data::config_data(data) }?;
     validate_data::data_name(kind, &annotations.name)?;
     validate_data::attributes([&annotations.labels, &annotations.indices])?;
     let invalid = |message: String, hint: &str| Status::new(Code::InvalidArgument, message).with_hint(hint);
