@@ -15,6 +15,8 @@ pub const HOST_NETWORK: &str = "host";
 pub const HOST_NETWORK_ID: ObjectId = ObjectId(0x8d4e_07b9_61f3_4a2c_b85f_d2e1_903a_7c46);
 /// The label that holds the former name of a removed network.
 pub const REMOVED_NAME_LABEL: &str = "skep.removed";
+/// Docker's name for the engine's default network. A container without networks is on it, so a spec leaves it out.
+pub(crate) const BRIDGE_NETWORK: &str = "bridge";
 /// The entry of [`Network::driver_state`] that holds the VXLAN id.
 pub const VXLAN_ID_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// The driver option that sets a network's MTU.

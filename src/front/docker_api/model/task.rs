@@ -9,6 +9,7 @@ use super::container::ContainerSpec;
 use super::network::TaskNetwork;
 use super::{Driver, GenericResource, Labels, Meta, Platform, Port, Resources, Version, convert_all};
 use crate::types::object::{self as stored, RestartCondition, Runtime, TaskState};
+use crate::types::workload::network::BRIDGE_NETWORK;
 use crate::types::{NodeId, ObjectId, Timestamp};
 
 /// The runtime of processes and containers.
@@ -221,13 +222,14 @@ impl TaskSpec {
             let target = resolve(&target)?;
             Ok(stored::NetworkAttachmentConfig { target, aliases, addresses: Vec::new(), driver_options })
         };
+        let networks = self.networks.into_iter().filter(|network| network.target != BRIDGE_NETWORK);
         Ok(stored::TaskSpec {
             runtime,
             resources: self.resources.map(ResourceRequirements::into_stored).transpose()?,
             restart: self.restart.map(RestartPolicy::into_stored),
             placement: self.placement.map(Placement::into_stored),
             log_driver: self.log_driver.map(Driver::into_stored),
-            networks: self.networks.into_iter().map(network).collect::<Result<_>>()?,
+            networks: networks.map(network).collect::<Result<_>>()?,
             force_update: self.force_update.unwrap_or(0),
             resource_references: Vec::new(),
         })
