@@ -105,6 +105,7 @@
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags and stack files |
+//! | `front/stack` | Compose files: reading, merging and checking them, and deploying them through `client` |
 //! | `front/cli` | what a person types and reads |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
@@ -168,6 +169,8 @@ mod simulation;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/embedding.md")]
 struct EmbeddingPage;
+#[path = "front/stack/mod.rs"]
+mod stack;
 #[path = "consensus/store/mod.rs"]
 pub mod store;
 #[path = "front/syntax/mod.rs"]

@@ -255,5 +255,9 @@ fn who_was_off_for_too_long_comes_back_once_a_person_says_so() {
     assert_eq!(second.identity().node_id, id);
     swarm.report(&second);
     wind(2 * HOUR);
-    check_refusal(swarm.certificate(Some(&second), &key(), ""), Code::FailedPrecondition, "longer ago than the grace period of 0 days");
+    check_refusal(
+        swarm.certificate(Some(&second), &key(), ""),
+        Code::FailedPrecondition,
+        "longer ago than the grace period of 0 days",
+    );
 }

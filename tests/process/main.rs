@@ -48,6 +48,7 @@ mod service;
 mod services;
 mod shim;
 mod snapshots;
+mod stacks;
 mod stalled;
 mod swarm;
 mod tokens;

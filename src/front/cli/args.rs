@@ -125,6 +125,12 @@ pub enum Command {
     /// Inspect tasks, the instances of services
     #[command(subcommand)]
     Task(TaskCommand),
+    /// Manage stacks: services that are deployed together from Compose files
+    #[command(subcommand)]
+    Stack(super::stack::StackCommand),
+    /// Manage overlay networks
+    #[command(subcommand)]
+    Network(super::network::NetworkCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),

@@ -48,6 +48,7 @@ mod exit;
 pub mod fuzz;
 mod labels;
 mod logger;
+mod network;
 mod nodes;
 mod notify;
 mod objects;
@@ -62,6 +63,7 @@ mod service;
 mod several;
 mod shim;
 mod snapshot;
+mod stack;
 mod status;
 mod tar;
 mod text;
@@ -94,6 +96,7 @@ pub fn main() -> ExitCode {
         Command::Service(command) => {
             service::service(&cli.common, command, Output::new(Box::new(std::io::stdout()), json))
         }
+        Command::Stack(command) => stack::stack(&cli.common, command, Output::new(Box::new(std::io::stdout()), json)),
         _ => dispatch(cli).map_err(CommandError::from),
     };
     match result {
@@ -183,6 +186,7 @@ fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended
         Command::Watch(args) => watch::watch(context, args),
         Command::Node(command) => nodes::node(context, command),
         Command::Task(command) => service::task(context, command),
+        Command::Network(command) => network::network(context, command),
         Command::Config(command) => commands::data(context, Kind::Config, command, input),
         Command::Secret(command) => commands::data(context, Kind::Secret, command, input),
         Command::Extension(command) => commands::extension(context, command),
@@ -195,6 +199,7 @@ fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended
         Command::Run(_)
         | Command::Shim(_)
         | Command::Service(_)
+        | Command::Stack(_)
         | Command::Unlock(_)
         | Command::Completions { .. }
         | Command::Version

@@ -6,6 +6,7 @@ use super::args::WriteArgs;
 use super::context::CommandContext;
 use super::exit::{DONE, Ended, Failure};
 use super::output::{clean, tree};
+use crate::client::Written;
 use crate::types::api::Write;
 
 /// Prints the document that `read` returns for each name. Prints nothing if one of them fails.
@@ -31,14 +32,26 @@ pub fn write(
     action: &str,
     request: impl Fn(String) -> Write,
 ) -> Ended {
+    write_each(context, names, args, action, |context, name| context.write(args, request(name.to_owned())).map(Some))
+}
+
+/// [`write()`] for any kind of request. `send` returns `None` for a name that needed no write.
+pub fn write_each(
+    context: &mut CommandContext,
+    names: &[String],
+    args: &WriteArgs,
+    action: &str,
+    send: impl Fn(&mut CommandContext, &str) -> Result<Option<Written>, Failure>,
+) -> Ended {
     if args.change_id.is_some() && names.len() > 1 {
         return Err(Failure::usage("--change-id repeats one change; give the one name that it is about"));
     }
     let mut rows = Vec::new();
     let done = names.iter().enumerate().try_for_each(|(place, name)| {
-        let written = context.write(args, request(name.clone())).map_err(|failure| {
+        let written = send(context, name).map_err(|failure| {
             at_name(failure, names, place).while_attempting(|| format!("cannot {action} {}", clean(name)))
         })?;
+        let Some(written) = written else { return Ok(()) };
         rows.push(json!({ "id": written.id, "version": written.revision }));
         if context.out.json { Ok(()) } else { context.out.line(&written.id.to_string()).map(drop) }
     });

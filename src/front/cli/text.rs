@@ -52,6 +52,16 @@ impl TextFile {
         }
     }
 
+    /// How messages name the file.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The whole text, without byte order marks.
+    pub fn text(&self) -> String {
+        self.text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect()
+    }
+
     /// The lines with their numbers, from 1.
     pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         // Files that were joined with `cat` have byte order marks on later lines too.

@@ -67,14 +67,14 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Result<bool, String
     Ok(true)
 }
 
-const CONSISTENCIES: [(&str, MountConsistency); 4] = [
+pub const CONSISTENCIES: [(&str, MountConsistency); 4] = [
     ("default", MountConsistency::Default),
     ("consistent", MountConsistency::Consistent),
     ("cached", MountConsistency::Cached),
     ("delegated", MountConsistency::Delegated),
 ];
 
-const PROPAGATIONS: [(&str, MountPropagation); 6] = [
+pub const PROPAGATIONS: [(&str, MountPropagation); 6] = [
     ("rprivate", MountPropagation::Rprivate),
     ("private", MountPropagation::Private),
     ("rshared", MountPropagation::Rshared),

@@ -31,9 +31,7 @@ fn long_form(text: &str) -> Result<Ports, String> {
             "published" => published = value,
             "target" => target = Some(value),
             "protocol" => port.protocol = protocol(&value)?,
-            "mode" => {
-                port.publish_mode = choice(&value, &[("ingress", PublishMode::Ingress), ("host", PublishMode::Host)])?;
-            }
+            "mode" => port.publish_mode = choice(&value, &PUBLISH_MODES)?,
             _ => return Err(format!("unknown field {key}; the fields are target, published, protocol and mode")),
         }
     }
@@ -67,6 +65,8 @@ fn range(text: &str) -> Result<RangeInclusive<u16>, String> {
     }
 }
 
-fn protocol(text: &str) -> Result<Protocol, String> {
+pub fn protocol(text: &str) -> Result<Protocol, String> {
     choice(text, &[("tcp", Protocol::Tcp), ("udp", Protocol::Udp), ("sctp", Protocol::Sctp)])
 }
+
+pub const PUBLISH_MODES: [(&str, PublishMode); 2] = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];

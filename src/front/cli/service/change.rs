@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::args::{ChangeArgs, UpdateArgs};
-use super::spec::Edit;
+use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
+use super::spec::{Edit, networks};
 use super::wait::{Goal, Waiter};
 use super::{CommandError, cannot};
 use crate::cli::args::WriteArgs;
@@ -18,14 +18,20 @@ use crate::types::{Code, ObjectId, Revision};
 
 pub fn create(
     context: &mut CommandContext,
-    spec: ServiceSpec,
+    mut spec: ServiceSpec,
     warnings: &[String],
-    args: &ChangeArgs,
+    args: &CreateArgs,
 ) -> Result<(), CommandError> {
     warnings.iter().for_each(|warning| warn(context.out.json, warning));
     let name = spec.annotations.name.clone();
+    networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name))
+        .map_err(cannot("create service", &name))?;
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
-    write_and_wait(context, "create service", writes, &Goal::Tasks, args)
+    write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)
+}
+
+fn network_id(context: &mut CommandContext, name: &str) -> Result<ObjectId, Failure> {
+    Ok(context.client.network(name, false, context.timeout)?.id)
 }
 
 pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<(), CommandError> {
@@ -42,7 +48,9 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     let deadline = monotonic() + context.timeout;
     loop {
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
-        let warnings = edit.apply(&mut service.spec)?;
+        let mut warnings = edit.apply(&mut service.spec)?;
+        let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
+        warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
         let write = WorkloadWrite::UpdateService {
             service: service.id.to_string(),
             spec: Box::new(service.spec),

@@ -9,10 +9,10 @@ pub mod drain;
 mod error;
 mod logs;
 mod progress;
-mod read;
+pub mod read;
 pub mod rows;
 pub mod spec;
-mod wait;
+pub mod wait;
 
 pub use args::{ServiceCommand, TaskCommand, TaskListArgs};
 pub use error::CommandError;
@@ -31,7 +31,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
     match command {
         ServiceCommand::Create(args) => {
             let (spec, warnings) = spec::create(&args.flags).map_err(cannot("create service", &args.flags.name))?;
-            change::create(&mut open()?, spec, &warnings, &args.change)?;
+            change::create(&mut open()?, spec, &warnings, args)?;
         }
         ServiceCommand::Update(args) if args.rollback => {
             change::rollback(&mut open()?, &args.service.service, &args.change)?;
@@ -82,6 +82,6 @@ pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit,
 }
 
 /// Adds `cannot ACTION NAME` to an error.
-fn cannot<E: Into<Failure>>(action: &str, name: &str) -> impl FnOnce(E) -> Failure {
+pub fn cannot<E: Into<Failure>>(action: &str, name: &str) -> impl FnOnce(E) -> Failure {
     move |error| error.into().while_attempting(|| format!("cannot {action} {}", clean(name)))
 }

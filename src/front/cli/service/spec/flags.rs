@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::networks::{self, NetworkFlag};
 use crate::cli::parse;
 use crate::syntax::mounts;
 use crate::syntax::ports::{self, Ports};
@@ -297,9 +298,9 @@ pub struct Additions<const UPDATE: bool> {
     /// A mount of a container, such as type=bind,source=/srv,target=/data,readonly
     #[arg(long = if UPDATE { "mount-add" } else { "mount" }, value_name = "MOUNT", value_parser = mounts::parse)]
     pub mount: Vec<Mount>,
-    /// A network; not supported yet
-    #[arg(long = if UPDATE { "network-add" } else { "network" }, value_name = "NETWORK")]
-    pub network: Vec<String>,
+    /// A network: its name, or name=NETWORK[,alias=ALIAS]...
+    #[arg(long = if UPDATE { "network-add" } else { "network" }, value_name = "NETWORK", value_parser = networks::parse)]
+    pub network: Vec<NetworkFlag>,
     /// A label of each container
     #[arg(long = if UPDATE { "container-label-add" } else { "container-label" }, value_name = "K[=V]", value_parser = values::label)]
     pub container_label: Vec<(String, String)>,
@@ -363,7 +364,7 @@ pub struct Removals {
     /// A mount, by its target
     #[arg(long, value_name = "PATH")]
     pub mount_rm: Vec<String>,
-    /// A network; not supported yet
+    /// A network, by its name
     #[arg(long, value_name = "NETWORK")]
     pub network_rm: Vec<String>,
     /// A label of each container

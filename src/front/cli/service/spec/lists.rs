@@ -7,11 +7,11 @@ use super::flags::{Additions, Removals};
 use super::{container_of, edit};
 use crate::cli::exit::Failure;
 use crate::syntax::values::{self, FileReference};
+use crate::types::ObjectId;
 use crate::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement, PortConfig,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
 };
-use crate::types::{Code, ObjectId};
 
 impl<const UPDATE: bool> Additions<UPDATE> {
     /// The variables of `--env-file` and `--env`. Separate from [`Self::apply`], because standard input can be read once.
@@ -20,7 +20,6 @@ impl<const UPDATE: bool> Additions<UPDATE> {
     }
 
     pub(super) fn apply(&self, spec: &mut ServiceSpec, variables: &[String]) -> Result<(), Failure> {
-        refuse_networks(&self.network)?;
         spec.annotations.labels.extend(self.label.iter().cloned());
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
             let ports = self.publish.iter().flat_map(|ports| ports.0.clone()).collect();
@@ -105,7 +104,6 @@ fn change_capabilities<'a>(
 impl Removals {
     /// Returns a warning for each flag that removed nothing.
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<Vec<String>, Failure> {
-        refuse_networks(&self.network_rm)?;
         let mut remover = Remover::default();
         remover.keys("label", &mut spec.annotations.labels, &self.label_rm);
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
@@ -233,12 +231,4 @@ fn kind_of(resource: &GenericResource) -> &str {
 
 fn without_spaces(text: &str) -> String {
     text.split_whitespace().collect()
-}
-
-fn refuse_networks(networks: &[String]) -> Result<(), Failure> {
-    if networks.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::refused(Code::Unimplemented, "--network: this version of skep has no networks")
-        .with_hint("tasks use the network of their node; reach them through a port from --publish"))
 }

@@ -5,10 +5,11 @@
 //!
 //! Not here: validation. The leader decides whether a spec can run.
 
-mod environment;
+pub mod environment;
 mod flags;
 mod lists;
-mod registry;
+pub mod networks;
+pub mod registry;
 mod settings;
 
 pub use flags::{CreateFlags, UpdateFlags};

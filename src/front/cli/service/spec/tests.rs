@@ -141,7 +141,7 @@ fn bad_values_are_refused_with_what_is_expected() {
         ("--mode global --replicas 2", "--replicas does not apply"),
         ("--max-concurrent 2", "--max-concurrent does not apply"),
         ("--no-healthcheck --health-cmd true", "cannot be used with"),
-        ("--network front", "no networks"),
+        ("--network alias=a", "expected NAME"),
         ("--entrypoint \"'\"", "not closed"),
     ] {
         let error = created(&format!("{flags} host true")).unwrap_err();

@@ -1,0 +1,120 @@
+//! A service's `deploy` and `restart`.
+
+use std::collections::BTreeMap;
+
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::Node;
+use crate::syntax::values;
+use crate::types::Status;
+use crate::types::object::{
+    EndpointSpec, GenericResource, Placement, ResourceLimits, ResourceRequirements, ResourceReservations,
+    RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
+};
+
+/// The parts of a spec that `deploy` sets, and its labels. Parts that Docker always sends are present even if empty.
+pub fn deploy(fields: &mut Fields) -> Result<(ServiceSpec, BTreeMap<String, String>), Status> {
+    let endpoint_mode = fields.parse("endpoint_mode", values::endpoint_mode)?.unwrap_or_default();
+    let mut spec = ServiceSpec {
+        mode: mode(fields)?,
+        update: fields.nested("update_config", update_config)?,
+        rollback: fields.nested("rollback_config", update_config)?,
+        endpoint: Some(EndpointSpec { mode: endpoint_mode, ports: Vec::new() }),
+        ..ServiceSpec::default()
+    };
+    spec.task.resources = Some(fields.nested("resources", resources)?.unwrap_or_default());
+    spec.task.placement = Some(fields.nested("placement", placement)?.unwrap_or_default());
+    spec.task.restart = fields.nested("restart_policy", restart_policy)?;
+    Ok((spec, fields.pairs("labels")?))
+}
+
+/// The policy that `restart` stands for. For `no`, Docker sends none, which means the default: always.
+pub fn restart(node: &Node) -> Result<Option<RestartPolicy>, Status> {
+    let on_failure = |max_attempts| RestartPolicy {
+        condition: RestartCondition::OnFailure,
+        max_attempts,
+        ..RestartPolicy::default()
+    };
+    match node.text()? {
+        "" | "no" => Ok(None),
+        "always" | "unless-stopped" => Ok(Some(RestartPolicy::default())),
+        "on-failure" => Ok(Some(on_failure(0))),
+        text => match text.strip_prefix("on-failure:").and_then(|attempts| attempts.parse().ok()) {
+            Some(attempts) => Ok(Some(on_failure(attempts))),
+            None => Err(node.error("expected no, always, unless-stopped or on-failure[:N]")),
+        },
+    }
+}
+
+fn mode(fields: &mut Fields) -> Result<ServiceMode, Status> {
+    let mode = fields.parse("mode", values::mode)?.unwrap_or_default();
+    let Some(node) = fields.get("replicas") else { return Ok(mode) };
+    let replicas = node.integer()?;
+    match mode {
+        ServiceMode::Replicated { .. } => Ok(ServiceMode::Replicated { replicas }),
+        ServiceMode::ReplicatedJob { .. } => {
+            Ok(ServiceMode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas })
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => Err(node
+            .error(format!("a service of mode {} has no replicas", mode.name()))
+            .with_hint("it has one task on each node; choose the nodes with placement.constraints")),
+    }
+}
+
+fn update_config(fields: &mut Fields) -> Result<UpdateConfig, Status> {
+    let ratio = |text: &str| text.parse().map_err(|_| "expected a number from 0 to 1".to_owned());
+    Ok(UpdateConfig {
+        parallelism: fields.integer("parallelism")?.unwrap_or(1),
+        delay_ms: fields.duration_ms("delay")?.unwrap_or_default(),
+        failure_action: fields.parse("failure_action", values::failure_action)?.unwrap_or_default(),
+        // Docker's API cannot tell 0 from the default.
+        monitor_ms: fields.duration_ms("monitor")?.filter(|ms| *ms > 0),
+        max_failure_ratio: fields.parse("max_failure_ratio", ratio)?.unwrap_or_default(),
+        order: fields.parse("order", values::order)?.unwrap_or_default(),
+    })
+}
+
+fn restart_policy(fields: &mut Fields) -> Result<RestartPolicy, Status> {
+    let default = RestartPolicy::default();
+    Ok(RestartPolicy {
+        condition: fields.parse("condition", values::restart_condition)?.unwrap_or(default.condition),
+        delay_ms: fields.duration_ms("delay")?.unwrap_or(default.delay_ms),
+        max_attempts: fields.integer("max_attempts")?.unwrap_or(default.max_attempts),
+        window_ms: fields.duration_ms("window")?.unwrap_or(default.window_ms),
+    })
+}
+
+fn resources(fields: &mut Fields) -> Result<ResourceRequirements, Status> {
+    let limits = fields.nested("limits", |fields| {
+        let (nano_cpus, memory_bytes) = cpus_and_memory(fields)?;
+        Ok(ResourceLimits { nano_cpus, memory_bytes, pids: fields.integer("pids")?.unwrap_or_default() })
+    })?;
+    let reservations = fields.nested("reservations", |fields| {
+        fields.refuse(&[("devices", "reserve generic_resources instead")])?;
+        let (nano_cpus, memory_bytes) = cpus_and_memory(fields)?;
+        let generic = fields.list("generic_resources", |item| fields::read(item, generic_resource))?;
+        Ok(ResourceReservations { nano_cpus, memory_bytes, generic })
+    })?;
+    Ok(ResourceRequirements { limits, reservations, ..ResourceRequirements::default() })
+}
+
+fn cpus_and_memory(fields: &mut Fields) -> Result<(i64, i64), Status> {
+    let nano_cpus = fields.parse("cpus", values::nano_cpus)?;
+    Ok((nano_cpus.unwrap_or_default(), fields.parse("memory", values::bytes)?.unwrap_or_default()))
+}
+
+fn generic_resource(fields: &mut Fields) -> Result<GenericResource, Status> {
+    fields::read(fields.require("discrete_resource_spec")?, |fields| {
+        let kind = fields.require("kind")?.text()?.to_owned();
+        Ok(GenericResource::Discrete { kind, value: fields.require("value")?.integer()? })
+    })
+}
+
+fn placement(fields: &mut Fields) -> Result<Placement, Status> {
+    let spread = |fields: &mut Fields| fields.require("spread")?.text().map(str::to_owned);
+    Ok(Placement {
+        constraints: fields.texts("constraints")?,
+        preferences: fields.list("preferences", |item| fields::read(item, spread))?,
+        max_replicas: fields.integer("max_replicas_per_node")?.unwrap_or_default(),
+        platforms: Vec::new(),
+    })
+}

@@ -1,0 +1,150 @@
+//! From the merged tree to specs, as `docker stack deploy` sends them. Every key is checked on the way.
+
+mod deploy;
+mod mounts;
+mod objects;
+mod service;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::fields::{self, Fields};
+use super::node::{Location, Node, Warnings};
+use super::{DataDefinition, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack};
+use crate::control::workload::check_network;
+use crate::types::object::VolumeOptions;
+use crate::types::{Code, Kind, Status};
+
+/// Without `files`, secrets and configs get no data.
+pub fn stack(
+    project: &Project,
+    name: &str,
+    files: Option<&dyn Files>,
+    warnings: &mut Warnings,
+) -> Result<Stack, Status> {
+    check_name(name)?;
+    let mut converter = Converter {
+        project,
+        stack: name,
+        files,
+        warnings,
+        networks: BTreeMap::new(),
+        volumes: BTreeMap::new(),
+        data: BTreeMap::new(),
+        used: BTreeSet::new(),
+    };
+    // The top-level keys first: a misspelt section would otherwise show as a missing declaration.
+    let services = fields::read(&project.root, |fields| converter.sections(fields))?;
+    if services.is_empty() && project.inactive.is_empty() {
+        return Err(project.root.error("the file has no services"));
+    }
+    if let Some((_, node)) = services.get(MAX_SERVICES) {
+        return Err(node.error(format!("a stack has at most {MAX_SERVICES} services")));
+    }
+    let services = services.into_iter().map(|(key, node)| converter.service(key, node)).collect::<Result<_, _>>()?;
+    converter.finish(services)
+}
+
+struct Converter<'a> {
+    project: &'a Project,
+    stack: &'a str,
+    files: Option<&'a dyn Files>,
+    warnings: &'a mut Warnings,
+    /// The top-level declarations, by their keys.
+    networks: BTreeMap<String, NetworkDefinition>,
+    volumes: BTreeMap<String, VolumeDefinition>,
+    data: BTreeMap<(Kind, String), DataDefinition>,
+    /// The keys of the declarations that services refer to.
+    used: BTreeSet<(Kind, String)>,
+}
+
+struct VolumeDefinition {
+    name: String,
+    options: VolumeOptions,
+}
+
+impl<'a> Converter<'a> {
+    /// Reads the declarations, and returns the services.
+    fn sections(&mut self, fields: &mut Fields<'a>) -> Result<Vec<(&'a String, &'a Node)>, Status> {
+        fields.refuse(&[("include", "name each file with its own -c")])?;
+        fields.text("version")?;
+        fields.text("name")?;
+        for (key, node) in fields.named("networks")? {
+            let network = self.network(key, node)?;
+            self.networks.insert(key.clone(), network);
+        }
+        for (key, node) in fields.named("volumes")? {
+            let volume = self.volume(key, node)?;
+            self.volumes.insert(key.clone(), volume);
+        }
+        for (kind, section) in [(Kind::Secret, "secrets"), (Kind::Config, "configs")] {
+            for (key, node) in fields.named(section)? {
+                let definition = self.secret_or_config(kind, key, node)?;
+                self.data.insert((kind, key.clone()), definition);
+            }
+        }
+        Ok(fields.named("services")?.collect())
+    }
+
+    fn finish(self, services: Vec<ServiceDefinition>) -> Result<Stack, Status> {
+        let inactive = self.project.inactive.iter().map(|key| self.scoped(key)).collect();
+        let Self { networks, data, used, .. } = self;
+        let networks = networks.into_iter().filter(|(key, _)| used.contains(&(Kind::Network, key.clone())));
+        let networks: Vec<_> = networks.map(|(_, network)| network).collect();
+        let data = data.into_iter().filter(|(key, definition)| definition.spec.is_some() || used.contains(key));
+        let data: Vec<_> = data.map(|(_, definition)| definition).collect();
+
+        let own_networks = networks.iter().filter(|network| network.spec.is_some());
+        for network in own_networks.clone() {
+            network.spec.as_ref().map_or(Ok(()), check_network).map_err(refused_at(&network.location))?;
+        }
+        distinct(own_networks.map(|it| (Kind::Network, &it.name, &it.location)))?;
+        distinct(data.iter().filter(|it| it.spec.is_some()).map(|it| (it.kind, &it.name, &it.location)))?;
+        distinct(services.iter().map(|it| (Kind::Service, &it.spec.annotations.name, &it.location)))?;
+        Ok(Stack { name: self.stack.to_owned(), networks, data, services, inactive })
+    }
+
+    fn scoped(&self, key: &str) -> String {
+        format!("{}_{key}", self.stack)
+    }
+
+    /// The `labels` of a mapping, and the stack's own label.
+    fn labels(&self, fields: &mut Fields) -> Result<BTreeMap<String, String>, Status> {
+        let mut labels = fields.pairs("labels")?;
+        labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
+        Ok(labels)
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Status> {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
+    if name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.chars().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Status::new(Code::InvalidArgument, format!("{name:.80?} is not a valid stack name"))
+        .with_hint("use letters, digits, - and _, and begin with a letter or digit"))
+}
+
+/// The swarm compares names without case.
+fn distinct<'a>(objects: impl Iterator<Item = (Kind, &'a String, &'a Location)>) -> Result<(), Status> {
+    let mut seen = BTreeMap::new();
+    for (kind, name, location) in objects {
+        if let Some(first) = seen.insert((kind, name.to_lowercase()), location) {
+            return Err(location.error(format!("the {kind} on line {} has the name {name} too", first.line)));
+        }
+    }
+    Ok(())
+}
+
+/// Adds a location to a refusal of the manager's checks. Hints about flags do not apply to a file.
+fn refused_at(location: &Location) -> impl FnOnce(Status) -> Status {
+    move |status| {
+        let hint = if status.hint.contains("--") { String::new() } else { status.hint };
+        location.error(status.message).with_hint(hint)
+    }
+}
+
+fn undeclared(at: &Node, kind: &str, key: &str) -> Status {
+    at.error(format!("the {kind} {key:.80} is not declared")).with_hint(format!("add it to the top-level {kind}s"))
+}
+
+const MAX_SERVICES: usize = 1000;

@@ -1,0 +1,102 @@
+//! What a service sees as files: its `volumes`, `secrets` and `configs`.
+
+use super::{Converter, undeclared};
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::Node;
+use crate::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
+use crate::syntax::values::{self, choice};
+use crate::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptions, VolumeOptions};
+use crate::types::{Kind, Status};
+
+impl Converter<'_> {
+    pub(super) fn mount(&self, node: &Node) -> Result<Mount, Status> {
+        fields::read(node, |fields| {
+            let kind = fields.require("type")?;
+            let mut source = fields.text("source")?;
+            let kind = match kind.text()? {
+                "volume" => MountKind::Volume(self.volume_options(node, &mut source, fields)?),
+                "bind" if source.is_empty() => return Err(node.error("a bind mount needs a source")),
+                "bind" => MountKind::Bind(fields.nested("bind", bind_options)?.unwrap_or_default()),
+                "tmpfs" if !source.is_empty() => return Err(node.error("a tmpfs mount has no source")),
+                "tmpfs" => MountKind::Tmpfs(fields.nested("tmpfs", tmpfs_options)?.unwrap_or_default()),
+                "npipe" => MountKind::Npipe,
+                _ => return Err(kind.error("expected volume, bind, tmpfs or npipe")),
+            };
+            Ok(Mount {
+                kind,
+                source,
+                target: fields.require("target")?.text()?.to_owned(),
+                read_only: fields.flag("read_only")?,
+                consistency: fields.parse("consistency", |text| choice(text, &CONSISTENCIES))?.unwrap_or_default(),
+            })
+        })
+    }
+
+    /// Also replaces the key in `source` by the volume's name. An anonymous volume has neither.
+    fn volume_options(&self, at: &Node, source: &mut String, fields: &mut Fields) -> Result<VolumeOptions, Status> {
+        let own = fields.nested("volume", |fields| Ok((fields.flag("nocopy")?, fields.text("subpath")?)))?;
+        if source.is_empty() {
+            return Ok(VolumeOptions::default());
+        }
+        let volume = self.volumes.get(source).ok_or_else(|| {
+            undeclared(at, "volume", source).with_hint("add it to the top-level volumes, or begin a path with ./")
+        })?;
+        source.clone_from(&volume.name);
+        let (no_copy, subpath) = own.unwrap_or_default();
+        Ok(VolumeOptions { no_copy, subpath, ..volume.options.clone() })
+    }
+
+    /// The secrets or configs of a service, in order of their names.
+    pub(super) fn references(
+        &mut self,
+        kind: Kind,
+        key: &'static str,
+        service: &mut Fields,
+    ) -> Result<Vec<(String, FileTarget)>, Status> {
+        let mut references = service.list(key, |item| fields::read(item, |fields| self.reference(kind, fields)))?;
+        references.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(references)
+    }
+
+    fn reference(&mut self, kind: Kind, fields: &mut Fields) -> Result<(String, FileTarget), Status> {
+        let source = fields.require("source")?;
+        let key = (kind, source.text()?.to_owned());
+        let name = self.data.get(&key).ok_or_else(|| undeclared(source, kind.name(), &key.1))?.name.clone();
+        let or = |text: String, default: &str| if text.is_empty() { default.to_owned() } else { text };
+        let mode = fields.get("mode");
+        let target = FileTarget {
+            name: or(fields.text("target")?, &key.1),
+            uid: or(fields.text("uid")?, "0"),
+            gid: or(fields.text("gid")?, "0"),
+            mode: mode.map_or(Ok(0o444), |node| file_mode(node, 0o777))?,
+        };
+        if let Some(node) = mode.filter(|_| [400, 440, 444, 500].contains(&target.mode)) {
+            let mode = target.mode;
+            self.warnings.add(&node.location, format!("{mode} is decimal and means 0{mode:o}; octal is 0{mode}"));
+        }
+        self.used.insert(key);
+        Ok((name, target))
+    }
+}
+
+fn bind_options(fields: &mut Fields) -> Result<BindOptions, Status> {
+    Ok(BindOptions {
+        propagation: fields.parse("propagation", |text| choice(text, &PROPAGATIONS))?.unwrap_or_default(),
+        create_mountpoint: fields.flag("create_host_path")?,
+        ..BindOptions::default()
+    })
+}
+
+fn tmpfs_options(fields: &mut Fields) -> Result<TmpfsOptions, Status> {
+    Ok(TmpfsOptions {
+        size_bytes: fields.parse("size", values::bytes)?.unwrap_or_default(),
+        mode: fields.get("mode").map_or(Ok(0), |node| file_mode(node, 0o7777))?,
+        ..TmpfsOptions::default()
+    })
+}
+
+/// Octal with a leading 0, also in quotes; else decimal.
+fn file_mode(node: &Node, largest: u32) -> Result<u32, Status> {
+    let mode = node.with_plain(node.text()?).integer().ok().filter(|mode| *mode <= largest);
+    mode.ok_or_else(|| node.error(format!("expected an octal number from 0 to 0{largest:o}, with its leading 0")))
+}

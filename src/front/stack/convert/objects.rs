@@ -1,0 +1,135 @@
+//! The top-level `networks`, `volumes`, `secrets` and `configs`.
+
+use std::path::Path;
+
+use super::{Converter, VolumeDefinition, refused_at};
+use crate::control::workload as checks;
+use crate::stack::fields::{self, Fields};
+use crate::stack::node::{Node, Value};
+use crate::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
+use crate::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
+use crate::types::object::{Annotations, Driver, Ipam, IpamConfig, NetworkSpec, Sensitive, VolumeOptions};
+use crate::types::workload::network::OVERLAY_DRIVER;
+use crate::types::{Kind, Status};
+
+impl Converter<'_> {
+    pub(super) fn network(&self, key: &str, node: &Node) -> Result<NetworkDefinition, Status> {
+        fields::read(node, |fields| {
+            let (name, is_external) = self.identity(key, fields)?;
+            let mut driver = driver(fields)?;
+            if driver.name.is_empty() {
+                OVERLAY_DRIVER.clone_into(&mut driver.name);
+            }
+            let spec = NetworkSpec {
+                annotations: Annotations { name: name.clone(), labels: self.labels(fields)?, ..Default::default() },
+                driver: Some(driver),
+                ipv6: fields.flag("enable_ipv6")?,
+                internal: fields.flag("internal")?,
+                attachable: fields.flag("attachable")?,
+                ipam: fields.nested("ipam", ipam)?.filter(|ipam| *ipam != Ipam::default()),
+                ..NetworkSpec::default()
+            };
+            Ok(NetworkDefinition { location: node.location.clone(), name, spec: (!is_external).then_some(spec) })
+        })
+    }
+
+    pub(super) fn volume(&self, key: &str, node: &Node) -> Result<VolumeDefinition, Status> {
+        fields::read(node, |fields| {
+            fields.refuse(&[("x-cluster-spec", "use a volume driver that is installed on each node")])?;
+            let (name, is_external) = self.identity(key, fields)?;
+            let driver = Some(driver(fields)?).filter(|driver| *driver != Driver::default());
+            let options = VolumeOptions { labels: self.labels(fields)?, driver, ..VolumeOptions::default() };
+            Ok(VolumeDefinition { name, options: if is_external { VolumeOptions::default() } else { options } })
+        })
+    }
+
+    pub(super) fn secret_or_config(&self, kind: Kind, key: &str, node: &Node) -> Result<DataDefinition, Status> {
+        let (name, is_external, labels, templating, sources) = fields::read(node, |fields| {
+            let hint = "give its data with file or environment";
+            fields.refuse(&[("driver", hint), ("driver_opts", hint)])?;
+            let (name, is_external) = self.identity(key, fields)?;
+            let templating = fields.parse("template_driver", |name| Ok(name.to_owned()))?;
+            let keys = ["file", "environment", "content"].into_iter();
+            let keys = keys.filter(|key| kind == Kind::Config || *key != "content");
+            let sources: Vec<_> = keys.filter_map(|key| Some((key, fields.get(key)?))).collect();
+            Ok((name, is_external, self.labels(fields)?, templating, sources))
+        })?;
+        let location = node.location.clone();
+        if is_external {
+            return Ok(DataDefinition { location, kind, name, spec: None });
+        }
+        let [(source_key, source)] = sources[..] else {
+            let keys = if kind == Kind::Config { "file, environment, content" } else { "file, environment" };
+            return Err(node.error(format!("a {kind} needs exactly one of {keys} and external")));
+        };
+        source.text()?;
+        let mut spec = DataSpec {
+            annotations: Annotations { name: name.clone(), labels, ..Annotations::default() },
+            templating: templating.map(|name| Driver { name, ..Driver::default() }),
+            data: Sensitive::default(),
+        };
+        if let Some(files) = self.files {
+            spec.data = Sensitive(self.read_data(kind, source_key, source, files)?);
+            checks::check_data(kind, &spec.annotations, spec.templating.as_ref(), &spec.data.0)
+                .map_err(refused_at(&location))?;
+        }
+        Ok(DataDefinition { location, kind, name, spec: Some(spec) })
+    }
+
+    fn read_data(&self, kind: Kind, key: &str, source: &Node, files: &dyn Files) -> Result<Vec<u8>, Status> {
+        let text = source.text()?;
+        match key {
+            "file" => {
+                let limit = if kind == Kind::Secret { MAX_SECRET_BYTES } else { MAX_CONFIG_BYTES };
+                files.data(Path::new(text), limit).map_err(|status| source.error(status.message).with_hint(status.hint))
+            }
+            "environment" => self.project.variables.get(text).map(Vec::from).ok_or_else(|| {
+                let hint = "export it, or name a file that sets it with --env-file";
+                source.error(format!("the variable {text:.80} is not set")).with_hint(hint)
+            }),
+            _ => Ok(text.into()),
+        }
+    }
+
+    /// The name of an object in the swarm, and whether it is external: made by someone else.
+    fn identity(&self, key: &str, fields: &mut Fields) -> Result<(String, bool), Status> {
+        let mut name = fields.text("name")?;
+        let is_external = match fields.get("external") {
+            Some(node @ Node { value: Value::Map(_), .. }) => {
+                let old_style = fields::read(node, |fields| fields.text("name"))?;
+                if !name.is_empty() && !old_style.is_empty() {
+                    return Err(node.error("name and external.name are both given").with_hint("keep name"));
+                }
+                name += &old_style;
+                true
+            }
+            other => other.map_or(Ok(false), Node::boolean)?,
+        };
+        if name.is_empty() {
+            name = if is_external { key.to_owned() } else { self.scoped(key) };
+        }
+        Ok((name, is_external))
+    }
+}
+
+fn driver(fields: &mut Fields) -> Result<Driver, Status> {
+    Ok(Driver { name: fields.text("driver")?, options: fields.pairs("driver_opts")? })
+}
+
+fn ipam(fields: &mut Fields) -> Result<Ipam, Status> {
+    let config = |fields: &mut Fields| {
+        Ok(IpamConfig {
+            subnet: fields.text("subnet")?,
+            range: fields.text("ip_range")?,
+            gateway: fields.text("gateway")?,
+            reserved: fields.pairs("aux_addresses")?,
+            ..IpamConfig::default()
+        })
+    };
+    // The Docker API stores the default driver without a name too.
+    let name = Some(fields.text("driver")?).filter(|name| name != "default").unwrap_or_default();
+    Ok(Ipam {
+        driver: Driver { name, options: fields.pairs("options")? },
+        configs: fields.list("config", |item| fields::read(item, config))?,
+    })
+}

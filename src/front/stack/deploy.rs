@@ -1,0 +1,137 @@
+//! The reads and writes of stacks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::node::Warnings;
+use super::plan::{Existing, Operation, Plan, Step, StoredData};
+use super::{DataSpec, NAMESPACE_LABEL, Stack};
+use crate::client::{Client, ClientError, Written};
+use crate::types::api::{Filter, Write};
+use crate::types::object::{ConfigSpec, SecretSpec};
+use crate::types::workload::wire::WorkloadWrite;
+use crate::types::{Code, Kind, Object, ObjectId};
+
+/// A connection to the swarm. Reads are linearizable.
+pub struct Swarm<'a> {
+    pub client: &'a mut Client,
+    /// Of each request.
+    pub timeout: Duration,
+}
+
+impl Swarm<'_> {
+    /// The steps that deploy `stack`. With `prune`, they remove its services that the files no longer have.
+    pub fn plan_deploy(&mut self, stack: &Stack, prune: bool, warnings: &mut Warnings) -> Result<Plan, ClientError> {
+        let all = Filter::default();
+        let services = self.client.services(&all, false, self.timeout)?;
+        let existing = Existing {
+            services: services.into_iter().map(|summary| summary.service).collect(),
+            networks: self.client.networks(&all, false, self.timeout)?,
+            data: self.stored_data(stack)?,
+        };
+        Plan::new(stack, &existing, prune, warnings).map_err(ClientError::Refused)
+    }
+
+    fn stored_data(&mut self, stack: &Stack) -> Result<Vec<StoredData>, ClientError> {
+        let mut stored = Vec::new();
+        for kind in [Kind::Secret, Kind::Config].into_iter().filter(|kind| stack.data.iter().any(|it| it.kind == *kind))
+        {
+            let listed = self.client.list_as(kind, &Filter::default(), false, self.timeout, |it| compare(stack, it))?;
+            stored.extend(listed.into_iter().flatten());
+        }
+        // No read returns the data of a secret, so the manager compares it.
+        for secret in stored.iter_mut().filter(|it| it.kind == Kind::Secret && it.is_current) {
+            let Some(spec) = stack.spec_of(Kind::Secret, &secret.annotations) else { continue };
+            secret.is_current = self.client.secret_equals(secret.id, spec.data.clone(), self.timeout)?;
+        }
+        Ok(stored)
+    }
+
+    /// The steps that remove everything with the label of the stack `name`.
+    pub fn plan_removal(&mut self, name: &str) -> Result<Plan, ClientError> {
+        let filter = Filter { labels: stack_labels(Some(name)), ..Filter::default() };
+        let remove = |kind, name: &str, id| Step::new(kind, name, Some(id), Operation::Remove);
+        let services = self.client.services(&filter, false, self.timeout)?;
+        let services =
+            services.iter().map(|it| remove(Kind::Service, &it.service.spec.annotations.name, it.service.id));
+        let mut steps: Vec<Step> = services.collect();
+        steps.sort_by(|a, b| a.name.cmp(&b.name));
+        for kind in [Kind::Secret, Kind::Config] {
+            let step = |object: Object| remove(kind, object.name().unwrap_or_default(), object.id());
+            steps.extend(self.client.list_as(kind, &filter, false, self.timeout, step)?);
+        }
+        let networks = self.client.networks(&filter, false, self.timeout)?;
+        steps.extend(networks.iter().map(|network| remove(Kind::Network, network.name(), network.id)));
+        Ok(Plan { steps, ..Plan::default() })
+    }
+
+    /// Takes the step `index` of a plan, after those before it. Returns `None` if it had nothing to write.
+    pub fn apply(&mut self, plan: &mut Plan, index: usize) -> Result<Option<Written>, ClientError> {
+        let (step, networks) = (&mut plan.steps[index], &mut plan.networks);
+        let (kind, object) = (step.kind, step.id.unwrap_or_default().to_string());
+        let (client, timeout) = (&mut *self.client, self.timeout);
+        if let Operation::CreateService(service) | Operation::UpdateService(service) = &mut step.operation {
+            service.resolve_networks(networks);
+        }
+        let written = match &step.operation {
+            Operation::Keep => return Ok(None),
+            Operation::CreateNetwork(spec) => {
+                let written = client.create_network((**spec).clone(), timeout)?;
+                networks.insert(step.name.clone(), written.id);
+                written
+            }
+            Operation::CreateData(spec) => client.write_workload(create_data(kind, (**spec).clone()), None, timeout)?,
+            Operation::Relabel { set, remove } => {
+                let (set, remove) = (set.clone(), remove.clone());
+                client.write(Write::UpdateLabels { kind, object, set, remove, if_version: None }, timeout)?
+            }
+            Operation::CreateService(service) => client.create_service(service.spec.clone(), timeout)?,
+            Operation::UpdateService(service) => client.update_service(&object, service.spec.clone(), None, timeout)?,
+            Operation::Remove => return self.remove(kind, object),
+        };
+        step.id = step.id.or(Some(written.id).filter(|id| *id != ObjectId(0)));
+        Ok(Some(written))
+    }
+
+    /// An object that someone else has removed meanwhile is no error.
+    fn remove(&mut self, kind: Kind, object: String) -> Result<Option<Written>, ClientError> {
+        let result = match kind {
+            Kind::Service => self.client.remove_service(&object, self.timeout),
+            Kind::Network => self.client.remove_network(&object, self.timeout),
+            _ => self.client.write(Write::Remove { kind, object, if_version: None }, self.timeout),
+        };
+        match result {
+            Err(ClientError::Refused(status)) if status.code == Code::NotFound => Ok(None),
+            other => other.map(Some),
+        }
+    }
+}
+
+/// The label filter for the objects of one stack, or of any.
+pub fn stack_labels(name: Option<&str>) -> BTreeMap<String, Option<String>> {
+    [(NAMESPACE_LABEL.to_owned(), name.map(str::to_owned))].into()
+}
+
+/// Compares a stored secret or config with its declaration, except for the data of a secret.
+fn compare(stack: &Stack, object: Object) -> Option<StoredData> {
+    let (kind, id) = (object.kind(), object.id());
+    let (annotations, templating, data) = match &object {
+        Object::Secret(secret) => (&secret.spec.annotations, secret.spec.templating.as_ref(), None),
+        Object::Config(config) => {
+            (&config.spec.annotations, config.spec.templating.as_deref(), Some(&config.spec.data))
+        }
+        _ => return None,
+    };
+    let is_current = stack
+        .spec_of(kind, annotations)
+        .is_some_and(|spec| spec.templating.as_ref() == templating && data.is_none_or(|data| *data == spec.data.0));
+    Some(StoredData { kind, id, annotations: annotations.clone(), is_current })
+}
+
+fn create_data(kind: Kind, DataSpec { annotations, templating, data }: DataSpec) -> WorkloadWrite {
+    if kind == Kind::Secret {
+        return WorkloadWrite::CreateSecret(SecretSpec { annotations, data, templating, driver: None }.into());
+    }
+    let templating = templating.map(Box::new);
+    WorkloadWrite::CreateConfig(ConfigSpec { annotations, data: data.0.clone(), templating }.into())
+}

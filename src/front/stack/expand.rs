@@ -1,0 +1,310 @@
+//! Rewrites the short forms of one file as long forms, so that merging and converting meet one shape of each key.
+//!
+//! Paths become absolute, and `env_file` becomes part of `environment`. Keys are not checked here.
+
+use std::path::{Component, Path, PathBuf};
+
+use serde_json::json;
+
+use super::node::{Map, Node, Value, Warnings};
+use super::variables::Variables;
+use super::{Files, fields};
+use crate::syntax::mounts::PROPAGATIONS;
+use crate::syntax::ports;
+use crate::types::Status;
+use crate::types::object::PortConfig;
+
+pub struct Expander<'a> {
+    /// Relative paths begin here.
+    pub directory: &'a Path,
+    pub variables: &'a Variables,
+    pub files: &'a dyn Files,
+    pub warnings: &'a mut Warnings,
+}
+
+impl Expander<'_> {
+    pub fn file(&mut self, root: &mut Node) -> Result<(), Status> {
+        for service in entries(root, "services") {
+            self.service(service)?;
+        }
+        for section in ["networks", "volumes", "secrets", "configs"] {
+            for object in entries(root, section) {
+                rewrite(object, &["labels"], |node| self.pairs(node))?;
+                rewrite(object, &["driver_opts"], |node| self.pairs(node))?;
+                rewrite(object, &["file"], |node| self.path(node))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn service(&mut self, service: &mut Node) -> Result<(), Status> {
+        let pairs: [&[&str]; 5] =
+            [&["environment"], &["labels"], &["sysctls"], &["deploy", "labels"], &["logging", "options"]];
+        for path in pairs {
+            rewrite(service, path, |node| self.pairs(node))?;
+        }
+        for key in ["dns", "dns_search", "dns_opt", "env_file"] {
+            rewrite(service, &[key], |node| Ok(as_list(node)))?;
+        }
+        rewrite(service, &["command"], command)?;
+        rewrite(service, &["entrypoint"], command)?;
+        rewrite(service, &["healthcheck", "test"], |node| match node.value {
+            Value::Scalar { .. } => Ok(node.with(Value::List(vec![node.with_text("CMD-SHELL"), node.clone()]))),
+            _ => Ok(node.clone()),
+        })?;
+        rewrite(service, &["extra_hosts"], hosts)?;
+        rewrite(service, &["networks"], networks)?;
+        for network in entries(service, "networks") {
+            rewrite(network, &["driver_opts"], |node| self.pairs(node))?;
+        }
+        rewrite(service, &["ports"], port_list)?;
+        rewrite(service, &["volumes"], |node| each(node, |item| self.volume(item)))?;
+        rewrite(service, &["secrets"], |node| each(node, |item| Ok(as_map(item, "source"))))?;
+        rewrite(service, &["configs"], |node| each(node, |item| Ok(as_map(item, "source"))))?;
+        self.environment(service)
+    }
+
+    /// A mapping of strings, from a mapping or from a list of `KEY=VALUE`. A key alone has the value null.
+    fn pairs(&mut self, node: &Node) -> Result<Node, Status> {
+        let mut map = Map::new();
+        match &node.value {
+            Value::List(items) => {
+                for item in items {
+                    map.extend([pair(item, item.text()?)]);
+                }
+            }
+            Value::Map(entries) => {
+                for (key, value) in entries {
+                    map.insert(key.clone(), self.as_string(value)?);
+                }
+            }
+            _ => return Err(node.mismatch("a mapping or a list of KEY=VALUE")),
+        }
+        Ok(node.with_map(map))
+    }
+
+    /// Docker reads a number and prints it again. skep does the same, or the two would replace each other's tasks.
+    fn as_string(&mut self, node: &Node) -> Result<Node, Status> {
+        if node.is_null() {
+            return Ok(node.clone());
+        }
+        let written = node.text()?;
+        let text = node.number().map_or_else(|| written.to_owned(), |number| number.to_string());
+        if text != written {
+            self.warnings.add(&node.location, "YAML reads a number here and changes its spelling; put it in quotes");
+        }
+        Ok(node.with_text(text))
+    }
+
+    /// The variables of `env_file` and then those of `environment`. One without a value takes the caller's.
+    fn environment(&mut self, service: &mut Node) -> Result<(), Status> {
+        let Value::Map(keys) = &mut service.value else { return Ok(()) };
+        let mut variables = Map::new();
+        let env_files = keys.remove("env_file").filter(|node| !node.is_null());
+        for item in env_files.as_ref().map_or(Ok(&[][..]), Node::list)? {
+            variables.extend(self.env_file(item)?.iter().map(|variable| pair(item, variable)));
+        }
+        let own = keys.remove("environment").filter(|node| !node.is_null());
+        variables.extend(own.as_ref().map(Node::map).transpose()?.cloned().unwrap_or_default());
+        for (name, node) in &mut variables {
+            if let Some(value) = self.variables.get(name).filter(|_| node.is_null() || node.text().ok() == Some("")) {
+                *node = node.with_text(value);
+            }
+        }
+        keys.extend(own.or(env_files).map(|node| ("environment".to_owned(), node.with_map(variables))));
+        Ok(())
+    }
+
+    fn env_file(&mut self, item: &Node) -> Result<Vec<String>, Status> {
+        let (path, is_required) = fields::read(&as_map(item, "path"), |fields| {
+            Ok((self.path(fields.require("path")?)?, fields.get("required").map_or(Ok(true), Node::boolean)?))
+        })?;
+        let (path, mut warnings) = (Path::new(path.text()?), Vec::new());
+        if !is_required && !self.files.exists(path) {
+            return Ok(Vec::new());
+        }
+        let variables = self.files.env_file(path, &mut warnings);
+        warnings.into_iter().for_each(|warning| self.warnings.push(warning));
+        variables.map_err(|status| item.error(status.message).with_hint(status.hint))
+    }
+
+    fn volume(&self, item: &Node) -> Result<Node, Status> {
+        let mut volume = if matches!(item.value, Value::Map(_)) { item.clone() } else { short_volume(item)? };
+        if volume.get("type").is_some_and(|kind| kind.text().ok() == Some("bind")) {
+            rewrite(&mut volume, &["source"], |source| self.path(source))?;
+        }
+        Ok(volume)
+    }
+
+    /// An absolute path stays as it is written.
+    fn path(&self, node: &Node) -> Result<Node, Status> {
+        let text = node.text()?;
+        let joined = match text.strip_prefix('~') {
+            _ if text.is_empty() => return Err(node.error("the path is empty")),
+            _ if text.starts_with('/') => return Ok(node.clone()),
+            Some(rest) => {
+                let home = self.variables.get("HOME").ok_or_else(|| node.error("~ needs the variable HOME"))?;
+                Path::new(home).join(rest.trim_start_matches('/'))
+            }
+            None => self.directory.join(text),
+        };
+        let mut path = PathBuf::new();
+        for component in joined.components() {
+            match component {
+                Component::ParentDir => drop(path.pop()),
+                other => path.push(other),
+            }
+        }
+        Ok(node.with_text(path.to_str().ok_or_else(|| node.error("the name of the directory is not UTF-8"))?))
+    }
+}
+
+/// The values of the mapping `key` of `node`.
+fn entries<'a>(node: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mut Node> + use<'a> {
+    let map = match child(node, key) {
+        Some(Node { value: Value::Map(map), .. }) => Some(map),
+        _ => None,
+    };
+    map.into_iter().flat_map(Map::values_mut)
+}
+
+fn child<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Node> {
+    let Value::Map(map) = &mut node.value else { return None };
+    map.get_mut(key).filter(|child| !child.is_null())
+}
+
+/// Replaces the value at `path`, if there is one.
+fn rewrite(node: &mut Node, path: &[&str], change: impl FnOnce(&Node) -> Result<Node, Status>) -> Result<(), Status> {
+    if let Some(target) = path.iter().try_fold(node, |node, key| child(node, key)) {
+        *target = change(target)?;
+    }
+    Ok(())
+}
+
+fn each(list: &Node, change: impl FnMut(&Node) -> Result<Node, Status>) -> Result<Node, Status> {
+    Ok(list.with(Value::List(list.list()?.iter().map(change).collect::<Result<_, _>>()?)))
+}
+
+fn as_list(node: &Node) -> Node {
+    if matches!(node.value, Value::List(_)) { node.clone() } else { node.with(Value::List(vec![node.clone()])) }
+}
+
+fn as_map(node: &Node, key: &str) -> Node {
+    if matches!(node.value, Value::Map(_)) { node.clone() } else { node.with_map([(key, node.clone())]) }
+}
+
+fn pair(at: &Node, text: &str) -> (String, Node) {
+    match text.split_once('=') {
+        Some((key, value)) => (key.to_owned(), at.with_text(value)),
+        None => (text.to_owned(), at.with(Value::Null)),
+    }
+}
+
+fn command(node: &Node) -> Result<Node, Status> {
+    if matches!(node.value, Value::List(_)) {
+        return Ok(node.clone());
+    }
+    Ok(node.with(Value::List(node.parse(split_words)?.into_iter().map(|word| node.with_text(word)).collect())))
+}
+
+/// Splits as Docker does. Unlike in a shell, a backslash in double quotes escapes any character, a line break included.
+fn split_words(text: &str) -> Result<Vec<String>, String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match (character, quote) {
+            _ if Some(character) == quote => quote = None,
+            ('\\', None | Some('"')) => {
+                word.get_or_insert_default().push(characters.next().ok_or("the text ends in a backslash")?);
+            }
+            ('"' | '\'', None) => {
+                word.get_or_insert_default();
+                quote = Some(character);
+            }
+            (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
+            ('#', None) if word.is_none() => drop(characters.find(|character| *character == '\n')),
+            _ => word.get_or_insert_default().push(character),
+        }
+    }
+    words.extend(word);
+    if quote.is_none() { Ok(words) } else { Err("a quote is not closed".to_owned()) }
+}
+
+/// A list of `NAME:IP`.
+fn hosts(node: &Node) -> Result<Node, Status> {
+    let Value::Map(map) = &node.value else { return Ok(node.clone()) };
+    let mut hosts = Vec::new();
+    for (name, address) in map {
+        hosts.push((format!("{name}:{}", address.text()?), address));
+    }
+    hosts.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(node.with(Value::List(hosts.into_iter().map(|(text, at)| at.with_text(text)).collect())))
+}
+
+fn networks(node: &Node) -> Result<Node, Status> {
+    let Value::List(items) = &node.value else { return Ok(node.clone()) };
+    let entries = items.iter().map(|item| Ok((item.text()?, item.with(Value::Null))));
+    Ok(node.with_map(entries.collect::<Result<Vec<_>, Status>>()?))
+}
+
+/// One entry for each port of a range.
+fn port_list(node: &Node) -> Result<Node, Status> {
+    let mut expanded = Vec::new();
+    for item in node.list()? {
+        if matches!(item.value, Value::Map(_)) {
+            expanded.push(item.clone());
+            continue;
+        }
+        let ports = item.parse(|text| ports::parse(text.strip_prefix("0.0.0.0:").unwrap_or(text)))?.0;
+        if expanded.len() + ports.len() > MAX_PORTS {
+            return Err(item.error(format!("a service publishes at most {MAX_PORTS} ports")));
+        }
+        expanded.extend(ports.iter().map(|port| long_port(item, port)));
+    }
+    Ok(node.with(Value::List(expanded)))
+}
+
+fn long_port(at: &Node, port: &PortConfig) -> Node {
+    let word = |value: serde_json::Value| at.with_text(value.as_str().unwrap_or_default());
+    let published = (port.published_port != 0).then(|| ("published", at.with_plain(port.published_port)));
+    let keys = [
+        ("target", at.with_plain(port.target_port)),
+        ("protocol", word(json!(port.protocol))),
+        ("mode", word(json!(port.publish_mode))),
+    ];
+    at.with_map(keys.into_iter().chain(published))
+}
+
+/// `[SOURCE:]TARGET[:OPTION,...]`. The source is a path if it begins with `/`, `.` or `~`, and else a volume.
+fn short_volume(item: &Node) -> Result<Node, Status> {
+    let parts: Vec<&str> = item.text()?.split(':').collect();
+    if parts.len() > 3 || parts.contains(&"") {
+        return Err(item.error("expected [SOURCE:]TARGET[:OPTIONS], such as data:/var/lib/data:ro"));
+    }
+    let source = parts.first().filter(|_| parts.len() > 1);
+    let is_bind = source.is_some_and(|source| source.starts_with(['/', '.', '~']));
+    let mut keys = vec![
+        ("type", item.with_text(if is_bind { "bind" } else { "volume" })),
+        ("target", item.with_text(parts[usize::from(source.is_some())])),
+    ];
+    keys.extend(source.map(|source| ("source", item.with_text(*source))));
+    for option in parts.iter().skip(2).flat_map(|options| options.split(',')) {
+        match option {
+            "ro" | "rw" => keys.push(("read_only", item.with_plain(option == "ro"))),
+            "nocopy" => keys.push(("volume", item.with_map([("nocopy", item.with_plain(true))]))),
+            // Docker drops these too.
+            "z" | "Z" | "cached" | "delegated" | "consistent" => {}
+            _ if PROPAGATIONS.iter().any(|(name, _)| *name == option) => {
+                keys.push(("bind", item.with_map([("propagation", item.with_text(option))])));
+            }
+            _ => {
+                let hint = "the options are ro, rw, nocopy, and a propagation such as rslave";
+                return Err(item.error(format!("unknown option {option:.40}")).with_hint(hint));
+            }
+        }
+    }
+    Ok(item.with_map(keys))
+}
+
+/// The manager's limit. It is checked here too, before ranges become thousands of entries.
+const MAX_PORTS: usize = 256;

@@ -1,0 +1,144 @@
+//! Reading a mapping key by key. The keys that a reader asks for are its schema: any other key is an error.
+
+use std::collections::BTreeMap;
+
+use super::node::{Node, Value, Warnings};
+use crate::syntax::values;
+use crate::types::Status;
+
+pub struct Fields<'a> {
+    node: &'a Node,
+    known: Vec<&'static str>,
+}
+
+/// Reads a mapping with `read`, and then refuses the keys that it did not ask for. Null is an empty mapping.
+pub fn read<'a, T>(node: &'a Node, read: impl FnOnce(&mut Fields<'a>) -> Result<T, Status>) -> Result<T, Status> {
+    if !node.is_null() {
+        node.map()?;
+    }
+    let mut fields = Fields { node, known: Vec::new() };
+    let result = read(&mut fields)?;
+    fields.refuse_unknown()?;
+    Ok(result)
+}
+
+impl<'a> Fields<'a> {
+    /// The value of `key`, unless it is absent or null.
+    pub fn get(&mut self, key: &'static str) -> Option<&'a Node> {
+        self.known.push(key);
+        self.node.get(key)
+    }
+
+    pub fn require(&mut self, key: &'static str) -> Result<&'a Node, Status> {
+        let Some(node) = self.get(key) else {
+            let misspelt = self.entries().find(|(other, _)| similarity(other, key) > SIMILAR && *other != key);
+            return Err(match misspelt {
+                Some((_, node)) => node.error("unknown key").with_hint(format!("did you mean {key}?")),
+                None => self.node.error(format!("{key} is missing")),
+            });
+        };
+        Ok(node)
+    }
+
+    /// Empty if it is absent.
+    pub fn text(&mut self, key: &'static str) -> Result<String, Status> {
+        Ok(self.get(key).map_or(Ok(""), Node::text)?.to_owned())
+    }
+
+    /// An empty string, such as from a variable that is not set, counts as absent.
+    pub fn parse<T>(
+        &mut self,
+        key: &'static str,
+        parser: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, Status> {
+        self.get(key).filter(|node| node.text().ok() != Some("")).map(|node| node.parse(parser)).transpose()
+    }
+
+    pub fn duration_ms(&mut self, key: &'static str) -> Result<Option<u64>, Status> {
+        self.parse(key, values::duration_ms)
+    }
+
+    pub fn integer<T: TryFrom<i128>>(&mut self, key: &'static str) -> Result<Option<T>, Status> {
+        self.get(key).map(Node::integer).transpose()
+    }
+
+    /// False if it is absent.
+    pub fn flag(&mut self, key: &'static str) -> Result<bool, Status> {
+        self.get(key).map_or(Ok(false), Node::boolean)
+    }
+
+    /// The items of a list, each as `read` reads it.
+    pub fn list<T>(
+        &mut self,
+        key: &'static str,
+        read: impl FnMut(&'a Node) -> Result<T, Status>,
+    ) -> Result<Vec<T>, Status> {
+        self.get(key).map_or(Ok(&[][..]), Node::list)?.iter().map(read).collect()
+    }
+
+    pub fn texts(&mut self, key: &'static str) -> Result<Vec<String>, Status> {
+        self.list(key, |item| item.text().map(str::to_owned))
+    }
+
+    /// The entries of a mapping whose keys the user chooses.
+    pub fn named(
+        &mut self,
+        key: &'static str,
+    ) -> Result<impl Iterator<Item = (&'a String, &'a Node)> + use<'a>, Status> {
+        Ok(self.get(key).map(Node::map).transpose()?.into_iter().flatten())
+    }
+
+    /// Labels or options. Null is the empty string.
+    pub fn pairs(&mut self, key: &'static str) -> Result<BTreeMap<String, String>, Status> {
+        let text = |node: &Node| if node.is_null() { Ok(String::new()) } else { node.text().map(str::to_owned) };
+        self.named(key)?.map(|(name, node)| Ok((name.clone(), text(node)?))).collect()
+    }
+
+    /// A mapping inside this one.
+    pub fn nested<T>(
+        &mut self,
+        key: &'static str,
+        reader: impl FnOnce(&mut Self) -> Result<T, Status>,
+    ) -> Result<Option<T>, Status> {
+        self.get(key).map(|node| read(node, reader)).transpose()
+    }
+
+    /// Accepts `keys`, and warns of those that are there.
+    pub fn ignore(&mut self, keys: &[&'static str], warnings: &mut Warnings) {
+        for node in keys.iter().filter_map(|key| self.get(key)) {
+            warnings.add(&node.location, "has no effect in a stack");
+        }
+    }
+
+    /// Refuses keys that Compose has and that cannot be ignored, each with a hint.
+    pub fn refuse(&self, keys: &[(&str, &str)]) -> Result<(), Status> {
+        match keys.iter().find_map(|(key, hint)| Some((self.node.get(key)?, hint))) {
+            Some((node, hint)) => Err(node.error("not supported in a stack").with_hint(*hint)),
+            None => Ok(()),
+        }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&'a String, &'a Node)> + use<'a> {
+        let map = if let Value::Map(map) = &self.node.value { Some(map) } else { None };
+        map.into_iter().flatten()
+    }
+
+    fn refuse_unknown(&self) -> Result<(), Status> {
+        let unknown = self.entries().filter(|(key, _)| !key.starts_with("x-") && !self.known.contains(&key.as_str()));
+        let Some((key, node)) = unknown.min_by_key(|(_, node)| node.location.line) else { return Ok(()) };
+        let scores = self.known.iter().map(|known| (similarity(key, known), known));
+        let hint = match scores.filter(|(score, _)| *score > SIMILAR).max_by(|a, b| a.0.total_cmp(&b.0)) {
+            Some((_, known)) => format!("did you mean {known}?"),
+            None if self.known.len() <= 12 => format!("the keys here are {}", self.known.join(", ")),
+            None => "check its indentation; a key of your own begins with x-".to_owned(),
+        };
+        Err(node.error("unknown key").with_hint(hint))
+    }
+}
+
+fn similarity(typed: &str, known: &str) -> f64 {
+    strsim::jaro(&typed.to_ascii_lowercase(), known)
+}
+
+/// The Jaro similarity above which a key is taken for a misspelling of another.
+const SIMILAR: f64 = 0.85;

@@ -1,0 +1,202 @@
+//! Stacks: from Compose files to services, networks, secrets and configs.
+//!
+//! A file means what it means to `docker stack deploy`, and objects get the same names and labels, so the two tools can take
+//! turns on one stack. The swarm itself knows no stacks.
+//!
+//! ```text
+//! each file:  yaml -> variables -> expand     all files:  merge -> convert     with the swarm:  plan -> deploy
+//!             `------------------ Project::load -----------'       Stack                        Plan
+//! ```
+//!
+//! Everything up to [`Stack`] needs no manager, and every error there names a file and a line. A [`Plan`] is made from reads
+//! alone, and refuses what the swarm's state would refuse. Only [`Swarm::apply`] writes. The steps are not one
+//! transaction: after a failure, the same command finishes the rest.
+//!
+//! The checks of a single spec are the manager's own pure functions, so the two cannot disagree.
+//!
+//! Not here: decoding files, printing, and waiting for tasks (`cli`).
+
+mod convert;
+mod deploy;
+mod expand;
+mod fields;
+mod merge;
+mod node;
+mod plan;
+mod variables;
+mod yaml;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+pub use deploy::{Swarm, stack_labels};
+pub use node::Warnings;
+use node::{Location, Node, Value};
+pub use plan::{Action, Plan, Step};
+use variables::Variables;
+
+use crate::types::object::{Annotations, Driver, NetworkSpec, Sensitive, ServiceSpec};
+use crate::types::{Code, Kind, Status};
+
+/// The label that names an object's stack.
+pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+/// A stack file or `.env` file is smaller than this.
+pub const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// A decoded text file.
+pub struct Source {
+    /// How messages name it.
+    pub name: String,
+    pub text: String,
+}
+
+/// What the user gave to a command.
+pub struct Input {
+    /// Later files override earlier ones.
+    pub files: Vec<Source>,
+    /// `.env` files.
+    pub env_files: Vec<Source>,
+    pub environment: BTreeMap<String, String>,
+    /// The active profiles; if there are none, those in `COMPOSE_PROFILES`.
+    pub profiles: Vec<String>,
+    /// The absolute directory at which relative paths begin.
+    pub directory: PathBuf,
+}
+
+/// Reads the files that a stack file names.
+pub trait Files {
+    fn exists(&self, path: &Path) -> bool;
+    /// The `NAME=VALUE` lines of a service's `env_file`.
+    fn env_file(&self, path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, Status>;
+    /// The bytes of a file, if they are fewer than `limit`.
+    fn data(&self, path: &Path, limit: usize) -> Result<Vec<u8>, Status>;
+}
+
+/// The files of a stack as one tree in long form, without the services of inactive profiles.
+pub struct Project {
+    root: Node,
+    variables: Variables,
+    /// The keys of the services that were left out.
+    inactive: BTreeSet<String>,
+}
+
+/// What a stack should consist of. Objects refer to each other by name.
+pub struct Stack {
+    pub name: String,
+    /// Those that a service uses.
+    networks: Vec<NetworkDefinition>,
+    /// Secrets and configs. External ones only if a service uses them.
+    data: Vec<DataDefinition>,
+    services: Vec<ServiceDefinition>,
+    /// The names of services in inactive profiles. Pruning keeps them.
+    inactive: BTreeSet<String>,
+}
+
+struct NetworkDefinition {
+    location: Location,
+    name: String,
+    /// `None` if it is external.
+    spec: Option<NetworkSpec>,
+}
+
+struct DataDefinition {
+    location: Location,
+    kind: Kind,
+    name: String,
+    /// `None` if it is external.
+    spec: Option<DataSpec>,
+}
+
+/// A secret or a config.
+#[derive(Clone)]
+struct DataSpec {
+    annotations: Annotations,
+    templating: Option<Driver>,
+    data: Sensitive,
+}
+
+#[derive(Clone)]
+struct ServiceDefinition {
+    location: Location,
+    /// The ids of its networks, secrets and configs are placeholders until it is planned.
+    spec: ServiceSpec,
+    /// The name of each network in `spec.task.networks`.
+    networks: Vec<String>,
+}
+
+impl Project {
+    pub fn load(input: Input, files: &dyn Files, warnings: &mut Warnings) -> Result<Self, Status> {
+        let mut variables = Variables::new(input.environment);
+        input.env_files.iter().try_for_each(|source| variables.read_dotenv(source, warnings))?;
+        let mut merged = None;
+        for source in &input.files {
+            let parsed = yaml::parse(&source.name, &source.text, warnings)?;
+            // Extensions have served as anchors by now. A variable that only they use need not be set.
+            let sections = parsed.map()?.iter().filter(|(key, _)| !key.starts_with("x-"));
+            let mut root = parsed.with_map(sections.map(|(key, node)| (key, node.clone())));
+            variables.interpolate(&mut root, warnings)?;
+            let mut expander = expand::Expander { directory: &input.directory, variables: &variables, files, warnings };
+            expander.file(&mut root)?;
+            match &mut merged {
+                Some(base) => merge::merge(base, root, warnings),
+                None => merged = Some(root),
+            }
+        }
+        let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
+        let mut profiles: Vec<&str> = input.profiles.iter().map(String::as_str).collect();
+        if profiles.is_empty() {
+            profiles.extend(variables.get("COMPOSE_PROFILES").unwrap_or_default().split(',').map(str::trim));
+        }
+        let inactive = remove_inactive(&mut root, &profiles)?;
+        Ok(Self { root, variables, inactive })
+    }
+
+    /// The top-level `name`.
+    pub fn name(&self) -> Result<Option<&str>, Status> {
+        self.root.get("name").map(Node::text).transpose()
+    }
+
+    /// Checks the tree as [`Self::stack`] does, except that the data of secrets and configs is not read.
+    pub fn check(&self, name: &str, warnings: &mut Warnings) -> Result<(), Status> {
+        convert::stack(self, name, None, warnings).map(drop)
+    }
+
+    pub fn stack(&self, name: &str, files: &dyn Files, warnings: &mut Warnings) -> Result<Stack, Status> {
+        convert::stack(self, name, Some(files), warnings)
+    }
+
+    /// A stack file with the same meaning that needs no variables.
+    pub fn to_yaml(&self) -> String {
+        yaml::print(&self.root)
+    }
+
+    pub fn to_json(&self) -> serde_json::Value {
+        yaml::to_json(&self.root)
+    }
+}
+
+impl Stack {
+    pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {
+        self.services.iter_mut().map(|service| &mut service.spec)
+    }
+}
+
+/// Removes the services that have profiles of which none is active, and returns their keys.
+fn remove_inactive(root: &mut Node, active: &[&str]) -> Result<BTreeSet<String>, Status> {
+    let mut inactive = BTreeSet::new();
+    let Value::Map(sections) = &mut root.value else { return Ok(inactive) };
+    let Some(Node { value: Value::Map(services), .. }) = sections.get_mut("services") else { return Ok(inactive) };
+    for (key, service) in services.iter_mut() {
+        let Value::Map(keys) = &mut service.value else { continue };
+        let Some(profiles) = keys.remove("profiles").filter(|node| !node.is_null()) else { continue };
+        let names = profiles.list()?.iter().map(Node::text).collect::<Result<Vec<_>, _>>()?;
+        if !names.is_empty() && !active.contains(&"*") && !names.iter().any(|name| active.contains(name)) {
+            inactive.insert(key.clone());
+        }
+    }
+    services.retain(|key, _| !inactive.contains(key));
+    Ok(inactive)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,245 @@
+//! The tree of a stack file. Every node knows its file and line, also after files are merged.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display};
+use std::rc::Rc;
+
+use crate::types::{Code, Status};
+
+/// A YAML value and where it was written.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub location: Location,
+    pub value: Value,
+}
+
+#[derive(Clone, Debug)]
+pub enum Value {
+    Null,
+    /// The text as it was written. Only a plain scalar, one without quotes, can be a number or a boolean to YAML.
+    Scalar {
+        text: String,
+        is_plain: bool,
+    },
+    List(Vec<Node>),
+    Map(Map),
+}
+
+pub type Map = BTreeMap<String, Node>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Location {
+    pub file: Rc<str>,
+    /// From 1.
+    pub line: usize,
+    /// The nearest key above the value; empty at the top.
+    pub key: Rc<str>,
+}
+
+/// What the user should know of a file that is accepted. Each message appears once, however often an alias repeats it.
+#[derive(Debug, Default)]
+pub struct Warnings {
+    messages: Vec<String>,
+    seen: BTreeSet<String>,
+}
+
+/// A number as Docker's YAML library reads it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Number {
+    Integer(i128),
+    Float(f64),
+}
+
+impl Node {
+    /// A new value at the same location.
+    pub fn with(&self, value: Value) -> Self {
+        Self { location: self.location.clone(), value }
+    }
+
+    pub fn with_text(&self, text: impl Into<String>) -> Self {
+        self.with(Value::Scalar { text: text.into(), is_plain: false })
+    }
+
+    /// A number or a boolean at the same location.
+    pub fn with_plain(&self, value: impl Display) -> Self {
+        self.with(Value::Scalar { text: value.to_string(), is_plain: true })
+    }
+
+    pub fn with_map<K: Into<String>>(&self, entries: impl IntoIterator<Item = (K, Self)>) -> Self {
+        self.with(Value::Map(entries.into_iter().map(|(key, node)| (key.into(), node)).collect()))
+    }
+
+    pub fn error(&self, why: impl Display) -> Status {
+        self.location.error(why)
+    }
+
+    pub const fn is_null(&self) -> bool {
+        matches!(self.value, Value::Null)
+    }
+
+    /// The entry `key` of a mapping, unless it is null.
+    pub fn get(&self, key: &str) -> Option<&Self> {
+        let Value::Map(map) = &self.value else { return None };
+        map.get(key).filter(|node| !node.is_null())
+    }
+
+    /// Any scalar as it was written, so a number is accepted where a string is wanted.
+    pub fn text(&self) -> Result<&str, Status> {
+        match &self.value {
+            Value::Scalar { text, .. } => Ok(text),
+            _ => Err(self.mismatch("a string")),
+        }
+    }
+
+    /// The text as `parser` reads it.
+    pub fn parse<T>(&self, parser: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Status> {
+        parser(self.text()?).map_err(|why| self.error(why))
+    }
+
+    /// The number that a plain scalar is to YAML.
+    pub fn number(&self) -> Option<Number> {
+        match &self.value {
+            Value::Scalar { text, is_plain: true } => Number::parse(text),
+            _ => None,
+        }
+    }
+
+    /// A whole number. One in quotes or from a variable is decimal.
+    pub fn integer<T: TryFrom<i128>>(&self) -> Result<T, Status> {
+        let integer = match self.number() {
+            Some(Number::Integer(integer)) => Some(integer),
+            _ => self.text().ok().and_then(|text| text.parse().ok()),
+        };
+        let integer = integer.ok_or_else(|| self.error("expected a whole number"))?;
+        integer.try_into().map_err(|_| self.error(format!("{integer} is out of range")))
+    }
+
+    pub fn boolean(&self) -> Result<bool, Status> {
+        match self.text().unwrap_or_default().to_ascii_lowercase().as_str() {
+            "true" | "yes" | "y" | "on" => Ok(true),
+            "false" | "no" | "n" | "off" => Ok(false),
+            _ => Err(self.error("expected true or false")),
+        }
+    }
+
+    pub fn list(&self) -> Result<&[Self], Status> {
+        match &self.value {
+            Value::List(items) => Ok(items),
+            _ => Err(self.mismatch("a list")),
+        }
+    }
+
+    pub fn map(&self) -> Result<&Map, Status> {
+        match &self.value {
+            Value::Map(map) => Ok(map),
+            _ => Err(self.mismatch("a mapping")),
+        }
+    }
+
+    pub fn mismatch(&self, expected: &str) -> Status {
+        let (found, hint) = match self.value {
+            Value::Null => ("nothing", "give it a value, or remove it"),
+            Value::Scalar { .. } => ("a single value", "check the indentation, and that a space follows each : and -"),
+            Value::List(_) => ("a list", "check the indentation and the dashes"),
+            Value::Map(_) => ("a mapping", "put a value in quotes if it begins with { or contains `: `"),
+        };
+        self.error(format!("expected {expected}, found {found}")).with_hint(hint)
+    }
+}
+
+impl Location {
+    pub fn error(&self, why: impl Display) -> Status {
+        Status::new(Code::InvalidArgument, format!("{self}: {why}"))
+    }
+}
+
+impl Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, line {}", self.file, self.line)?;
+        if self.key.is_empty() { Ok(()) } else { write!(f, ": {:.80}", self.key) }
+    }
+}
+
+impl Warnings {
+    pub fn add(&mut self, location: &Location, what: impl Display) {
+        self.push(format!("{location}: {what}"));
+    }
+
+    pub fn push(&mut self, message: String) {
+        if self.seen.insert(message.clone()) {
+            self.messages.push(message);
+        }
+    }
+
+    pub fn messages(&self) -> &[String] {
+        &self.messages
+    }
+}
+
+impl Number {
+    /// YAML 1.2, and from YAML 1.1 underscores, `0b` and octal numbers with a leading 0.
+    fn parse(text: &str) -> Option<Self> {
+        if !text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) {
+            return None;
+        }
+        let text = text.replace('_', "").to_ascii_lowercase();
+        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
+        let (radix, digits) = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)]
+            .into_iter()
+            .find_map(|(prefix, radix)| Some((radix, unsigned.strip_prefix(prefix).filter(|rest| !rest.is_empty())?)))
+            .unwrap_or((10, unsigned));
+        if let Some(magnitude) = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+')) {
+            let magnitude = i128::from(magnitude);
+            return Some(Self::Integer(if text.starts_with('-') { -magnitude } else { magnitude }));
+        }
+        text.parse().ok().filter(|float: &f64| float.is_finite()).map(Self::Float)
+    }
+}
+
+/// As Go's `%v` prints it.
+impl Display for Number {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Integer(integer) => write!(f, "{integer}"),
+            Self::Float(float) if float == 0.0 || (1e-4..1e6).contains(&float.abs()) => write!(f, "{float}"),
+            Self::Float(float) => {
+                let scientific = format!("{float:e}");
+                let (mantissa, exponent) = scientific.split_once('e').ok_or(fmt::Error)?;
+                write!(f, "{mantissa}e{:+03}", exponent.parse::<i32>().map_err(|_| fmt::Error)?)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected values are what docker 28.2 sends for them in `environment`.
+    #[test]
+    fn numbers_are_read_and_printed_as_docker_does() {
+        for (text, printed) in [
+            ("0", "0"),
+            ("0440", "288"),
+            ("089", "89"),
+            ("0x1F", "31"),
+            ("0o17", "15"),
+            ("0b11", "3"),
+            ("1_000", "1000"),
+            ("+5", "5"),
+            ("-0", "0"),
+            ("1.10", "1.1"),
+            (".5", "0.5"),
+            ("5.", "5"),
+            ("1e3", "1000"),
+            ("1000000.0", "1e+06"),
+            ("0.00001", "1e-05"),
+            ("123456789012345678901234", "1.2345678901234569e+23"),
+        ] {
+            assert_eq!(Number::parse(text).map(|number| number.to_string()).as_deref(), Some(printed), "{text}");
+        }
+        for text in ["", "22:22", "1.2.3", "-inf", "1e999", "0+7", "_1", "512M", "-"] {
+            assert_eq!(Number::parse(text), None, "{text}");
+        }
+    }
+}

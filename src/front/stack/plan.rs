@@ -1,0 +1,416 @@
+//! Compares a stack with the swarm, and returns the steps from one to the other. No I/O.
+//!
+//! The data of a secret or config cannot change. Changed data becomes a new version, `NAME.v2`, whose label
+//! [`VERSION_OF_LABEL`] names the original. Services then refer to that version, so their tasks are replaced. An old version
+//! stays while a service or its previous spec refers to it, which keeps a rollback possible.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::node::Warnings;
+use super::{DataDefinition, DataSpec, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack};
+use crate::settings::{self, TaskTemplate};
+use crate::types::object::{
+    Annotations, Network, NetworkSpec, PortConfig, Protocol, PublishMode, Runtime, Service, ServiceSpec, UpdateState,
+};
+use crate::types::{Code, Kind, ObjectId, Status};
+
+/// What the swarm has, of all stacks and none.
+#[derive(Default)]
+pub(super) struct Existing {
+    pub services: Vec<Service>,
+    pub networks: Vec<Network>,
+    pub data: Vec<StoredData>,
+}
+
+/// A secret or config.
+pub(super) struct StoredData {
+    pub kind: Kind,
+    pub id: ObjectId,
+    pub annotations: Annotations,
+    /// Whether the stack declares it, or an original of it, with the same data and template driver.
+    pub is_current: bool,
+}
+
+/// Steps in the order in which they must be taken.
+#[derive(Default)]
+pub struct Plan {
+    pub steps: Vec<Step>,
+    /// The ids of the stack's networks that exist, by name.
+    pub(super) networks: BTreeMap<String, ObjectId>,
+}
+
+pub struct Step {
+    pub kind: Kind,
+    pub name: String,
+    /// `None` until it is created.
+    pub id: Option<ObjectId>,
+    /// The fields that an update changes. Never their values, which may be passwords.
+    pub changes: Vec<String>,
+    pub replaces_tasks: bool,
+    pub(super) operation: Operation,
+}
+
+pub(super) enum Operation {
+    Keep,
+    CreateNetwork(Box<NetworkSpec>),
+    CreateData(Box<DataSpec>),
+    Relabel { set: BTreeMap<String, String>, remove: Vec<String> },
+    CreateService(Box<ServiceDefinition>),
+    UpdateService(Box<ServiceDefinition>),
+    Remove,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Keep,
+    Create,
+    Update,
+    Remove,
+}
+
+impl Action {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Keep => "keep",
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::Remove => "remove",
+        }
+    }
+}
+
+impl Step {
+    pub(super) fn new(kind: Kind, name: &str, id: Option<ObjectId>, operation: Operation) -> Self {
+        Self { kind, name: name.to_owned(), id, changes: Vec::new(), replaces_tasks: false, operation }
+    }
+
+    pub const fn action(&self) -> Action {
+        match self.operation {
+            Operation::Keep => Action::Keep,
+            Operation::CreateNetwork(_) | Operation::CreateData(_) | Operation::CreateService(_) => Action::Create,
+            Operation::Relabel { .. } | Operation::UpdateService(_) => Action::Update,
+            Operation::Remove => Action::Remove,
+        }
+    }
+}
+
+impl Plan {
+    /// With `prune`, services of the stack that the files no longer have are removed.
+    pub(super) fn new(
+        stack: &Stack,
+        existing: &Existing,
+        prune: bool,
+        warnings: &mut Warnings,
+    ) -> Result<Self, Status> {
+        let mut planner = Planner { stack, existing, plan: Self::default(), versions: BTreeMap::new() };
+        for network in &stack.networks {
+            planner.network(network, warnings)?;
+        }
+        for data in &stack.data {
+            planner.data(data)?;
+        }
+        // Before the other services, which may take over their ports.
+        planner.orphans(prune, warnings);
+        planner.services()?;
+        planner.old_versions();
+        Ok(planner.plan)
+    }
+}
+
+struct Planner<'a> {
+    stack: &'a Stack,
+    existing: &'a Existing,
+    plan: Plan,
+    /// The name and id that services use for each declared secret and config. The id of a new one is 0.
+    versions: BTreeMap<(Kind, String), (String, ObjectId)>,
+}
+
+impl<'a> Planner<'a> {
+    fn is_own(&self, annotations: &Annotations) -> bool {
+        annotations.labels.get(NAMESPACE_LABEL) == Some(&self.stack.name)
+    }
+
+    fn network(&mut self, definition: &NetworkDefinition, warnings: &mut Warnings) -> Result<(), Status> {
+        let NetworkDefinition { location, name, spec } = definition;
+        let found = self.existing.networks.iter().find(|network| network.name().eq_ignore_ascii_case(name));
+        self.plan.networks.extend(found.map(|network| (name.clone(), network.id)));
+        let operation = match (spec, found) {
+            (None, Some(_)) => return Ok(()),
+            (None, None) => {
+                let error = location.error(format!("the external network {name} does not exist"));
+                return Err(Status { code: Code::NotFound, ..error }
+                    .with_hint(format!("create it with `skep network create {name}`")));
+            }
+            (Some(spec), None) => Operation::CreateNetwork(spec.clone().into()),
+            (Some(_), Some(network)) if !self.is_own(&network.spec.annotations) => {
+                let error = location.error(format!("the network {name} exists and does not belong to this stack"));
+                return Err(Status { code: Code::AlreadyExists, ..error }.with_hint("declare it with `external: true`"));
+            }
+            (Some(spec), Some(network)) if spec.internal && !network.spec.internal => {
+                let error = location.error(format!("the network {name} exists and is not internal"));
+                return Err(error.with_hint("a network cannot be changed: give it a new name"));
+            }
+            (Some(spec), Some(network)) => {
+                let mut stored = network.spec.clone();
+                // They are the allocator's.
+                stored.annotations.indices.clear();
+                if *spec != stored {
+                    warnings.add(location, format!("the network {name} exists with other settings, and keeps them"));
+                }
+                Operation::Keep
+            }
+        };
+        self.plan.steps.push(Step::new(Kind::Network, name, found.map(|network| network.id), operation));
+        Ok(())
+    }
+
+    fn data(&mut self, definition: &DataDefinition) -> Result<(), Status> {
+        let DataDefinition { location, kind, name, spec } = definition;
+        let key = (*kind, name.clone());
+        let Some(spec) = spec else {
+            let found = self.stored(*kind, name).ok_or_else(|| {
+                let error = location.error(format!("the external {kind} {name} does not exist"));
+                Status { code: Code::NotFound, ..error }
+                    .with_hint(format!("create it with `skep {kind} create {name} FILE`"))
+            })?;
+            self.versions.entry(key).or_insert((found.annotations.name.clone(), found.id));
+            return Ok(());
+        };
+        let versions = self.existing.data.iter().filter(|stored| stored.is_version_of(*kind, name));
+        let step = match versions.clone().filter(|stored| stored.is_current).max_by_key(|stored| stored.version()) {
+            Some(current) => relabel(current, &spec.annotations.labels),
+            None => {
+                let mut spec = spec.clone();
+                if let Some(last) = versions.map(StoredData::version).max() {
+                    let mut names = (u64::from(last) + 1..).map(|version| version_name(name, version));
+                    spec.annotations.name = names.find(|name| self.is_free(*kind, name)).unwrap_or_default();
+                    spec.annotations.labels.insert(VERSION_OF_LABEL.to_owned(), name.clone());
+                } else if self.stored(*kind, name).is_some() {
+                    return Err(location.error(format!("{name} is the name of a version of another {kind}")));
+                }
+                Step::new(*kind, &spec.annotations.name.clone(), None, Operation::CreateData(spec.into()))
+            }
+        };
+        self.versions.insert(key, (step.name.clone(), step.id.unwrap_or_default()));
+        self.plan.steps.push(step);
+        Ok(())
+    }
+
+    fn stored(&self, kind: Kind, name: &str) -> Option<&'a StoredData> {
+        self.existing.data.iter().find(|it| it.kind == kind && it.annotations.name.eq_ignore_ascii_case(name))
+    }
+
+    fn is_free(&self, kind: Kind, name: &str) -> bool {
+        let declared = self.stack.data.iter().map(|it| (it.kind, &it.name));
+        let mut taken = declared.chain(self.plan.steps.iter().map(|it| (it.kind, &it.name)));
+        self.stored(kind, name).is_none() && !taken.any(|it| it.0 == kind && it.1.eq_ignore_ascii_case(name))
+    }
+
+    fn orphans(&mut self, prune: bool, warnings: &mut Warnings) {
+        let declared = self.stack.services.iter().map(|service| &service.spec.annotations.name);
+        let declared: BTreeSet<&String> = declared.chain(&self.stack.inactive).collect();
+        for service in &self.existing.services {
+            let name = &service.spec.annotations.name;
+            if !self.is_own(&service.spec.annotations) || declared.contains(name) {
+                continue;
+            }
+            if prune {
+                self.plan.steps.push(Step::new(Kind::Service, name, Some(service.id), Operation::Remove));
+            } else {
+                warnings.push(format!("the service {name} is not in the file; --prune removes it"));
+            }
+        }
+    }
+
+    fn services(&mut self) -> Result<(), Status> {
+        self.check_ports()?;
+        let held: BTreeMap<Port, ObjectId> =
+            self.existing.services.iter().flat_map(|it| held_ports(it).map(|port| (port, it.id))).collect();
+        let mut steps = Vec::new();
+        for definition in &self.stack.services {
+            let step = self.service(definition)?;
+            let mut wanted = ingress_ports(settings::ports(&definition.spec));
+            steps.push((wanted.any(|port| held.get(&port).is_some_and(|holder| Some(*holder) != step.id)), step));
+        }
+        // A service that takes a port from another one comes after it.
+        steps.sort_by_key(|(takes_over, _)| *takes_over);
+        self.plan.steps.extend(steps.into_iter().map(|(_, step)| step));
+        Ok(())
+    }
+
+    /// No two services will publish one port.
+    fn check_ports(&self) -> Result<(), Status> {
+        let declared = self.stack.services.iter().map(|service| &service.spec.annotations.name);
+        let pruned = self.plan.steps.iter().filter(|step| step.kind == Kind::Service).map(|step| &step.name);
+        let changing: BTreeSet<&String> = declared.chain(pruned).collect();
+        let mut owners = BTreeMap::new();
+        for service in self.existing.services.iter().filter(|it| !changing.contains(&it.spec.annotations.name)) {
+            owners.extend(held_ports(service).map(|port| (port, &service.spec.annotations.name)));
+        }
+        for ServiceDefinition { location, spec, .. } in &self.stack.services {
+            for port in ingress_ports(settings::ports(spec)) {
+                if let Some(owner) = owners.insert(port, &spec.annotations.name) {
+                    let error = location.error(format!("port {} is also published by the service {owner}", port.1));
+                    return Err(error.with_hint("publish another port"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn service(&self, definition: &ServiceDefinition) -> Result<Step, Status> {
+        let mut new = definition.clone();
+        new.resolve_networks(&self.plan.networks);
+        self.resolve_data(&mut new.spec);
+        let (name, location) = (&definition.spec.annotations.name, &definition.location);
+        let Some(old) = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name))
+        else {
+            return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
+        };
+        let old_name = &old.spec.annotations.name;
+        let hint = format!("give it another name, or remove it first: `skep service rm {old_name}`");
+        if !self.is_own(&old.spec.annotations) || old_name != name {
+            let error = location.error(format!("another service has the name {old_name}"));
+            return Err(Status { code: Code::AlreadyExists, ..error }.with_hint(hint));
+        }
+        if old.spec.mode.name() != new.spec.mode.name() {
+            let why = format!("the mode of {name} is {} and cannot be changed", old.spec.mode.name());
+            return Err(location.error(why).with_hint(hint));
+        }
+        carry_over(&old.spec, &mut new.spec);
+        let mut changes = changed_fields(&old.spec, &new.spec);
+        // Writing the same spec resumes a paused update, and clears the failure of one that was rolled back.
+        let state = old.update_status.as_ref().map(|status| status.state);
+        if matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)) {
+            changes.push("update_status".to_owned());
+        }
+        let replaces_tasks = TaskTemplate::of(&old.spec) != TaskTemplate::of(&new.spec);
+        let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
+        Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
+    }
+
+    fn resolve_data(&self, spec: &mut ServiceSpec) {
+        let Runtime::Container(container) = &mut spec.task.runtime else { return };
+        let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_name, &mut it.secret_id));
+        let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_name, &mut it.config_id));
+        for (kind, name, id) in secrets.chain(configs) {
+            if let Some(version) = self.versions.get(&(kind, name.clone())) {
+                (*name, *id) = version.clone();
+            }
+        }
+    }
+
+    fn old_versions(&mut self) {
+        let specs = self.existing.services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]);
+        let mut needed: BTreeSet<ObjectId> = self.versions.values().map(|(_, id)| *id).collect();
+        for container in specs.flatten().filter_map(|spec| spec.task.container()) {
+            needed.extend(container.secrets.iter().map(|reference| reference.secret_id));
+            needed.extend(container.configs.iter().map(|reference| reference.config_id));
+        }
+        for stored in self.existing.data.iter().filter(|stored| !needed.contains(&stored.id)) {
+            if self.is_own(&stored.annotations) && self.stack.spec_of(stored.kind, &stored.annotations).is_some() {
+                let name = &stored.annotations.name;
+                self.plan.steps.push(Step::new(stored.kind, name, Some(stored.id), Operation::Remove));
+            }
+        }
+    }
+}
+
+impl Stack {
+    /// The declaration of which a stored secret or config is a version.
+    pub(super) fn spec_of(&self, kind: Kind, stored: &Annotations) -> Option<&DataSpec> {
+        let mut declared =
+            self.data.iter().filter(|it| it.kind == kind && it.name.eq_ignore_ascii_case(original(stored)));
+        declared.find_map(|definition| definition.spec.as_ref())
+    }
+}
+
+impl ServiceDefinition {
+    pub(super) fn resolve_networks(&mut self, ids: &BTreeMap<String, ObjectId>) {
+        for (attachment, name) in self.spec.task.networks.iter_mut().zip(&self.networks) {
+            attachment.target = ids.get(name).copied().unwrap_or_default();
+        }
+    }
+}
+
+impl StoredData {
+    fn is_version_of(&self, kind: Kind, name: &str) -> bool {
+        self.kind == kind && original(&self.annotations).eq_ignore_ascii_case(name)
+    }
+
+    /// The original is version 1.
+    fn version(&self) -> u32 {
+        let suffix = self.annotations.name.rsplit_once(".v");
+        let suffix = suffix.filter(|_| self.annotations.labels.contains_key(VERSION_OF_LABEL));
+        suffix.and_then(|(_, version)| version.parse().ok()).unwrap_or(1)
+    }
+}
+
+fn original(annotations: &Annotations) -> &str {
+    annotations.labels.get(VERSION_OF_LABEL).unwrap_or(&annotations.name)
+}
+
+fn version_name(original: &str, version: u64) -> String {
+    let suffix = format!(".v{version}");
+    format!("{original:.length$}{suffix}", length = MAX_DATA_NAME_LENGTH - suffix.len())
+}
+
+fn relabel(stored: &StoredData, labels: &BTreeMap<String, String>) -> Step {
+    let Annotations { name, labels: old, .. } = &stored.annotations;
+    let remove: Vec<_> = old.keys().filter(|key| *key != VERSION_OF_LABEL && !labels.contains_key(*key)).collect();
+    if remove.is_empty() && labels.iter().all(|(key, value)| old.get(key) == Some(value)) {
+        return Step::new(stored.kind, name, Some(stored.id), Operation::Keep);
+    }
+    let operation = Operation::Relabel { set: labels.clone(), remove: remove.into_iter().cloned().collect() };
+    Step { changes: vec!["labels".to_owned()], ..Step::new(stored.kind, name, Some(stored.id), operation) }
+}
+
+/// Keeps what a file cannot say and what would replace tasks if it were lost: the count of forced updates, and the digest
+/// to which Docker's client has pinned the same image.
+fn carry_over(old: &ServiceSpec, new: &mut ServiceSpec) {
+    new.annotations.indices.clone_from(&old.annotations.indices);
+    new.task.force_update = old.task.force_update;
+    if let (Some(old_container), Runtime::Container(container)) = (old.task.container(), &mut new.task.runtime)
+        && old_container.image.split_once('@').is_some_and(|(tagged, _)| tagged == container.image)
+    {
+        container.image.clone_from(&old_container.image);
+        let platforms = old.task.placement.as_ref().map(|placement| placement.platforms.clone());
+        new.task.placement.get_or_insert_default().platforms = platforms.unwrap_or_default();
+    }
+}
+
+/// By the names that `skep service inspect` shows.
+fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let (old, new) = (json!(old), json!(new));
+    let mut changed = Vec::new();
+    for (pointer, prefix) in CHANGE_GROUPS {
+        let Some(Value::Object(fields)) = new.pointer(pointer) else { continue };
+        for (key, value) in fields {
+            let path = format!("{pointer}/{key}");
+            if !CHANGE_GROUPS.iter().any(|(group, _)| group.starts_with(&path)) && old.pointer(&path) != Some(value) {
+                changed.push(format!("{prefix}{key}"));
+            }
+        }
+    }
+    changed
+}
+
+/// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
+const CHANGE_GROUPS: [(&str, &str); 4] =
+    [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];
+
+type Port = (Protocol, u32);
+
+fn held_ports(service: &Service) -> impl Iterator<Item = Port> {
+    ingress_ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))
+}
+
+fn ingress_ports(ports: &[PortConfig]) -> impl Iterator<Item = Port> {
+    let fixed = ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port != 0);
+    fixed.map(|port| (port.protocol, port.published_port))
+}
+
+const VERSION_OF_LABEL: &str = "skep.stack.version-of";
+const MAX_DATA_NAME_LENGTH: usize = 64;

@@ -1,0 +1,48 @@
+#![allow(clippy::unwrap_used)]
+
+mod files;
+mod plans;
+
+use super::*;
+
+/// The files beside the stack file, which is in `/srv/app`.
+struct Directory;
+
+impl Files for Directory {
+    fn exists(&self, path: &Path) -> bool {
+        self.data(path, 0).is_ok()
+    }
+
+    fn env_file(&self, path: &Path, _: &mut Vec<String>) -> Result<Vec<String>, Status> {
+        Ok(String::from_utf8(self.data(path, 0)?).unwrap().lines().map(str::to_owned).collect())
+    }
+
+    fn data(&self, path: &Path, _: usize) -> Result<Vec<u8>, Status> {
+        match path.to_str().unwrap() {
+            "/srv/app/vars" => Ok(b"A=file\nB=file".to_vec()),
+            "/srv/app/key" => Ok(b"hunter2".to_vec()),
+            other => Err(Status::new(Code::InvalidArgument, format!("cannot read {other}"))),
+        }
+    }
+}
+
+/// The files are called `1`, `2` and so on.
+fn project(files: &[&str], profiles: &[&str], warnings: &mut Warnings) -> Result<Project, Status> {
+    let source = |(number, text): (u32, &&str)| Source { name: number.to_string(), text: (*text).to_owned() };
+    let environment = [("HOME", "/home/me"), ("SET", "here"), ("N", "3")];
+    let input = Input {
+        files: (1..).zip(files).map(source).collect(),
+        env_files: Vec::new(),
+        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        profiles: profiles.iter().map(|name| (*name).to_owned()).collect(),
+        directory: "/srv/app".into(),
+    };
+    Project::load(input, &Directory, warnings)
+}
+
+/// The stack `s` and the warnings, or the error and its hint.
+fn load(files: &[&str]) -> Result<(Stack, Vec<String>), String> {
+    let mut warnings = Warnings::default();
+    let stack = project(files, &[], &mut warnings).and_then(|project| project.stack("s", &Directory, &mut warnings));
+    Ok((stack.map_err(|status| format!("{} ({})", status.message, status.hint))?, warnings.messages().to_vec()))
+}

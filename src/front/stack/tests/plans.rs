@@ -1,0 +1,130 @@
+//! Plans against a swarm that is only a value.
+
+use super::*;
+use crate::stack::plan::{Existing, Operation, StoredData};
+use crate::types::ObjectId;
+use crate::types::object::{Endpoint, Network, Runtime, Service, UpdateState, UpdateStatus};
+
+#[derive(Default)]
+struct FakeSwarm {
+    existing: Existing,
+    data: BTreeMap<ObjectId, Vec<u8>>,
+    ids: u128,
+}
+
+impl FakeSwarm {
+    /// Deploys a file as the stack `s`, with pruning. Returns the steps that change something.
+    fn deploy(&mut self, text: &str) -> Result<Vec<String>, String> {
+        let (stack, _) = load(&[text])?;
+        for stored in &mut self.existing.data {
+            let declared = stack.spec_of(stored.kind, &stored.annotations);
+            stored.is_current = declared.is_some_and(|spec| spec.data.0 == self.data[&stored.id]);
+        }
+        let plan = Plan::new(&stack, &self.existing, true, &mut Warnings::default()).map_err(|it| it.message)?;
+        let changing = plan.steps.iter().filter(|step| step.action() != Action::Keep);
+        let show = |step: &Step| format!("{} {} {}", step.action().name(), step.name, step.changes.join(","));
+        let shown = changing.map(|step| show(step).trim().to_owned()).collect();
+        plan.steps.into_iter().for_each(|step| self.apply(step));
+        Ok(shown)
+    }
+
+    fn apply(&mut self, step: Step) {
+        self.ids += 1;
+        let (id, existing) = (step.id.unwrap_or(ObjectId(self.ids)), &mut self.existing);
+        match step.operation {
+            Operation::Keep | Operation::Relabel { .. } => {}
+            Operation::CreateNetwork(spec) => existing.networks.push(Network { id, spec: *spec, ..Network::default() }),
+            Operation::CreateData(spec) => {
+                self.data.insert(id, spec.data.0.clone());
+                existing.data.push(StoredData { kind: step.kind, id, annotations: spec.annotations, is_current: true });
+            }
+            Operation::CreateService(definition) | Operation::UpdateService(definition) => self.write(id, *definition),
+            Operation::Remove => {
+                existing.services.retain(|service| service.id != id);
+                existing.data.retain(|stored| stored.id != id);
+            }
+        }
+    }
+
+    fn write(&mut self, id: ObjectId, mut definition: ServiceDefinition) {
+        let Existing { services, networks, data } = &mut self.existing;
+        definition.resolve_networks(&networks.iter().map(|network| (network.name().to_owned(), network.id)).collect());
+        let mut spec = definition.spec;
+        let Runtime::Container(container) = &mut spec.task.runtime else { panic!("a stack has only containers") };
+        for config in &mut container.configs {
+            config.config_id = data.iter().find(|stored| stored.annotations.name == config.config_name).unwrap().id;
+        }
+        let previous_spec = services.extract_if(.., |service| service.id == id).next().map(|old| old.spec.into());
+        let endpoint = Some(Endpoint { ports: spec.endpoint.clone().unwrap().ports, ..Endpoint::default() });
+        services.push(Service { id, spec, previous_spec, endpoint, ..Service::default() });
+    }
+}
+
+#[test]
+fn a_second_deploy_changes_only_what_differs() {
+    let mut swarm = FakeSwarm::default();
+    assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), ["create s_default", "create s_a"]);
+    assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), [""; 0]);
+    let changed = swarm.deploy("services: {a: {image: i, user: u, deploy: {replicas: 2, labels: [l]}}}");
+    assert_eq!(changed.unwrap(), ["update s_a mode,service_labels,user"]);
+    assert_eq!(swarm.deploy("services: {a: {profiles: [off]}, b: {image: i}}").unwrap(), ["create s_b"]);
+    assert_eq!(swarm.deploy("services: {b: {image: i}}").unwrap(), ["remove s_a"]);
+}
+
+#[test]
+fn a_forced_update_and_a_pinned_digest_stay_and_a_paused_update_resumes() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy("services: {a: {image: i}}").unwrap();
+    let task = &mut swarm.existing.services[0].spec.task;
+    task.force_update = 2;
+    let Runtime::Container(container) = &mut task.runtime else { panic!("a stack has only containers") };
+    container.image += "@sha256:0a";
+    assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), [""; 0]);
+    swarm.existing.services[0].update_status = Some(UpdateStatus { state: UpdateState::Paused, ..Default::default() });
+    assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), ["update s_a update_status"]);
+    assert_eq!(swarm.deploy("services: {a: {image: 'i:2'}}").unwrap(), ["update s_a service_labels,image"]);
+}
+
+#[test]
+fn changed_data_gets_a_version_and_old_ones_go_when_no_rollback_needs_them() {
+    let mut swarm = FakeSwarm::default();
+    let mut deploy = |content: &str| {
+        swarm
+            .deploy(&format!("services: {{a: {{image: i, configs: [c]}}}}\nconfigs: {{c: {{content: {content}}}}}"))
+            .unwrap()
+    };
+    assert_eq!(deploy("one"), ["create s_default", "create s_c", "create s_a"]);
+    assert_eq!(deploy("two"), ["create s_c.v2", "update s_a configs"]);
+    assert_eq!(deploy("two"), [""; 0]);
+    assert_eq!(deploy("three"), ["create s_c.v3", "update s_a configs"]);
+    assert_eq!(deploy("two"), ["update s_a configs", "remove s_c"]);
+    assert_eq!(deploy("two, labels: [l]"), ["update s_c.v2 labels"]);
+    assert_eq!(deploy("four"), ["create s_c.v4", "update s_a configs"]);
+}
+
+#[test]
+fn a_port_is_released_before_it_is_taken() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy("services: {a: {image: i}, b: {image: i, ports: ['80:80']}}").unwrap();
+    let moved = swarm.deploy("services: {a: {image: i, ports: ['80:80']}, b: {image: i}}");
+    assert_eq!(moved.unwrap(), ["update s_b endpoint", "update s_a endpoint"]);
+}
+
+#[test]
+fn what_the_swarm_would_refuse_is_refused_before_the_first_step() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy("services: {a: {image: i}, other: {image: i, ports: ['80:80']}}").unwrap();
+    swarm.existing.services[1].spec.annotations.labels.clear();
+    for (text, said) in [
+        ("services: {a: {image: i, deploy: {mode: global}}}", "the mode of s_a is replicated"),
+        ("services: {other: {image: i}}", "another service has the name s_other"),
+        ("services: {a: {image: i, ports: ['80:1']}}", "port 80 is also published by the service s_other"),
+        ("services: {a: &a {image: i, ports: ['1:1']}, b: *a}", "port 1 is also published by the service s_a"),
+        ("services: {a: {image: i, secrets: [k]}}\nsecrets: {k: {external: true}}", "external secret k does not exist"),
+        ("services: {a: {image: i}}\nnetworks: {default: {external: true, name: n}}", "network n does not exist"),
+        ("services: {a: {image: i}}\nnetworks: {default: {internal: true}}", "s_default exists and is not internal"),
+    ] {
+        let error = swarm.deploy(text).expect_err(text);
+        assert!(error.starts_with("1, line ") && error.contains(said), "{error}");
+    }
+}

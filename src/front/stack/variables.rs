@@ -1,0 +1,270 @@
+//! Variables: `${NAME}` in the values of a stack file, and the `.env` files that define them.
+//!
+//! Messages name a variable and never show a value, which may be a password.
+
+use std::collections::BTreeMap;
+
+use super::Source;
+use super::node::{Location, Node, Value, Warnings};
+use super::yaml::MAX_EXPANDED_BYTES;
+use crate::types::Status;
+
+/// The variables of the caller's environment and of `.env` files. The environment wins.
+pub struct Variables {
+    environment: BTreeMap<String, String>,
+    from_files: BTreeMap<String, String>,
+    /// All that was substituted so far.
+    substituted_bytes: usize,
+}
+
+impl Variables {
+    pub const fn new(environment: BTreeMap<String, String>) -> Self {
+        Self { environment, from_files: BTreeMap::new(), substituted_bytes: 0 }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.environment.get(name).or_else(|| self.from_files.get(name)).map(String::as_str)
+    }
+
+    /// Adds the variables of a file in Compose's `.env` format. They replace those of earlier files.
+    pub fn read_dotenv(&mut self, source: &Source, warnings: &mut Warnings) -> Result<(), Status> {
+        let mut location = Location { file: source.name.as_str().into(), line: 0, key: "".into() };
+        let mut lines = (1..).zip(source.text.lines());
+        while let Some((number, line)) = lines.next() {
+            location.line = number;
+            let line = line.trim_start();
+            let line = line.strip_prefix("export ").unwrap_or(line);
+            if line.is_empty() || line.starts_with('#') || is_dotenv_name(line.trim()) {
+                continue;
+            }
+            let Some((name, value)) = line.split_once('=').filter(|(name, _)| is_dotenv_name(name.trim())) else {
+                return Err(location.error("expected NAME=VALUE").with_hint("begin a comment with #"));
+            };
+            let template = dotenv_value(value, lines.by_ref().map(|(_, line)| line));
+            let template = template.map_err(|why| location.error(why))?;
+            let value = self.substitute(&template, &location, 0, warnings)?;
+            self.from_files.insert(name.trim().to_owned(), value);
+        }
+        Ok(())
+    }
+
+    /// Substitutes in every value below `node`. Keys stay as they are.
+    pub fn interpolate(&mut self, node: &mut Node, warnings: &mut Warnings) -> Result<(), Status> {
+        match &mut node.value {
+            Value::Scalar { text, is_plain } if text.contains('$') => {
+                (*text, *is_plain) = (self.substitute(text, &node.location, 0, warnings)?, false);
+                Ok(())
+            }
+            Value::Null | Value::Scalar { .. } => Ok(()),
+            Value::List(items) => items.iter_mut().try_for_each(|item| self.interpolate(item, warnings)),
+            Value::Map(map) => map.values_mut().try_for_each(|item| self.interpolate(item, warnings)),
+        }
+    }
+
+    fn substitute(
+        &mut self,
+        text: &str,
+        at: &Location,
+        depth: usize,
+        warnings: &mut Warnings,
+    ) -> Result<String, Status> {
+        // In a default, Docker takes every `$` literally. Only `${` has a meaning there for skep.
+        let marker = if depth == 0 { "$" } else { "${" };
+        let (mut result, mut rest) = (String::new(), text);
+        while let Some(start) = rest.find(marker) {
+            result += &rest[..start];
+            rest = &rest[start + 1..];
+            if let Some(after) = rest.strip_prefix('$') {
+                result.push('$');
+                rest = after;
+                continue;
+            }
+            let (reference, after) = Reference::parse(rest).ok_or_else(|| {
+                at.error("a $ begins no variable").with_hint("write ${NAME} or ${NAME:-default}, or $$ for a $ sign")
+            })?;
+            if !rest.starts_with('{') && after.strip_prefix(':').unwrap_or(after).starts_with(['-', '?']) {
+                let name = reference.name;
+                warnings.add(at, format!("docker takes the text after ${name} for a default; write ${{{name}}}"));
+            }
+            result += &self.evaluate(&reference, at, depth, warnings)?;
+            rest = after;
+        }
+        Ok(result + rest)
+    }
+
+    fn evaluate(
+        &mut self,
+        reference: &Reference,
+        at: &Location,
+        depth: usize,
+        warnings: &mut Warnings,
+    ) -> Result<String, Status> {
+        let Reference { name, operator, argument } = *reference;
+        if depth > MAX_NESTING {
+            return Err(at.error(format!("variables are nested more than {MAX_NESTING} deep")));
+        } else if depth > 0 {
+            warnings.add(at, format!("docker does not substitute ${{{name}}} inside another variable"));
+        }
+        let value = self.get(name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
+        let value = match (operator.trim_start_matches(':'), value) {
+            ("-", None) | ("+", Some(_)) => self.substitute(argument, at, depth + 1, warnings)?,
+            (_, Some(value)) => value.to_owned(),
+            ("+", None) => String::new(),
+            ("?", None) => {
+                let reason = if argument.is_empty() { String::new() } else { format!(": {argument:.200}") };
+                let error = at.error(format!("the variable {name} needs a value{reason}"));
+                return Err(error.with_hint("export it, or name a file that sets it with --env-file"));
+            }
+            (_, None) => {
+                warnings.add(at, format!("${name} is empty: neither the environment nor an --env-file sets it"));
+                String::new()
+            }
+        };
+        self.substituted_bytes += value.len();
+        if self.substituted_bytes > MAX_EXPANDED_BYTES {
+            return Err(at.error(format!("variables expand to more than {} MiB", MAX_EXPANDED_BYTES >> 20)));
+        }
+        Ok(value)
+    }
+}
+
+/// `NAME`, `{NAME}`, or such as `{NAME:-argument}`.
+#[derive(Clone, Copy)]
+struct Reference<'a> {
+    name: &'a str,
+    operator: &'a str,
+    argument: &'a str,
+}
+
+impl<'a> Reference<'a> {
+    /// Reads the text after a `$`. Also returns the text after the reference.
+    fn parse(text: &'a str) -> Option<(Self, &'a str)> {
+        let Some(braced) = text.strip_prefix('{') else {
+            return split_name(text).map(|(name, rest)| (Self { name, operator: "", argument: "" }, rest));
+        };
+        let (name, rest) = split_name(braced)?;
+        let operator = [":-", ":?", ":+", "-", "?", "+"].into_iter().find(|operator| rest.starts_with(operator));
+        let Some(operator) = operator else {
+            return Some((Self { name, operator: "", argument: "" }, rest.strip_prefix('}')?));
+        };
+        let rest = &rest[operator.len()..];
+        let mut open = 1;
+        let (end, _) = rest.char_indices().find(|(at, character)| {
+            open += i32::from(rest[*at..].starts_with("${")) - i32::from(*character == '}');
+            open == 0
+        })?;
+        Some((Self { name, operator, argument: &rest[..end] }, &rest[end + 1..]))
+    }
+}
+
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+    name.starts_with(|first: char| !first.is_ascii_digit()).then_some((name, rest))
+}
+
+fn is_dotenv_name(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|character| character.is_alphanumeric() || "_.-".contains(character))
+}
+
+/// The value that begins with `first_line`, as a template in which a literal `$` is doubled. A quoted value may continue on
+/// further lines.
+fn dotenv_value<'a>(first_line: &'a str, further: impl Iterator<Item = &'a str>) -> Result<String, &'static str> {
+    let Some(quote @ ('"' | '\'')) = first_line.trim_start().chars().next() else {
+        let comment = [" #", "\t#"].iter().filter_map(|start| first_line.find(start)).min();
+        return Ok(first_line[..comment.unwrap_or(first_line.len())].trim().to_owned());
+    };
+    let mut value = String::new();
+    for line in std::iter::once(&first_line.trim_start()[1..]).chain(further) {
+        let mut characters = line.chars();
+        while let Some(character) = characters.next() {
+            let next = characters.as_str().chars().next();
+            let escaped = match (quote, character, next) {
+                _ if character == quote => {
+                    let rest = characters.as_str().trim_start();
+                    let is_end = rest.is_empty() || rest.starts_with('#');
+                    return if is_end { Ok(value) } else { Err("text follows the closing quote") };
+                }
+                ('\'', '\\', Some('\'')) => "'",
+                ('"', '\\', Some('"')) => "\"",
+                ('"', '\\', Some('\\')) => "\\",
+                ('"', '\\', Some('$')) => "$$",
+                ('"', '\\', Some('n')) => "\n",
+                ('"', '\\', Some('r')) => "\r",
+                ('"', '\\', Some('t')) => "\t",
+                ('\'', '$', _) => {
+                    value += "$$";
+                    continue;
+                }
+                _ => {
+                    value.push(character);
+                    continue;
+                }
+            };
+            value += escaped;
+            characters.next();
+        }
+        value.push('\n');
+    }
+    Err("a quote is not closed")
+}
+
+const MAX_NESTING: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The text after substitution, and the number of warnings.
+    fn check(dotenv: &str, text: &str) -> Result<(String, usize), String> {
+        let environment = [("SET", "v"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let (mut variables, mut warnings) = (Variables::new(environment.into()), Warnings::default());
+        let source = Source { name: ".env".to_owned(), text: dotenv.to_owned() };
+        let at = Location { file: "f".into(), line: 1, key: "".into() };
+        let result = variables.read_dotenv(&source, &mut warnings);
+        let result = result.and_then(|()| variables.substitute(text, &at, 0, &mut warnings));
+        result.map(|text| (text, warnings.messages().len())).map_err(|status| status.message)
+    }
+
+    #[test]
+    fn references_are_substituted() {
+        for (text, expected, warnings) in [
+            ("$SET/${SET}ü$$SET", "v/vü$SET", 0),
+            ("${EMPTY:-d} ${EMPTY-d} ${NO-d} ${SET:-d}", "d  d v", 0),
+            ("${SET:?must-be-set} ${EMPTY?e}", "v ", 0),
+            ("${SET:+a}${EMPTY:+b}${EMPTY+c}${NO+d}", "ac", 0),
+            ("${NO:-$SET $$} ${NO:-{{.Node.ID}}}", "$SET $$ {{.Node.ID}}", 0),
+            ("a${NO}b$NO", "ab", 1),
+            ("${NO:-${SET}x}y", "vxy", 1),
+            ("$SET-x", "v-x", 1),
+        ] {
+            assert_eq!(check("", text), Ok((expected.to_owned(), warnings)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_broken_reference_or_a_missing_required_variable_is_an_error() {
+        for text in ["a$", "$(date)", "$1", "${}", "${SET", "${SET:-x", "${SET/a/b}"] {
+            assert_eq!(check("", text), Err("f, line 1: a $ begins no variable".to_owned()), "{text}");
+        }
+        assert_eq!(check("", "${EMPTY:?why} $SET"), Err("f, line 1: the variable EMPTY needs a value: why".to_owned()));
+        assert!(check("", &("${NO:-".repeat(50) + &"}".repeat(50))).is_err_and(|error| error.contains("nested")));
+    }
+
+    #[test]
+    fn a_dotenv_file_has_the_syntax_of_compose() {
+        let file = "# note\n\nexport A = a b # note\nB='$A \\n#'\nC=\"$A\\n\\\"\\$\" # note\nD=\"x\ny\"\nE=e#f\nSET=file\nBARE\n";
+        let expected = "a b|$A \\n#|a b\n\"$|x\ny|e#f|v";
+        assert_eq!(check(file, "$A|$B|$C|$D|$E|$SET"), Ok((expected.to_owned(), 0)));
+    }
+
+    #[test]
+    fn a_bad_dotenv_line_is_named_and_not_quoted() {
+        for line in ["A hunter2", "=hunter2", "A=\"hunter2", "A='a'hunter2", "A=hunter2$"] {
+            let error = check(&format!("OK=1\n{line}\n"), "").expect_err(line);
+            assert!(error.starts_with(".env, line 2: ") && !error.contains("hunter2"), "{error}");
+        }
+        let doubling = format!("A=x\n{}", "A=$A$A\n".repeat(64));
+        assert!(check(&doubling, "").is_err_and(|error| error.contains("more than 16 MiB")));
+    }
+}

@@ -1,0 +1,319 @@
+//! From YAML text to a tree, with aliases and merge keys resolved, and back.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
+use serde_json::json;
+
+use super::node::{Location, Map, Node, Number, Value, Warnings};
+use crate::types::Status;
+
+/// Reads the one document of a file.
+pub fn parse(file: &str, text: &str, warnings: &mut Warnings) -> Result<Node, Status> {
+    warn_of_pasted_text(file, text, warnings);
+    // Docker's library descends from libyaml.
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
+    let mut reader = Reader {
+        events: Parser::new_from_str_with_options(text, options),
+        location: Location { file: file.into(), line: 1, key: "".into() },
+        anchors: BTreeMap::new(),
+        values: 0,
+        bytes: 0,
+    };
+    let mut documents = Vec::new();
+    loop {
+        match reader.next()? {
+            Event::StreamEnd { .. } => break,
+            event if event.is_node() => documents.extend(Some(reader.node(event, 0)?).filter(|node| !node.is_null())),
+            _ => {}
+        }
+    }
+    if let Some(second) = documents.get(1) {
+        return Err(second.error("a second YAML document begins").with_hint("give each its own file and its own -c"));
+    }
+    documents.pop().ok_or_else(|| reader.location.error("the file is empty"))
+}
+
+/// Names what copying from a web page leaves behind. The errors that it causes are often on another line.
+fn warn_of_pasted_text(file: &str, text: &str, warnings: &mut Warnings) {
+    let mut warn = |what: &str, is_affected: fn(&str) -> bool| {
+        if let Some(index) = text.lines().position(is_affected) {
+            warnings.add(&Location { file: file.into(), line: index + 1, key: "".into() }, what);
+        }
+    };
+    warn("a Markdown code fence is not YAML", |line| line.starts_with("```"));
+    warn("a no-break or zero-width space is part of a word, here and on any later line", |line| {
+        !line.trim_start().starts_with('#') && line.contains(['\u{a0}', '\u{202f}', '\u{200b}'])
+    });
+}
+
+struct Reader<'a> {
+    events: Parser<'a, StrInput<'a>>,
+    /// Of the last event.
+    location: Location,
+    anchors: BTreeMap<usize, Node>,
+    /// The values and the bytes of text so far, copies included.
+    values: usize,
+    bytes: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn next(&mut self) -> Result<Event<'a>, Status> {
+        match self.events.next() {
+            Some(Ok((event, span))) => {
+                self.location.line = span.start.line();
+                Ok(event)
+            }
+            Some(Err(error)) => Err(self.syntax_error(&error)),
+            None => Err(self.location.error("the file ends too early")),
+        }
+    }
+
+    fn syntax_error(&self, error: &ScanError) -> Status {
+        let location = Location { line: error.marker().line(), ..self.location.clone() };
+        location
+            .error(format!("not valid YAML at column {}: {}", error.marker().col() + 1, error.info()))
+            .with_hint("indent with spaces, and put a value in quotes if it contains `: ` or begins with a symbol")
+    }
+
+    /// The node that begins with `event`.
+    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node, Status> {
+        let (location, anchor) = (self.location.clone(), event.anchor_id());
+        self.count(event.scalar().map_or(0, |(text, _)| text.len()), depth)?;
+        if let Some(tag) = event.tag().filter(|tag| tag.core_suffix().is_none()) {
+            return Err(location.error(format!("the tag {:.40} is not supported", tag.original())));
+        }
+        let value = match event {
+            Event::Scalar { value, style, tag, .. } => scalar(value.into_owned(), style, tag.as_deref()),
+            Event::SequenceStart { .. } => self.list(depth)?,
+            Event::MappingStart { .. } => self.map(depth)?,
+            Event::Alias { anchor_id, .. } => {
+                let node = self.anchors.get(&anchor_id).cloned();
+                let node = node.ok_or_else(|| location.error("an alias is inside its own anchor"))?;
+                self.count_copy(&node, depth)?;
+                return Ok(node);
+            }
+            _ => return Err(location.error("expected a value")),
+        };
+        let node = Node { location, value };
+        if let Some(anchor) = anchor {
+            self.count_copy(&node, depth)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(node)
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Value, Status> {
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                Event::SequenceEnd { .. } => return Ok(Value::List(items)),
+                event => items.push(self.node(event, depth + 1)?),
+            }
+        }
+    }
+
+    fn map(&mut self, depth: usize) -> Result<Value, Status> {
+        let mut map = Map::new();
+        loop {
+            let key = match self.next()? {
+                Event::MappingEnd { .. } => return resolve_merge_key(map),
+                event => self.node(event, depth + 1)?,
+            };
+            let Value::Scalar { text: name, .. } = key.value else {
+                let hint = "put a value that begins with { in quotes";
+                return Err(key.error("a key must be a string").with_hint(hint));
+            };
+            let event = self.next()?;
+            let mut node = self.node(event, depth + 1)?;
+            node.location.line = key.location.line;
+            set_key(&mut node, &name.as_str().into());
+            if let Some(first) = map.get(&name) {
+                let hint = if name == MERGE_KEY { "write <<: [*first, *second]" } else { "remove one of the two" };
+                return Err(node.error(format!("the key is already on line {}", first.location.line)).with_hint(hint));
+            }
+            map.insert(name, node);
+        }
+    }
+
+    /// A few lines of aliases can stand for billions of values, so every copy counts.
+    fn count_copy(&mut self, node: &Node, depth: usize) -> Result<(), Status> {
+        match &node.value {
+            Value::Null => self.count(0, depth),
+            Value::Scalar { text, .. } => self.count(text.len(), depth),
+            Value::List(items) => {
+                self.count(0, depth)?;
+                items.iter().try_for_each(|item| self.count_copy(item, depth + 1))
+            }
+            Value::Map(map) => {
+                self.count(map.keys().map(String::len).sum(), depth)?;
+                map.values().try_for_each(|item| self.count_copy(item, depth + 1))
+            }
+        }
+    }
+
+    fn count(&mut self, bytes: usize, depth: usize) -> Result<(), Status> {
+        (self.values, self.bytes) = (self.values + 1, self.bytes + bytes);
+        if depth > MAX_DEPTH {
+            return Err(self.location.error(format!("values are nested more than {MAX_DEPTH} deep")));
+        }
+        if self.values > MAX_VALUES || self.bytes > MAX_EXPANDED_BYTES {
+            let limit = format!("{MAX_VALUES} values or {} MiB", MAX_EXPANDED_BYTES >> 20);
+            let error = self.location.error(format!("with its aliases expanded, the file exceeds {limit}"));
+            return Err(error.with_hint("use fewer aliases, or split the stack"));
+        }
+        Ok(())
+    }
+}
+
+fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Value {
+    let is_plain =
+        matches!(style, ScalarStyle::Plain { .. }) && !tag.is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
+    match text.as_str() {
+        "" | "~" | "null" | "Null" | "NULL" if is_plain => Value::Null,
+        _ => Value::Scalar { text, is_plain },
+    }
+}
+
+/// The items of a list are named by the list's key.
+fn set_key(node: &mut Node, key: &Rc<str>) {
+    node.location.key = key.clone();
+    if let Value::List(items) = &mut node.value {
+        items.iter_mut().for_each(|item| set_key(item, key));
+    }
+}
+
+/// A mapping's own keys win over those under `<<`, and there the first mapping wins.
+fn resolve_merge_key(mut map: Map) -> Result<Value, Status> {
+    if let Some(merged) = map.remove(MERGE_KEY) {
+        for source in merged.list().unwrap_or(std::slice::from_ref(&merged)) {
+            for (key, node) in source.map()? {
+                map.entry(key.clone()).or_insert_with(|| node.clone());
+            }
+        }
+    }
+    Ok(Value::Map(map))
+}
+
+/// The tree as a stack file. Each `$` in a value is doubled, so that reading the text gives the same tree.
+pub fn print(node: &Node) -> String {
+    lines(node).into_iter().map(|line| line + "\n").collect()
+}
+
+fn lines(node: &Node) -> Vec<String> {
+    match &node.value {
+        Value::Null => vec!["null".to_owned()],
+        Value::Scalar { text, .. } if !to_json(node).is_string() => vec![text.clone()],
+        Value::Scalar { text, .. } => vec![quoted(&text.replace('$', "$$"))],
+        Value::List(items) if items.is_empty() => vec!["[]".to_owned()],
+        Value::Map(map) if map.is_empty() => vec!["{}".to_owned()],
+        Value::List(items) => items.iter().flat_map(|item| indented("- ", item)).collect(),
+        Value::Map(map) => map.iter().flat_map(|(key, node)| entry_lines(&quoted(key), node)).collect(),
+    }
+}
+
+fn entry_lines(key: &str, node: &Node) -> Vec<String> {
+    let is_block = match &node.value {
+        Value::List(items) => !items.is_empty(),
+        Value::Map(map) => !map.is_empty(),
+        Value::Null | Value::Scalar { .. } => false,
+    };
+    if is_block {
+        [vec![format!("{key}:")], indented("  ", node)].concat()
+    } else {
+        indented(&format!("{key}: "), node)
+    }
+}
+
+fn indented(first: &str, node: &Node) -> Vec<String> {
+    let prefixes = std::iter::once(first).chain(std::iter::repeat("  "));
+    prefixes.zip(lines(node)).map(|(prefix, line)| format!("{prefix}{line}")).collect()
+}
+
+/// In quotes, unless every YAML reader takes the text for a string without them.
+fn quoted(text: &str) -> String {
+    const KEYWORDS: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
+    let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
+        && text.chars().all(|character| character.is_ascii_alphanumeric() || "_-./:=@".contains(character))
+        && !text.ends_with(':');
+    if is_word && !KEYWORDS.contains(&text.to_ascii_lowercase().as_str()) {
+        return text.to_owned();
+    }
+    // JSON leaves these as they are, and YAML forbids them or takes them for line breaks.
+    let escape = |character: char| match character {
+        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' => format!("\\u{:04x}", u32::from(character)),
+        _ => character.to_string(),
+    };
+    json!(text).to_string().chars().map(escape).collect()
+}
+
+pub fn to_json(node: &Node) -> serde_json::Value {
+    match (&node.value, node.number()) {
+        (Value::Null, _) => serde_json::Value::Null,
+        (Value::Scalar { text, .. }, Some(Number::Integer(integer))) => {
+            i64::try_from(integer).map_or_else(|_| json!(text), |integer| json!(integer))
+        }
+        (_, Some(Number::Float(float))) => json!(float),
+        (Value::Scalar { text, is_plain: true }, _) if text == "true" || text == "false" => json!(text == "true"),
+        (Value::Scalar { text, .. }, _) => json!(text),
+        (Value::List(items), _) => items.iter().map(to_json).collect(),
+        (Value::Map(map), _) => map.iter().map(|(key, node)| (key.clone(), to_json(node))).collect(),
+    }
+}
+
+const MERGE_KEY: &str = "<<";
+const MAX_DEPTH: usize = 64;
+const MAX_VALUES: usize = 250_000;
+pub const MAX_EXPANDED_BYTES: usize = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(text: &str) -> Result<serde_json::Value, String> {
+        parse("f", text, &mut Warnings::default()).map(|node| to_json(&node)).map_err(|status| status.message)
+    }
+
+    #[test]
+    fn own_keys_win_over_merged_ones_and_then_the_first_mapping() {
+        let tree = check("a: &a {x: 1, y: 1}\nb: &b {<<: *a, y: 2, z: 2}\nc: {x: 3, <<: [*b, {z: 4, w: 4}]}");
+        assert_eq!(tree.map(|tree| tree["c"].clone()), Ok(json!({ "x": 3, "y": 2, "z": 2, "w": 4 })));
+    }
+
+    #[test]
+    fn only_plain_scalars_have_a_type() {
+        let tree = check("---\n[0440, '0440', !!str 1, yes, true, ~, '~', 22:22]\n---\n");
+        assert_eq!(tree, Ok(json!([288, "0440", "1", "yes", true, null, "~", "22:22"])));
+    }
+
+    #[test]
+    fn an_error_names_its_line() {
+        for (text, start) in [
+            ("a: 1\nb: 2\na: 3", "f, line 3: a: the key is already on line 1"),
+            ("a: 1\nb: *missing", "f, line 2: not valid YAML"),
+            ("a:\n\tb: 1", "f, line 2: not valid YAML"),
+            ("a: &a [1,\n *a]", "f, line 2: an alias is inside its own anchor"),
+            ("a: 1\nb: {{.Node.ID}}", "f, line 2: a key must be a string"),
+            ("a: 1\n---\nb: 2", "f, line 3: a second YAML document"),
+            ("a: !reset []", "f, line 1: the tag !reset"),
+            ("a:\n  <<: 1", "f, line 2: <<: expected a mapping"),
+            ("", "f, line 1: the file is empty"),
+        ] {
+            let error = check(text).expect_err(text);
+            assert!(error.starts_with(start), "{error}");
+        }
+    }
+
+    #[test]
+    fn aliases_cannot_make_a_tree_large_or_deep() {
+        let chain = |first: &str, next: &str, links: usize| {
+            let link = |n: usize| format!("k{n}: &k{n} {}\n", next.replace('*', &format!("*k{}", n - 1)));
+            check(&format!("k0: &k0 {first}\n{}", (1..=links).map(link).collect::<String>())).expect_err(next)
+        };
+        assert!(chain("x", "[*,*,*,*,*,*,*,*,*]", 12).contains("exceeds 250000 values"));
+        assert!(chain(&"x".repeat(100_000), "[*,*,*,*,*,*,*,*,*]", 3).contains("or 16 MiB"));
+        assert!(chain("x", "[[[[*]]]]", 20).contains("nested more than 64 deep"));
+        assert!(check(&"- ".repeat(100_000)).is_err());
+    }
+}
