@@ -177,7 +177,7 @@ pub(super) fn explain(program: &str, script: &str, stderr: &str) -> String {
 /// A shim that a daemon has started has no `PATH`.
 fn find(program: &str) -> io::Result<PathBuf> {
     let mut paths = PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(program));
-    paths.find(|path| path.is_file()).ok_or_else(|| io::ErrorKind::NotFound.into())
+    paths.find(|path| path.is_file()).ok_or_else(|| io::Error::other("it is not installed"))
 }
 
 const PROGRAM_DIRS: [&str; 7] =

@@ -1,9 +1,10 @@
 //! The parent process of a node's tasks, and the executor that talks to it.
 //!
 //! The daemon holds a [`ProcessExecutor`]. The shim (`skep shim`) is another process, one for each data directory. It
-//! starts tasks, runs their health checks, writes their logs, keeps their exit codes and serves the published ports. It
-//! outlives the daemon, so a restart or an upgrade of the daemon stops no task. The executor starts a shim when there is
-//! work for one; a shim without tasks, ports and a daemon exits.
+//! starts tasks, runs their health checks, writes their logs, keeps their exit codes and serves the published ports. For
+//! containers it builds the overlay networks and serves their DNS. It outlives the daemon, so a restart or an upgrade of the
+//! daemon stops no task. The executor starts a shim when there is work for one; a shim without tasks, ports, networks and a
+//! daemon exits.
 //!
 //! ```text
 //! <data-dir>/shim/  lock          locked by the shim, and holds its pid

@@ -100,7 +100,7 @@ impl Shared {
     /// A container gets a new namespace each time it starts.
     pub fn on_start(&self, container: &str) {
         if lock(&self.state).is_attached(container) {
-            self.update(|state| drop(state.started.insert(container.to_owned())));
+            self.update(|state| state.started.extend([container.to_owned()]));
         }
     }
 
