@@ -36,6 +36,7 @@ mod metrics;
 mod mounted;
 mod moved;
 mod needs;
+mod overlays;
 mod partition;
 mod ports;
 mod proxy;
