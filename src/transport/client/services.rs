@@ -173,7 +173,8 @@ impl Client {
         data: Sensitive,
         timeout: Duration,
     ) -> Result<bool, ClientError> {
-        match self.read_workload(WorkloadRead::SecretEquals { secret, data }, false, timeout)? {
+        let digest = Sensitive(ring::digest::digest(&ring::digest::SHA256, &data.0).as_ref().to_vec());
+        match self.read_workload(WorkloadRead::SecretEquals { secret, digest }, false, timeout)? {
             WorkloadAnswer::Equals(equals) => Ok(equals),
             _ => Err(self.unexpected()),
         }

@@ -101,10 +101,10 @@ pub(crate) enum WorkloadRead {
         after: Option<ObjectId>,
     },
     Network(String),
-    /// Whether a secret has this data.
+    /// Whether a secret's data has this SHA-256 digest. The data itself may be larger than a query can be.
     SecretEquals {
         secret: ObjectId,
-        data: Sensitive,
+        digest: Sensitive,
     },
 }
 

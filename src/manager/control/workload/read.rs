@@ -40,15 +40,16 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         WorkloadRead::PlanRebalance(reference) => {
             WorkloadAnswer::Moves(moves(state, now_ms, find_service(state, reference)?)?)
         }
-        WorkloadRead::SecretEquals { secret, data } => WorkloadAnswer::Equals(secret_equals(state, *secret, &data.0)?),
+        WorkloadRead::SecretEquals { secret, digest } => {
+            WorkloadAnswer::Equals(secret_equals(state, *secret, &digest.0)?)
+        }
     })
 }
 
-/// Compares digests, so that the time it takes says nothing about a common prefix.
-fn secret_equals(state: &State, id: ObjectId, data: &[u8]) -> Result<bool, Status> {
+fn secret_equals(state: &State, id: ObjectId, expected: &[u8]) -> Result<bool, Status> {
     match state.get(Kind::Secret, id).map(|stored| &stored.object) {
         Some(Object::Secret(secret)) if !secret.internal => {
-            Ok(digest(&SHA256, &secret.spec.data.0).as_ref() == digest(&SHA256, data).as_ref())
+            Ok(digest(&SHA256, &secret.spec.data.0).as_ref() == expected)
         }
         _ => Err(refusal::not_found(Kind::Secret, &id.to_string())),
     }
