@@ -127,14 +127,29 @@ fn watch_from(client: &Client, revision: Revision) -> std::result::Result<Watch,
 
 /// The events in `window` up to the revision `end`, as far back as the manager remembers.
 fn replay(client: &Client, end: Revision, window: Window) -> Result<Vec<Event>> {
-    let mut reach = REPLAYED_REVISIONS.min(end.0);
-    while reach > 0 {
-        match read_between(client, Revision(end.0 - reach), end) {
-            Err(error) if error.status().code == Code::OutOfRange => reach -= reach.div_ceil(4),
+    let mut start = oldest_position(client, end)?;
+    while start < end.0 {
+        match read_between(client, Revision(start), end) {
+            // Writes have pushed the oldest changes out meanwhile.
+            Err(error) if error.status().code == Code::OutOfRange => start += (end.0 - start).div_ceil(4),
             events => return Ok(within(events?.into(), window, now_ns())),
         }
     }
     Ok(Vec::new())
+}
+
+/// The oldest revision from which a watch can resume. No call reports it, so this is a binary search.
+fn oldest_position(client: &Client, end: Revision) -> Result<u64> {
+    let (mut low, mut high) = (end.0.saturating_sub(REPLAYED_REVISIONS), end.0);
+    while low < high {
+        let middle = low.midpoint(high);
+        match watch_from(client, Revision(middle))?.next_until(Some(monotonic() + TIMEOUT)) {
+            Ok(_) => high = middle,
+            Err(error) if error.status().code == Code::OutOfRange => low = middle + 1,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(low)
 }
 
 fn read_between(client: &Client, start: Revision, end: Revision) -> std::result::Result<VecDeque<Event>, ClientError> {
