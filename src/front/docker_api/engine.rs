@@ -153,7 +153,10 @@ fn request(socket: UnixStream, target: &str) -> io::Result<(Response, Body<BufRe
     socket.set_read_timeout(Some(MERGE_TIMEOUT))?;
     Request::new("GET", target).with("Host", "docker").with("Connection", "close").write(&mut &socket)?;
     let mut reader = BufReader::new(socket);
-    let response = Response::read(&mut reader)?;
+    let response = Response::read(&mut reader).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => io::Error::other(format!("it was silent for {} s", MERGE_TIMEOUT.as_secs())),
+        _ => error,
+    })?;
     if response.headers.get("Server").is_some_and(|server| server.starts_with(SERVER_PREFIX)) {
         return Err(io::Error::other("it is skep's own Docker API"));
     }

@@ -8,8 +8,8 @@ use super::error::{ApiError, Result};
 pub struct ApiVersion(u32, u32);
 
 impl ApiVersion {
-    /// The newest version whose service fields the stored objects have.
-    pub const CURRENT: Self = Self(1, 52);
+    /// A client of 1.52 misreads the answers of an older engine that are passed through: `docker system df` shows zeros.
+    pub const CURRENT: Self = Self(1, 51);
     /// The first version with swarm mode.
     pub const OLDEST: Self = Self(1, 24);
 
