@@ -17,6 +17,7 @@ mod client;
 mod containers;
 mod crash;
 mod damage;
+mod docker_api;
 mod doctor;
 mod engine;
 mod flood;

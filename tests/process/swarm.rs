@@ -114,6 +114,12 @@ pub fn skep_with_input(input: &[u8], configure: impl FnOnce(&mut Command)) -> En
     let mut command = binary();
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     configure(&mut command);
+    run_to_end(command, input)
+}
+
+/// Runs a command to its end. Its three standard streams are pipes; it is killed when it takes too long.
+#[track_caller]
+pub fn run_to_end(mut command: Command, input: &[u8]) -> Ended {
     let begin = Instant::now();
     let mut child = command.spawn().unwrap();
     let (stdout, stderr) = (collect(child.stdout.take()), collect(child.stderr.take()));
