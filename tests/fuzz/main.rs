@@ -211,6 +211,7 @@ tests! {
     token certificate pem csr node_files cli command_line
     issue
     backup
+    docker_http docker_spec
 }
 
 /// Nothing here builds the program for cargo-fuzz, which needs another compiler.

@@ -16,6 +16,7 @@ mod engine;
 mod error;
 mod exchange;
 mod filters;
+pub mod fuzz;
 mod json;
 mod model;
 mod routes;

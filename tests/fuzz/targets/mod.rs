@@ -6,6 +6,7 @@
 
 mod authority;
 mod backups;
+mod docker;
 mod log;
 mod people;
 mod raft;
@@ -63,6 +64,7 @@ pub fn all() -> Vec<Target> {
         people::targets(),
         authority::targets(),
         backups::targets(),
+        docker::targets(),
     ]
     .into_iter()
     .flatten()
