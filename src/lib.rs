@@ -106,6 +106,7 @@
 //! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags and stack files |
 //! | `front/stack` | Compose files: reading, merging and checking them, and deploying them through `client` |
+//! | `front/web` | the status page: Raft and the swarm, live in a browser |
 //! | `front/cli` | what a person types and reads |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
@@ -187,5 +188,7 @@ pub mod term;
 pub mod types;
 #[path = "consensus/wal/mod.rs"]
 pub mod wal;
+#[path = "front/web/mod.rs"]
+mod web;
 
 pub use node::{Config, Node, Options, StartError};

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use crate::agent::Own;
+use crate::net::Pages;
 use crate::node::common::Config;
 use crate::node::common::sockets::Sockets;
 use crate::node::common::startup_server::Progress;
@@ -18,6 +19,7 @@ pub struct NodeContext {
     pub tasks: TaskHost,
     pub dir: Arc<DataDir>,
     pub sockets: Sockets,
+    pub pages: Option<Pages>,
     pub metrics: Metrics,
     pub own: Own,
     /// Key files and the like, as they were read; the certificate in use is that of `own`.

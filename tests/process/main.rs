@@ -57,6 +57,7 @@ mod tokens;
 mod tools;
 mod updates;
 mod watch;
+mod web;
 mod workers;
 mod workloads;
 mod writers;

@@ -189,9 +189,14 @@ impl Metrics {
 
     /// All metrics in Prometheus text format, in order of name.
     pub fn render(&self) -> String {
+        self.render_with(&[""])
+    }
+
+    /// As [`Self::render`], of the metrics whose names begin with one of `prefixes`.
+    pub(crate) fn render_with(&self, prefixes: &[&str]) -> String {
         let mut text = String::new();
         let mut last_family = String::new();
-        for (name, metric) in self.lock().iter() {
+        for (name, metric) in self.lock().iter().filter(|(name, _)| prefixes.iter().any(|it| name.starts_with(it))) {
             let family = name.split('{').next().unwrap_or(name);
             let kind = match metric {
                 Metric::Counter(_) => "counter",

@@ -2,6 +2,8 @@
 
 use std::fmt::{Display, Write as _};
 
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 /// Writes the `# HELP` and `# TYPE` lines of a family. A metric that an embedder added has no help.
 pub(crate) fn write_header(text: &mut String, family: &str, kind: &str) {
     if let Some(renamed) = RENAMED.iter().find(|renamed| renamed.old == family) {
@@ -61,6 +63,8 @@ const RENAMED: [Renamed; 6] = [
 const HELP: &[(&str, &str)] = &[
     ("skep_apply_batch_seconds", "Time to apply a batch of committed entries."),
     ("skep_apply_entries_total", "Log entries applied to the store."),
+    ("skep_controller_backlog", "Keys that wait for one of the leader's controllers."),
+    ("skep_controller_step_seconds", "Time of one step of all the leader's controllers."),
     ("skep_disk_free_bytes", "Free space on the log's file system."),
     ("skep_disk_level", "0: there is room; 1: almost full; 2: full, or the log is lost."),
     ("skep_disk_reserve_bytes", "Space reserved for a segment and a snapshot."),
@@ -78,10 +82,17 @@ const HELP: &[(&str, &str)] = &[
     ("skep_net_sent_frames_total", "Frames sent."),
     ("skep_net_slow_readers_total", "Connections closed because the other side read too slowly."),
     ("skep_net_system_calls_total", "System calls on sockets."),
+    ("skep_node_task_starts_total", "Tasks that this node has asked an executor to start."),
+    ("skep_node_tasks", "This node's tasks, by state."),
+    ("skep_nodes", "Nodes of the swarm, by state."),
     ("skep_peer_clock_offset_seconds", "How far another manager's clock is ahead of this one's."),
     ("skep_peer_rtt_seconds", "Round-trip time to another manager."),
     ("skep_peer_sync_seconds", "Median log sync time that another manager reports."),
     ("skep_peer_up", "1 if the link to another manager is up."),
+    ("skep_proxy_accepted_connections_total", "TCP connections accepted on this node's published ports."),
+    ("skep_proxy_connections", "Open TCP connections on this node's published ports."),
+    ("skep_proxy_failed_connections_total", "TCP connections that were reset because no task took them."),
+    ("skep_proxy_udp_flows", "Open UDP flows on this node's published ports."),
     ("skep_queue_depth", "Items waiting in an internal queue."),
     ("skep_raft_alarms", "Active alarms about replicas that disagree."),
     ("skep_raft_applied_index", "Index of the last applied entry."),
@@ -100,14 +111,22 @@ const HELP: &[(&str, &str)] = &[
     ("skep_raft_term", "The current Raft term."),
     ("skep_requests", "Requests that have no answer yet."),
     ("skep_requests_held", "Requests that wait for a leader."),
+    ("skep_scheduling_seconds", "Time from the creation of a task to its assignment, on the leader."),
     ("skep_scrub_checked_total", "Items checked by the background scrub of the store."),
     ("skep_scrub_last_pass_seconds", "Duration of the last complete scrub."),
     ("skep_scrub_passes_total", "Complete scrubs of the store."),
+    ("skep_service_completed_tasks", "Slots of a job that have completed in this iteration."),
+    ("skep_service_desired_tasks", "Tasks that a service should run, or completions that a job needs."),
+    ("skep_service_failed", "1 if an update is paused or rolled back, or a slot is no longer restarted."),
+    ("skep_service_restarts", "Restarts of a service's tasks since their template last changed."),
+    ("skep_service_running_tasks", "Healthy running tasks of a service."),
+    ("skep_service_up_to_date_tasks", "Running tasks with the service's current spec."),
     ("skep_snapshot_seconds", "Time to write a snapshot."),
     ("skep_store_object_bytes", "Size of the stored objects, by kind."),
     ("skep_store_objects", "Stored objects, by kind."),
     ("skep_store_revision", "The store's current revision."),
     ("skep_streams", "Open streams, such as watches."),
+    ("skep_tasks", "Tasks of the swarm, with their history, by state."),
     ("skep_wal_batches_total", "Batches written to the log."),
     ("skep_wal_bytes_total", "Bytes written to the log."),
     ("skep_wal_sync_seconds", "Time to write and sync a group of log entries."),

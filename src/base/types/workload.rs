@@ -12,6 +12,7 @@ use super::{NodeId, ObjectId};
 pub(crate) mod capabilities;
 pub(crate) mod change;
 pub mod network;
+pub(crate) mod overview;
 pub(crate) mod process;
 pub(crate) mod wire;
 
@@ -333,6 +334,20 @@ pub struct Route {
     pub proxy_protocol: Option<u8>,
     /// The tasks that run and are meant to.
     pub backends: Vec<Backend>,
+}
+
+/// The traffic of a node's published ports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ProxyCounts {
+    /// Open TCP connections.
+    pub connections: u64,
+    /// Open UDP flows.
+    pub flows: u64,
+    /// TCP connections since the shim started.
+    pub accepted: u64,
+    /// Those of them that no task accepted in time.
+    pub failed: u64,
 }
 
 /// A task that takes connections of a [`Route`].

@@ -225,9 +225,12 @@ pub struct RunArgs {
     /// Let this group use the control socket
     #[arg(long, value_name = "G")]
     pub socket_group: Option<String>,
-    /// Serve /healthz, /readyz and, on a manager, /metrics at this address
+    /// Serve /healthz, /readyz and /metrics at this address
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
+    /// Also serve a read-only status page at --http, without authentication
+    #[arg(long, requires = "http")]
+    pub ui: bool,
     /// Timeouts for the network and disk; only the swarm's first manager sets them
     #[arg(long, value_name = "PROFILE", ignore_case = true, default_value = "lan")]
     pub profile: ProfileArg,

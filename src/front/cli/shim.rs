@@ -122,13 +122,19 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         if !choice.process && (!choice.docker || shim::has_processes(&data_dir)) {
             stop_earlier_processes(&program, &data_dir, choice.docker)?;
         }
-        let tasks = flags.options(processes, discovery.clone(), api.path());
+        let pages = args.ui.then(|| status_page(&options)).transpose()?;
+        let tasks = node::Options { pages, ..flags.options(processes, discovery.clone(), api.path()) };
         let daemon = api.start_node(options, tasks, discovery, while_waiting)?;
         if !choice.docker && shim::has_containers(&data_dir) {
             shim.notify(shim::Call::Retain(BTreeSet::new()));
         }
         Ok(daemon)
     })
+}
+
+fn status_page(options: &super::Options) -> Result<crate::net::Pages, Failure> {
+    let socket = options.socket.clone().unwrap_or_else(|| options.data_dir.join("skep.sock"));
+    crate::web::start(&socket).map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
 }
 
 /// Waits until the containers have ended. The managers replace them as soon as the node reports that it lacks the executor.

@@ -112,6 +112,10 @@ impl Controller for Allocator {
         [&mut self.services, &mut self.tasks, &mut self.removed_networks].into_iter().for_each(Dirty::retry);
     }
 
+    fn backlog(&self) -> Option<(&'static str, usize)> {
+        Some(("allocator", [&self.services, &self.tasks, &self.removed_networks].into_iter().map(Dirty::backlog).sum()))
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         [&self.services, &self.tasks, &self.removed_networks].into_iter().filter_map(Dirty::next_deadline).min()
     }

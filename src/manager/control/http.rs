@@ -2,15 +2,13 @@
 
 use crate::store::Store;
 use crate::sys::metrics::Metrics;
-use crate::sys::metrics_text::write_gauges;
+use crate::sys::metrics_text::{CONTENT_TYPE, write_gauges};
 use crate::types::Kind;
 use crate::types::api::{LinkReport, RaftState};
 
 use super::{Context, report};
 
 const TEXT: &str = "text/plain; charset=utf-8";
-/// Prometheus text exposition format.
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Answers a GET: status code, content type, body. `/healthz` says that the process answers, `/readyz` whether this
 /// manager takes part in a swarm that has a leader, `/metrics` what it counts.
@@ -21,7 +19,7 @@ pub fn http(path: &str, context: &Context, store: &Store, metrics: &Metrics) -> 
             None => (200, TEXT, "ok\n".to_owned()),
             Some(why) => (503, TEXT, format!("{why}\n")),
         },
-        "/metrics" => (200, METRICS, metrics.render() + &gauges(context, store)),
+        "/metrics" => (200, CONTENT_TYPE, metrics.render() + &gauges(context, store)),
         _ => (404, TEXT, "not found: use /healthz, /readyz or /metrics\n".to_owned()),
     }
 }

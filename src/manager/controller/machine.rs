@@ -76,6 +76,11 @@ impl Machine {
         self.loops.iter().filter_map(deadline).min()
     }
 
+    /// See [`Controller::backlog`].
+    pub fn backlogs(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        self.loops.iter().filter_map(|it| it.controller.backlog())
+    }
+
     /// Takes the store's new events and returns what to propose.
     pub fn step(&mut self, now_ms: u64, store: &Store) -> Vec<Proposal> {
         if now_ms.saturating_add(CLOCK_SET_MS) < std::mem::replace(&mut self.last_ms, now_ms) {

@@ -42,6 +42,11 @@ pub trait Controller: Send {
 
     /// When `reconcile` has work, by the wall clock: `Some(0)` is at once, and `None` not before the next event.
     fn next_deadline(&self) -> Option<u64>;
+
+    /// Its name in the metrics, and how many keys wait for `reconcile`.
+    fn backlog(&self) -> Option<(&'static str, usize)> {
+        None
+    }
 }
 
 /// An object before and after an event; `None` where it does not exist.
@@ -182,6 +187,11 @@ impl<K: Copy + Ord> Dirty<K> {
                 self.marked.remove(&key);
             }
         }
+    }
+
+    /// See [`Controller::backlog`].
+    pub fn backlog(&self) -> usize {
+        self.marked.len()
     }
 
     /// See [`Controller::retry`].

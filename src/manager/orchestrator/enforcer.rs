@@ -46,6 +46,10 @@ impl Controller for Enforcer {
         self.dirty.retry();
     }
 
+    fn backlog(&self) -> Option<(&'static str, usize)> {
+        Some(("enforcer", self.dirty.backlog()))
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         self.dirty.next_deadline()
     }

@@ -131,6 +131,10 @@ impl Controller for Orchestrator {
         self.slots.retry();
     }
 
+    fn backlog(&self) -> Option<(&'static str, usize)> {
+        Some(("orchestrator", self.abandoned.backlog() + self.services.backlog() + self.slots.backlog()))
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         [self.abandoned.next_deadline(), self.services.next_deadline(), self.slots.next_deadline()]
             .into_iter()

@@ -50,6 +50,10 @@ impl Controller for Reaper {
         self.dirty.retry();
     }
 
+    fn backlog(&self) -> Option<(&'static str, usize)> {
+        Some(("reaper", self.dirty.backlog()))
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         self.dirty.next_deadline()
     }

@@ -78,6 +78,10 @@ impl Controller for Scheduler {
         self.retry_all = true;
     }
 
+    fn backlog(&self) -> Option<(&'static str, usize)> {
+        Some(("scheduler", self.dirty.backlog()))
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         if self.retry_all && !self.pending.is_empty() { Some(0) } else { self.dirty.next_deadline() }
     }

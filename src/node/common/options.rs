@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::executor::Executor;
+use crate::net::Pages;
 use crate::types::object::GenericResource;
 
 /// How a node runs tasks. The default runs none.
@@ -13,6 +14,8 @@ pub struct Options {
     pub executors: Vec<Arc<dyn Executor>>,
     /// What tasks can reserve besides processors and memory.
     pub generic_resources: Vec<GenericResource>,
+    /// Answers the requests for the status page.
+    pub(crate) pages: Option<Pages>,
 }
 
 impl Options {
@@ -30,6 +33,6 @@ impl std::fmt::Debug for Options {
         f.debug_struct("Options")
             .field("executors", &executors)
             .field("generic_resources", &self.generic_resources)
-            .finish()
+            .finish_non_exhaustive()
     }
 }

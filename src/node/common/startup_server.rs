@@ -64,6 +64,10 @@ pub trait StartupHandler: Send + 'static {
     fn refusal(&self) -> Status;
     /// The answer to a probe: status, type, text.
     fn http(&self, path: &str) -> (u16, &'static str, String);
+    /// What answers the requests for the status page.
+    fn pages(&self) -> Option<net::Pages> {
+        None
+    }
 }
 
 /// A node that is not a member yet.
@@ -139,7 +143,8 @@ impl StartupServer {
         handler: impl StartupHandler,
     ) -> std::io::Result<Self> {
         let metrics = Metrics::default();
-        let (handle, inbox) = net::channel(1, &metrics)?;
+        let (handle, mut inbox) = net::channel(1, &metrics)?;
+        inbox.pages = handler.pages();
         let (node_id, cluster_id) = handler.identity();
         let config = net::Config {
             listen: None,

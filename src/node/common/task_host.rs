@@ -71,6 +71,10 @@ impl TaskHost {
         self.uplink.connect()
     }
 
+    pub const fn runs_tasks(&self) -> bool {
+        self.manager.is_some()
+    }
+
     pub fn follow(&self, source: Source) {
         *self.uplink.lock() = Some(source);
     }

@@ -130,12 +130,14 @@ pub fn start(
     let clock_unset = mind_the_clock(&own, managers::remembered_ms(&dir));
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
+    let pages = options.pages.clone();
     let tasks = TaskHost::start(&config, options, &own, &metrics).map_err(internal)?;
     let context = NodeContext {
         config,
         tasks,
         dir: Arc::new(dir),
         sockets,
+        pages,
         metrics,
         own,
         keys: opened.keys.clone(),

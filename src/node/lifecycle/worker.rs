@@ -14,6 +14,7 @@ use crate::agent::run::{Agent, Follow};
 use crate::agent::{Link, Own, run};
 use crate::codec::envelope;
 use crate::control;
+use crate::net::Pages;
 use crate::net::handler::Incoming;
 use crate::net::routes;
 use crate::node::common::StartError;
@@ -29,10 +30,12 @@ use crate::node::datadir::managers::{all_remembered, remember, remembered_lineag
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 use crate::pki::Identity;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::Gauge;
+use crate::sys::metrics::{Gauge, Metrics};
+use crate::sys::metrics_text::CONTENT_TYPE;
 use crate::sys::queue::{Sender, bounded};
 use crate::sys::thread::Thread;
 use crate::sys::time::wall_ms;
+use crate::tasks::METRIC_PREFIXES;
 use crate::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
 use crate::types::object::NodeDescription;
 use crate::types::workload::wire::NodeReport;
@@ -82,6 +85,8 @@ impl Worker {
             link: link.clone(),
             in_doubt: Arc::new(Mutex::new(in_doubt)),
             blocked_reason: context.blocked_reason.clone(),
+            pages: context.pages.clone(),
+            metrics: context.tasks.runs_tasks().then(|| context.metrics.clone()),
             relay: AttachmentRelay::new(context.tasks.clone()),
         };
         let follower = Follower {
@@ -219,6 +224,9 @@ struct WorkerHandler {
     in_doubt: Arc<Mutex<bool>>,
     blocked_reason: Arc<Mutex<String>>,
     relay: AttachmentRelay,
+    pages: Option<Pages>,
+    /// `None` on a worker without executors, which has nothing to count.
+    metrics: Option<Metrics>,
 }
 
 impl WorkerHandler {
@@ -295,8 +303,14 @@ impl StartupHandler for WorkerHandler {
             "/healthz" => (200, "text/plain", "ok\n".to_owned()),
             "/readyz" if link.manager.is_some() => (200, "text/plain", "ok\n".to_owned()),
             "/readyz" => (503, "text/plain", format!("no session with a manager: {}\n", link.trouble)),
-            _ => (404, "text/plain", "not found: use /healthz or /readyz\n".to_owned()),
+            _ if self.metrics.is_none() => (404, "text/plain", "not found: use /healthz or /readyz\n".to_owned()),
+            "/metrics" => (200, CONTENT_TYPE, self.metrics.iter().map(|it| it.render_with(&METRIC_PREFIXES)).collect()),
+            _ => (404, "text/plain", "not found: use /healthz, /readyz or /metrics\n".to_owned()),
         }
+    }
+
+    fn pages(&self) -> Option<Pages> {
+        self.pages.clone()
     }
 }
 

@@ -10,6 +10,7 @@ use super::greeting::Greetings;
 use super::handler::{Active, Identity, NodeHandler, Parts};
 use super::key_manager::Needed;
 use super::local_swarm::{LocalSwarm, newest_ms};
+use super::monitor::Monitor;
 use super::pace::{Pace, Writing};
 use super::workloads::Workloads;
 use super::{Manager, Running};
@@ -106,7 +107,8 @@ impl<'a> Starter<'a> {
         let credentials = context.own.credentials().map_err(|error| {
             StartError::new(StartFailure::Damaged, "cannot use the node's certificate", &error, error.hint())
         })?;
-        let (net, net_inbox) = net::channel(NET_QUEUE, &metrics).map_err(internal)?;
+        let (net, mut net_inbox) = net::channel(NET_QUEUE, &metrics).map_err(internal)?;
+        net_inbox.pages.clone_from(&context.pages);
         let parts = Parts {
             identity: identity.clone(),
             raft: raft.clone(),
@@ -232,7 +234,10 @@ impl<'a> Starter<'a> {
                 .map_err(internal)?;
         let (queries, queries_thread) =
             queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
-        let workloads = Workloads::new(levels, statuses, controllers.clone());
+        let mut workloads = Workloads::new(levels, statuses, controllers.clone());
+        if self.context.sockets.http.is_some() {
+            workloads.monitor = Monitor::start(store.clone()).map_err(internal)?;
+        }
         let outlet: Arc<dyn Outlet> = Arc::new(EventSink {
             net: self.net.clone(),
             snapshots: snapshot_jobs.clone(),

@@ -2,12 +2,14 @@
 //!
 //! It is apart from the `leader` thread, so that a burst of scheduling delays neither certificates nor roles nor presence.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
+use super::monitor::SchedulingObserver;
 use crate::controller::{Machine, Proposal};
 use crate::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::orchestrator;
@@ -15,7 +17,7 @@ use crate::raft::run::Handle;
 use crate::raft::{self, Leadership};
 use crate::store::Store;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::Metrics;
+use crate::sys::metrics::{Gauge, Histogram, Metrics};
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::{NodeId, Term};
@@ -35,7 +37,18 @@ pub fn spawn(
     metrics: &Metrics,
 ) -> io::Result<(LeaderHandle, Thread)> {
     let (handle, mailbox) = leader::mailbox(CONTROLLER_TOKENS, metrics.queue("controllers"));
-    let runner = Runner { node_id, store, raft, statuses, mailbox, current: None, next_token: CONTROLLER_TOKENS.start };
+    let runner = Runner {
+        node_id,
+        store,
+        raft,
+        statuses,
+        mailbox,
+        current: None,
+        next_token: CONTROLLER_TOKENS.start,
+        metrics: metrics.clone(),
+        step_time: metrics.histogram("skep_controller_step_seconds"),
+        backlogs: BTreeMap::new(),
+    };
     Ok((handle, thread::spawn("controllers", move || runner.run())?))
 }
 
@@ -47,6 +60,9 @@ struct Runner {
     mailbox: Mailbox,
     current: Option<(Term, Machine)>,
     next_token: u64,
+    metrics: Metrics,
+    step_time: Histogram,
+    backlogs: BTreeMap<&'static str, Gauge>,
 }
 
 impl Runner {
@@ -76,10 +92,12 @@ impl Runner {
         if let Some((_, ended)) = self.current.take() {
             self.next_token = ended.next_token();
             self.statuses.clear();
+            self.backlogs.values().for_each(|gauge| gauge.set(0));
         }
         if leads {
             let mut controllers = orchestrator::controllers();
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
+            controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
             self.current = Some((leadership.term, machine));
         }
@@ -92,7 +110,13 @@ impl Runner {
         self.mailbox.armed.store(self.current.is_some(), SeqCst);
         let Some((_, machine)) = &mut self.current else { return false };
         outcomes.iter().for_each(|(token, ended)| machine.ended(wall_ms(), *token, ended));
+        let began = monotonic();
         let proposals = machine.step(wall_ms(), &self.store);
+        self.step_time.record(monotonic().since(began));
+        for (name, keys) in machine.backlogs() {
+            let gauge = || self.metrics.gauge(&format!("skep_controller_backlog{{controller=\"{name}\"}}"));
+            self.backlogs.entry(name).or_insert_with(gauge).set(keys as u64);
+        }
         let has_proposed = !proposals.is_empty();
         for Proposal { token, command } in proposals {
             if !self.raft.request(raft::Event::Propose { token, command }) {

@@ -48,6 +48,7 @@ mod diagnose;
 mod links;
 mod members;
 mod requests;
+mod samples;
 mod snapshots;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -193,6 +194,7 @@ pub struct NodeHandler {
     logs: LogBroker<StreamId>,
     /// Calls that ask other managers for logs, and the read that each belongs to.
     relaying: BTreeMap<u64, u64>,
+    samples: samples::Samples,
 }
 
 /// What is appended to a message.
@@ -270,6 +272,7 @@ impl NodeHandler {
             refusals: BTreeMap::new(),
             logs: LogBroker::default(),
             relaying: BTreeMap::new(),
+            samples: samples::Samples::default(),
         }
     }
 
@@ -441,6 +444,8 @@ impl Handler for NodeHandler {
             self.resolved(about, failed.as_deref(), reply, out);
         } else if let Some(read) = self.relaying.remove(&token) {
             self.relayed_logs(read, reply, out);
+        } else if let Some(caller) = self.samples.relayed.remove(&token) {
+            samples::relay(caller, reply, out);
         } else if self.moving == Some(token) {
             self.moving = None;
             if let Reply::Refused(status) = reply {
@@ -455,6 +460,7 @@ impl Handler for NodeHandler {
         }
         match raft_message::decode_all(&body) {
             Ok(messages) => {
+                self.samples.count(from, &messages);
                 for message in messages {
                     self.raft.peer(from, message);
                 }
@@ -558,15 +564,11 @@ impl Handler for NodeHandler {
     }
 
     fn http(&mut self, path: &str) -> (u16, &'static str, String) {
-        self.refreshed = None;
-        self.refresh(monotonic());
-        match &self.member {
-            Some(member) => {
-                member.requests.load().show(&self.metrics);
-                control::http(path, &member.requests.service().control.context, &member.store, &self.metrics)
-            }
-            None => self.joiner().http(path),
+        let (status, content_type, mut body) = self.probe(path);
+        if let Some(member) = self.member.as_ref().filter(|_| path == "/metrics") {
+            member.requests.service().workloads.monitor.append_to(&mut body);
         }
+        (status, content_type, body)
     }
 
     fn standing(&self, node: NodeId) -> Standing {

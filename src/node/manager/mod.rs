@@ -7,6 +7,7 @@
 //! | `greeting` | checks a peer's hello |
 //! | `router`, `workloads` | route requests to `control`, `ca` and `dispatcher` |
 //! | `queries` | answers reads of services and tasks, off the `net` thread |
+//! | `monitor` | computes the metrics of services and tasks, off the `net` thread |
 //! | `event_sink` | passes events from raft, log and apply to the other threads |
 //! | `leader`, `controllers` | run the leader's loops for one term |
 //! | `snapshots`, `pace` | write, send and fetch snapshots, at a limited rate |
@@ -25,6 +26,7 @@ mod handler;
 mod key_manager;
 mod leader;
 mod local_swarm;
+mod monitor;
 mod pace;
 mod queries;
 mod router;

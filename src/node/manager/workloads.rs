@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::leader::LeaderHandle;
+use super::monitor::Monitor;
 use crate::codec::envelope;
 use crate::control::workload::attachments;
 use crate::control::{self, Control};
@@ -31,6 +32,7 @@ pub struct Workloads {
     pub statuses: StatusInbox,
     /// Hears when a status is waiting.
     pub controllers: Option<LeaderHandle>,
+    pub monitor: Monitor,
     assignments: SharedAssignments,
 }
 
@@ -46,7 +48,7 @@ type SharedAssignments = Arc<Mutex<Assignments<StreamId>>>;
 
 impl Workloads {
     pub fn new(levels: PeerLevels, statuses: StatusInbox, controllers: LeaderHandle) -> Self {
-        Self { levels, statuses, controllers: Some(controllers), assignments: Arc::default() }
+        Self { levels, statuses, controllers: Some(controllers), ..Self::default() }
     }
 
     pub fn assignments(&self) -> MutexGuard<'_, Assignments<StreamId>> {
@@ -81,7 +83,7 @@ impl Workloads {
             }
             Call::Query => match decode(request)? {
                 WorkloadQuery::Read { stale: false, .. } if !confirmed => Step::Barrier,
-                WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } => Step::Elsewhere,
+                WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => Step::Elsewhere,
             },
             Call::Report => match (node()?, decode(request)?) {
                 (node, NodeReport::Statuses(statuses)) => {

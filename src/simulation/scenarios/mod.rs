@@ -12,6 +12,7 @@ mod failed_updates;
 mod jobs;
 mod networks;
 mod nodes;
+mod overview;
 mod placement;
 mod restarts;
 mod updates;

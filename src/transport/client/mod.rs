@@ -44,6 +44,7 @@ mod error;
 mod local;
 mod logs;
 mod networks;
+mod overview;
 mod root;
 mod services;
 mod session;

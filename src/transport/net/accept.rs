@@ -11,7 +11,7 @@ use rustls::ServerConnection;
 
 use super::connection::{Connection, Entry, Stage, token};
 use super::handler::{ConnectionId, Handler};
-use super::http::{Exchange, Parsed, Step, reason};
+use super::http::{Exchange, Parsed, Step, is_page, reason};
 use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
@@ -305,6 +305,7 @@ impl<H: Handler> Net<H> {
             Step::Answer(parsed) => parsed,
         };
         let (status, content_type, body) = match parsed {
+            Parsed::Get(path) if self.inbox.pages.is_some() && is_page(&path) => return self.hand_over(id, path),
             Parsed::Get(path) => self.handler.http(&path),
             Parsed::Refused(status) => {
                 self.meters.malformed(Malformed::Http).add(1);
@@ -321,11 +322,25 @@ impl<H: Handler> Net<H> {
 
     /// Ends an HTTP exchange, finished or not.
     pub(super) fn close_http(&mut self, id: ConnectionId) {
-        if let Some(Entry::Http(exchange)) = self.connections.remove(id) {
-            self.timers.remove(&(exchange.deadline, Timer::Connection(id)));
-            self.exchanges.remove(&id);
-            self.meters.open(Class::Http).sub(1);
+        self.take_http(id);
+    }
+
+    /// Gives a request to the thread of the status page. If its queue is full, the connection is closed.
+    fn hand_over(&mut self, id: ConnectionId, path: String) {
+        if let Some(mut exchange) = self.take_http(id)
+            && self.inbox.poll.registry().deregister(&mut exchange.socket).is_ok()
+            && let Some(pages) = &self.inbox.pages
+        {
+            let _ = pages.try_send(exchange.into_page_request(path));
         }
+    }
+
+    fn take_http(&mut self, id: ConnectionId) -> Option<Box<Exchange>> {
+        let Some(Entry::Http(exchange)) = self.connections.remove(id) else { return None };
+        self.timers.remove(&(exchange.deadline, Timer::Connection(id)));
+        self.exchanges.remove(&id);
+        self.meters.open(Class::Http).sub(1);
+        Some(exchange)
     }
 
     /// Takes a connection into the table and has its socket watched.

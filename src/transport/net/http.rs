@@ -1,6 +1,7 @@
 //! One HTTP exchange: a GET in, an answer out, and the connection ends.
 //!
 //! For probes and scrapers only: no bodies, no keep-alive, no TLS.
+//! A request for the status page is only read here: another thread gets its socket and answers.
 
 use std::io::{self, Read, Write};
 
@@ -8,12 +9,30 @@ use mio::net::TcpStream;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+use crate::sys::queue::Sender;
 use crate::sys::time::{Instant, wall_ms};
 
 /// A request head is no longer than this.
 const HEAD: usize = 8 << 10;
 /// Header lines in it.
 const LINES: usize = 64;
+
+/// Takes the requests for `/` and `/ui/...`.
+pub(crate) type Pages = Sender<PageRequest>;
+
+/// A request for the status page, whose head has been read.
+#[derive(Debug)]
+pub(crate) struct PageRequest {
+    /// Non-blocking.
+    pub socket: std::net::TcpStream,
+    pub path: String,
+    /// False for `HEAD`.
+    pub wants_body: bool,
+}
+
+pub(super) fn is_page(path: &str) -> bool {
+    path == "/" || path.starts_with("/ui/")
+}
 
 /// What a request amounts to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,16 +98,23 @@ impl Exchange {
     /// Sets the answer; [`Exchange::step`] sends it.
     pub(super) fn answer(&mut self, status: u16, content_type: &str, body: &str) {
         let allow = if status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
-        let wants_body = !self.head.trim_ascii_start().starts_with(b"HEAD ");
         self.answer = format!(
             "HTTP/1.1 {status} {}\r\n{}Content-Type: {content_type}\r\nContent-Length: {}\r\n{allow}Connection: close\r\n\r\n{}",
             reason(status),
             date_header(wall_ms()).unwrap_or_default(),
             body.len(),
-            if wants_body { body } else { "" },
+            if self.wants_body() { body } else { "" },
         )
         .into_bytes();
         self.head = Vec::new();
+    }
+
+    pub(super) fn into_page_request(self, path: String) -> PageRequest {
+        PageRequest { wants_body: self.wants_body(), socket: self.socket.into(), path }
+    }
+
+    fn wants_body(&self) -> bool {
+        !self.head.trim_ascii_start().starts_with(b"HEAD ")
     }
 
     fn send(&mut self, buffer: &mut [u8]) -> io::Result<Step> {

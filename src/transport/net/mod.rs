@@ -117,4 +117,5 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use http::{PageRequest, Pages};
 pub use run::{Config, Credentials, Limits, NetHandle, NetInbox, channel, spawn};

@@ -263,6 +263,8 @@ impl<C> NetHandle<C> {
 #[derive(Debug)]
 pub struct NetInbox<C> {
     pub(super) poll: Poll,
+    /// Answers the requests for the status page, if the node has one.
+    pub(crate) pages: Option<super::Pages>,
     completions: Receiver<C>,
     urgent: Receiver<(NodeId, Bytes)>,
     appends: Receiver<(NodeId, Bytes)>,
@@ -282,6 +284,7 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
     let append_bytes = Arc::new(AtomicUsize::new(0));
     let inbox = NetInbox {
         poll,
+        pages: None,
         completions: completions_in,
         urgent: urgent_in,
         appends: appends_in,

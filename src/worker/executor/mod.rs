@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::sys::wake::Wake;
 use crate::types::object::{FileTarget, Sensitive, Task, TaskStatus};
 use crate::types::workload::network::Overlay;
-use crate::types::workload::{LogPage, LogPosition, Route};
+use crate::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
 use crate::types::{NodeId, ObjectId};
 
 /// Runs the tasks whose [`TaskSpec::executor`](crate::types::object::TaskSpec::executor) is its name.
@@ -132,6 +132,7 @@ pub(crate) struct Reports {
     /// From an executor that is not ready: it has started no other task, and has dropped the requests to start one.
     pub inventory: Option<BTreeSet<ObjectId>>,
     pub port_errors: Option<BTreeMap<String, String>>,
+    pub proxy: Option<ProxyCounts>,
 }
 
 impl Reporter {
@@ -182,6 +183,11 @@ impl Reporter {
     /// All published ports that cannot be served now, such as `80/tcp`, each with the reason.
     pub fn port_errors(&self, errors: BTreeMap<String, String>) {
         self.lock().port_errors = Some(errors);
+        self.wake.wake();
+    }
+
+    pub(crate) fn proxy_counts(&self, counts: ProxyCounts) {
+        self.lock().proxy = Some(counts);
         self.wake.wake();
     }
 

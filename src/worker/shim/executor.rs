@@ -355,6 +355,7 @@ impl Link {
                 self.readiness = Readiness::Connected;
             }
             Event::Tasks(tasks) => self.set_ready(Readiness::Connected, tasks),
+            Event::ProxyCounts(counts) => self.reporter.proxy_counts(counts),
             Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
             Event::Status(id, status) => self.reporter.status(id, status.into()),
             Event::Answer(number, answer) => self.mailbox.lock().calls.on_answer(number, answer),

@@ -17,7 +17,7 @@ use super::calls::{Answer, Call};
 use super::record::Status;
 use super::spec::ProcessSpec;
 use crate::types::ObjectId;
-use crate::types::workload::Route;
+use crate::types::workload::{ProxyCounts, Route};
 
 pub const VERSION: u32 = 1;
 
@@ -60,6 +60,8 @@ pub enum Event {
     Answer(u64, Result<Answer, String>),
     /// The shim starts no more tasks, and exits when those that it has have ended.
     Stopping,
+    /// At most once a second.
+    ProxyCounts(ProxyCounts),
 }
 
 /// One end of the socket. No method blocks.

@@ -25,6 +25,7 @@ use super::supervisor::Supervisor;
 use super::{Layout, procfs, spawn, user};
 use crate::sys::limits::{allow_open_files, forbid_core_dumps};
 use crate::sys::time::{Instant, monotonic};
+use crate::types::workload::ProxyCounts;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ServeOptions {
@@ -131,6 +132,7 @@ struct Daemon {
     is_readable: bool,
     /// What it was last sent.
     port_errors: Option<BTreeMap<String, String>>,
+    proxy_counts: Option<ProxyCounts>,
 }
 
 impl Server {
@@ -241,6 +243,12 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
+        if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.connection.is_flushed()) {
+            let counts = self.proxy.counts();
+            if daemon.proxy_counts.replace(counts) != Some(counts) {
+                daemon.connection.queue(&Event::ProxyCounts(counts));
+            }
+        }
         self.proxy.maintain();
         if self.lock.is_deleted() {
             self.shut_down();
@@ -308,7 +316,8 @@ impl Server {
         if self.is_stopping {
             connection.queue(&Event::Stopping);
         }
-        self.daemon = Some(Daemon { connection, settings: None, is_readable: true, port_errors: None });
+        self.daemon =
+            Some(Daemon { connection, settings: None, is_readable: true, port_errors: None, proxy_counts: None });
     }
 
     /// Handles one request, and sends what has changed. One, so that statuses and output flow while many tasks start.

@@ -194,6 +194,12 @@ impl Machine {
         self.unconfirmed.first().filter(|_| self.incoming.is_none()).map(|(at, _)| *at)
     }
 
+    /// The state of each task, as far as the node knows it.
+    pub fn states(&self) -> impl Iterator<Item = TaskState> {
+        let stored = |entry: &Entry| entry.assigned.as_ref().map(|assigned| assigned.state);
+        self.tasks.values().filter_map(move |entry| entry.status.as_ref().map(|status| status.state).or(stored(entry)))
+    }
+
     /// The executor that has a task's log.
     pub fn holder(&self, task: ObjectId) -> Option<usize> {
         self.tasks.get(&task)?.holder

@@ -15,7 +15,9 @@
 
 mod launch;
 mod machine;
+mod meters;
 mod run;
 
 pub use machine::{Effect, Machine};
+pub use meters::METRIC_PREFIXES;
 pub use run::{Connector, TaskManager};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::event::PollFlags;
 
 use super::machine::{Effect, Machine};
+use super::meters::Meters;
 use crate::client::{AssignmentStream, Client, ClientError};
 use crate::executor::{Detach, Executor, NodeInfo, Reporter};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
@@ -82,6 +83,7 @@ impl TaskManager {
             shared: shared.clone(),
             link: None,
             links: 0,
+            meters: Meters::new(metrics),
             period: DEFAULT_PERIOD,
             pause: Duration::ZERO,
             connect_at: Instant::default(),
@@ -139,6 +141,7 @@ struct Runner {
     link: Option<Link>,
     /// Counts connections. The answer to a read of logs is valid only on the connection that asked.
     links: u64,
+    meters: Meters,
     period: Duration,
     /// The longest pause before the next attempt to connect.
     pause: Duration,
@@ -179,7 +182,9 @@ impl Runner {
                 self.disconnect(&status);
             }
             self.connect_if_due();
-            let timeout = self.next_deadline().since(monotonic());
+            self.meters.count_tasks(monotonic(), self.machine.states());
+            let deadline = self.meters.deadline().into_iter().fold(self.next_deadline(), Instant::min);
+            let timeout = deadline.since(monotonic());
             is_readable =
                 self.shared.wake.wait(self.link.as_ref().map(|link| (link.stream.socket(), PollFlags::IN)), timeout);
         }
@@ -219,13 +224,17 @@ impl Runner {
                 self.period = ASSUMED_PERIOD;
                 self.connector.set_heartbeat(ASSUMED_PERIOD);
             }
+            reports.proxy.take().into_iter().for_each(|counts| self.meters.set_proxy(counts));
             self.machine.reports(index, reports);
         }
     }
 
     fn carry_out(&self, effect: Effect) {
         match effect {
-            Effect::Start(executor, launch) => self.executors[executor].0.start(*launch),
+            Effect::Start(executor, launch) => {
+                self.meters.starts.add(1);
+                self.executors[executor].0.start(*launch);
+            }
             Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
             Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
             Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),

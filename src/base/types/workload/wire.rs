@@ -14,6 +14,7 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use super::network::Overlay;
+use super::overview::{Overview, RaftSample};
 use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::types::api::Filter;
 use crate::types::object::{
@@ -77,6 +78,8 @@ pub(crate) enum WorkloadQuery {
     Read { stale: bool, what: WorkloadRead },
     /// A read of logs on `node`. A manager that is asked with `relayed` asks no other manager.
     Logs { node: NodeId, tasks: Vec<(ObjectId, LogPosition)>, relayed: bool },
+    /// A manager's view of Raft: the asked manager's own, or through it that of `manager`.
+    Raft { manager: Option<NodeId> },
 }
 
 /// `after` is the id that the page before ended with.
@@ -106,6 +109,7 @@ pub(crate) enum WorkloadRead {
         secret: ObjectId,
         digest: Sensitive,
     },
+    Overview,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -117,6 +121,8 @@ pub(crate) enum WorkloadAnswer {
     Logs(LogPages),
     Networks(Page<Network>),
     Equals(bool),
+    Overview(Box<Overview>),
+    Raft(Box<RaftSample>),
 }
 
 /// A part of a list, in order of id.

@@ -4,12 +4,16 @@
 //! look at every task, so the node answers it from a snapshot on another thread.
 
 pub(crate) mod attachments;
+mod census;
 mod explain;
+mod gauges;
 mod networks;
+mod overview;
 mod read;
 mod validate;
 mod write;
 
+pub(crate) use gauges::gauges;
 pub(crate) use networks::check_spec as check_network;
 pub(crate) use read::read;
 pub(crate) use validate::service as check_service;

@@ -25,9 +25,22 @@ impl NodeHandler {
         }
     }
 
+    /// The answer to an HTTP request, without the gauges of services, whose size grows with the swarm.
+    pub(super) fn probe(&mut self, path: &str) -> (u16, &'static str, String) {
+        self.refreshed = None;
+        self.refresh(monotonic());
+        match &self.member {
+            Some(member) => {
+                member.requests.load().show(&self.metrics);
+                control::http(path, &member.requests.service().control.context, &member.store, &self.metrics)
+            }
+            None => self.joiner().http(path),
+        }
+    }
+
     fn http_metrics(&mut self) -> String {
         match &self.member {
-            Some(_) => self.http("/metrics").2,
+            Some(_) => self.probe("/metrics").2,
             None => self.metrics.render(),
         }
     }

@@ -30,6 +30,7 @@ impl NodeHandler {
                     let read = LogRead { caller: stream, node, tasks, deadline };
                     self.logs.begin(read, |node, record| assignments.send(node, record), peers)
                 }
+                Ok(WorkloadQuery::Raft { manager }) => return self.serve_sample(request, manager, out),
                 Err(status) => Some(logbroker::Effect::Answer { caller: stream, result: Err(status) }),
             },
         };

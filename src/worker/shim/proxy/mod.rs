@@ -20,7 +20,7 @@ use socket2::{Domain, Socket, Type};
 use super::describe;
 use crate::types::ObjectId;
 use crate::types::object::Protocol;
-use crate::types::workload::Route;
+use crate::types::workload::{ProxyCounts, Route};
 
 mod balancer;
 mod header;
@@ -33,7 +33,7 @@ mod tests;
 mod udp;
 
 use resolver::Resolver;
-use run::{Handle, Target};
+use run::{Handle, Meters, Target};
 
 /// A published port.
 type Port = (Protocol, u16);
@@ -47,6 +47,7 @@ pub struct Proxy {
     errors: BTreeMap<String, String>,
     excluded: BTreeSet<ObjectId>,
     resolver: Resolver,
+    meters: Meters,
     /// Started with the first port.
     thread: Option<Handle>,
 }
@@ -71,6 +72,7 @@ impl Proxy {
             errors: BTreeMap::new(),
             excluded: BTreeSet::new(),
             resolver: Resolver::new(Arc::new(wake)),
+            meters: Meters::default(),
             thread: None,
         }
     }
@@ -151,6 +153,16 @@ impl Proxy {
         &self.errors
     }
 
+    pub fn counts(&self) -> ProxyCounts {
+        let Meters { connections, flows, accepted, failed } = &self.meters;
+        ProxyCounts {
+            connections: connections.get(),
+            flows: flows.get(),
+            accepted: accepted.get(),
+            failed: failed.get(),
+        }
+    }
+
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.sockets.values().map(|socket| socket.as_fd())
     }
@@ -176,7 +188,7 @@ impl Proxy {
 
     fn start_thread(&mut self) -> io::Result<()> {
         if self.thread.is_none() {
-            self.thread = Some(Handle::start()?);
+            self.thread = Some(Handle::start(self.meters.clone())?);
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use socket2::Socket;
 use super::Port;
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
+use crate::sys::metrics::{Counter, Gauge};
 use crate::sys::queue::Latest;
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic};
@@ -27,6 +28,15 @@ pub struct Target {
     pub socket: Arc<Socket>,
     pub proxy_protocol: Option<u8>,
     pub backends: Vec<SocketAddr>,
+}
+
+/// What the thread counts. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Meters {
+    pub connections: Gauge,
+    pub flows: Gauge,
+    pub accepted: Counter,
+    pub failed: Counter,
 }
 
 pub struct Handle {
@@ -52,7 +62,7 @@ pub enum Source {
 }
 
 impl Handle {
-    pub fn start() -> io::Result<Self> {
+    pub fn start(meters: Meters) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
         // Two descriptors for a connection and one for a flow leave more than half to the tasks and to pipes.
@@ -62,13 +72,14 @@ impl Handle {
             inbox: inbox.clone(),
             listeners: BTreeMap::new(),
             balancers: Balancers::new(),
-            connections: Connections::new(poll.registry().try_clone()?),
+            connections: Connections::new(poll.registry().try_clone()?, meters.clone()),
             max_connections: share.min(MAX_CONNECTIONS),
             flows: Flows::new(poll.registry().try_clone()?, (share / 2).clamp(1, MAX_FLOWS)),
             ready: BTreeSet::new(),
             stalled: BTreeSet::new(),
             resume_at: Instant::default(),
             is_finishing: false,
+            meters,
             poll,
         };
         Ok(Self { inbox, waker, thread: thread::spawn("proxy", move || server.run())? })
@@ -148,6 +159,7 @@ struct Server {
     stalled: BTreeSet<Source>,
     resume_at: Instant,
     is_finishing: bool,
+    meters: Meters,
 }
 
 impl Server {
@@ -168,6 +180,8 @@ impl Server {
             }
             self.connections.on_time(&mut self.balancers, now);
             self.flows.on_time(now);
+            self.meters.connections.set(self.connections.count() as u64);
+            self.meters.flows.set(self.flows.count() as u64);
         }
     }
 

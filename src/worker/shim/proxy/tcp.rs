@@ -13,7 +13,7 @@ use socket2::{SockRef, Socket, TcpKeepalive};
 
 use super::balancer::Balancer;
 use super::relay::{Buffers, Relay};
-use super::run::Source;
+use super::run::{Meters, Source};
 use super::{Port, header};
 use crate::sys::time::Instant;
 use crate::types::object::Protocol;
@@ -30,6 +30,7 @@ pub struct Connections {
     /// Connections that have used up their turn.
     unfinished: BTreeSet<usize>,
     buffers: Buffers,
+    meters: Meters,
 }
 
 #[derive(Debug)]
@@ -54,7 +55,7 @@ struct Search {
 }
 
 impl Connections {
-    pub fn new(registry: Registry) -> Self {
+    pub fn new(registry: Registry, meters: Meters) -> Self {
         Self {
             registry,
             connections: FxHashMap::default(),
@@ -62,6 +63,7 @@ impl Connections {
             timers: BTreeSet::new(),
             unfinished: BTreeSet::new(),
             buffers: Buffers::new(),
+            meters,
         }
     }
 
@@ -80,6 +82,7 @@ impl Connections {
         let mut client = TcpStream::from_std(socket.into());
         let id = Source::next_id(&mut self.next_id, |id| self.connections.contains_key(&id));
         self.registry.register(&mut client, Source::Client(id).token(), Interest::READABLE | Interest::WRITABLE)?;
+        self.meters.accepted.add(1);
         let search = Search {
             port,
             client: address,
@@ -159,6 +162,7 @@ impl Connections {
             return;
         };
         let Some(balancer) = balancers.get_mut(&search.port).filter(|_| now < search.give_up) else {
+            self.meters.failed.add(1);
             return self.close(id, true);
         };
         let mut next = if search.backend.is_some() { balancer.pick(now) } else { balancer.pick_any(now) };

@@ -92,6 +92,10 @@ impl Flows {
         Ok(())
     }
 
+    pub fn count(&self) -> usize {
+        self.flows.len()
+    }
+
     pub fn deadline(&self) -> Option<Instant> {
         (!self.flows.is_empty()).then_some(self.next_expiry)
     }

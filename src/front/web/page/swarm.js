@@ -1,0 +1,167 @@
+// The totals, the services, and the nodes with their tasks.
+
+import { byId, element, number, plural, setAttributes, setText, syncChildren } from "./dom.js";
+
+const PHASES = ["running", "complete", "starting", "stopping", "failing", "lost", "pending"];
+const UPDATES = {
+  updating: "updating",
+  paused: "update paused",
+  rollback_started: "rolling back",
+  rollback_paused: "rollback paused",
+  rollback_completed: "rolled back",
+};
+
+let latest = null;
+/** The name of the service whose tasks are highlighted. */
+let chosen = null;
+
+export function showSwarm(swarm) {
+  latest = swarm;
+  const filter = byId("filter").value.trim().toLowerCase();
+  const matches = ({ name }) => name.toLowerCase().includes(filter);
+  if (!swarm.services.some(({ name }) => name === chosen)) chosen = null;
+  drawServices(swarm, swarm.services.filter(matches).sort(byName));
+  drawNodes(swarm, swarm.nodes.filter(matches).sort(byName));
+  syncChildren(byId("phases"), PHASES, {
+    key: (phase) => phase,
+    create: (phase) => element("li", "", element("i", `task ${phase}`), element("span")),
+    update(item, phase) {
+      item.classList.toggle("none", swarm.tasks[phase] === 0);
+      setText(item.lastChild, `${number(swarm.tasks[phase])} ${phase}`);
+    },
+  });
+}
+
+/** `swarm` is `null` until it has been read. */
+export function showTotals(ring, swarm) {
+  const voters = ring.managers.filter((manager) => manager.votes);
+  const totals = [["Managers reachable", voters.filter((manager) => manager.connected).length, voters.length]];
+  if (swarm) {
+    const { tasks, services } = swarm;
+    const unsettled = services.filter((service) => service.health !== "converged").length;
+    // Services in trouble are listed first, so the count is exact unless they fill the list.
+    const isExact = unsettled < services.length || services.length === swarm.service_count;
+    totals.push(
+      ["Nodes ready", swarm.ready_node_count, swarm.node_count],
+      ["Services converged", isExact ? swarm.service_count - unsettled : null, swarm.service_count],
+      ["Tasks running", tasks.running, total(tasks) - tasks.complete],
+    );
+  }
+  syncChildren(byId("totals"), totals, {
+    key: ([label]) => label,
+    create: () => element("div", "card", element("dt"), element("dd", "", element("b"), element("span", "muted"))),
+    update(card, [label, good, all]) {
+      card.classList.toggle("short", good < all);
+      setText(card.firstChild, label);
+      setText(card.querySelector("b"), number(good));
+      setText(card.querySelector("span"), ` of ${number(all)}`);
+    },
+  });
+}
+
+const collator = new Intl.Collator("en", { numeric: true });
+const byName = (one, other) => collator.compare(one.name, other.name);
+const total = (counts) => PHASES.reduce((sum, phase) => sum + counts[phase], 0);
+const present = (counts) => PHASES.filter((phase) => counts[phase] > 0);
+const inWords = (counts) => present(counts).map((phase) => `${number(counts[phase])}\u00a0${phase}`).join(", ") || "no tasks";
+
+/** The bar is as long as `whole` tasks, or as all that there are. */
+function drawBar(bar, counts, whole = 0) {
+  setAttributes(bar, { role: "img", "aria-label": inWords(counts), title: inWords(counts) });
+  syncChildren(bar, present(counts), {
+    key: (phase) => phase,
+    create: (phase) => element("i", phase),
+    update: (part, phase) => part.style.setProperty("width", `${(100 * counts[phase]) / Math.max(whole, total(counts))}%`),
+  });
+}
+
+function drawServices(swarm, services) {
+  syncChildren(byId("services"), services, { key: ({ id }) => id, create: createService, update: updateService });
+  let note = "";
+  if (swarm.service_count === 0) note = "There are no services yet. Create one with “skep service create”.";
+  else if (swarm.services.length < swarm.service_count) note = partial(swarm.services.length, swarm.service_count);
+  else if (services.length === 0) note = "No service matches the filter.";
+  setText(byId("services-note"), note);
+}
+
+const partial = (listed, all) => `${number(listed)} of ${number(all)} are listed; those in trouble are preferred.`;
+
+function createService({ name }) {
+  const button = element("button", "name");
+  button.onclick = () => {
+    chosen = chosen === name ? null : name;
+    showSwarm(latest);
+  };
+  const heading = element("div", "heading", button, element("span", "facts muted"), element("span", "count"));
+  const update = element("label", "update", element("span"), element("progress"));
+  return element("li", "", heading, element("div", "bar"), update, element("ul", "reasons"));
+}
+
+function updateService(item, service) {
+  const [heading, bar, update, reasons] = item.children;
+  const [button, facts, count] = heading.children;
+  const { name, mode, image, ports, restarts, running, completed, desired, up_to_date } = service;
+  item.className = `service ${service.health}`;
+  setText(button, name);
+  setAttributes(button, { "aria-pressed": chosen === name, title: "Highlight its tasks" });
+  setText(facts, [mode, image, ...ports, ...(restarts > 0 ? [plural(restarts, "restart")] : [])].join(" · "));
+  const isJob = mode.endsWith("job");
+  setText(count, `${number(isJob ? completed : running)} / ${number(desired)}${isJob ? " done" : ""}`);
+  drawBar(bar, service.tasks, desired);
+  update.hidden = !(service.update in UPDATES);
+  setText(update.firstChild, `${UPDATES[service.update] ?? "updated"}: ${number(up_to_date)} of ${number(desired)} up to date`);
+  setAttributes(update.lastChild, { max: Math.max(desired, 1), value: up_to_date });
+  syncChildren(reasons, service.reasons, {
+    key: (_, position) => position,
+    create: () => element("li", "", element("b"), element("span")),
+    update(line, [tasks, text]) {
+      setText(line.firstChild, tasks > 0 ? `${plural(tasks, "task")}: ` : "");
+      setText(line.lastChild, text);
+    },
+  });
+}
+
+function drawNodes(swarm, nodes) {
+  const groups = nodes.map(({ id, name, role, state, availability, tasks }) => {
+    const trouble = [state, availability].filter((word) => word !== "ready" && word !== "active");
+    return { id, name, tasks, style: trouble.join(" "), facts: [role, ...trouble].join(" · ") };
+  });
+  const unlisted = swarm.node_count - swarm.nodes.length;
+  if (unlisted > 0) {
+    const tasks = { counts: swarm.elsewhere, tiles: [] };
+    groups.unshift({ id: "others", name: plural(unlisted, "other node"), tasks, style: "wide", facts: "" });
+  }
+  if (total(swarm.unassigned.counts) > 0) {
+    groups.unshift({ id: "none", name: "Without a node", tasks: swarm.unassigned, style: "wide waiting", facts: "" });
+  }
+  syncChildren(byId("nodes"), groups, { key: ({ id }) => id, create: createNode, update: updateNode });
+  const note = nodes.length === 0 ? "No node matches the filter." : "";
+  setText(byId("nodes-note"), unlisted > 0 ? partial(swarm.nodes.length, swarm.node_count) : note);
+}
+
+function createNode() {
+  const heading = element("div", "heading", element("b", "name"), element("span", "facts muted"));
+  return element("li", "", heading, element("div", "tiles"), element("div", "bar"), element("p", "muted"));
+}
+
+function updateNode(item, { name, facts, style, tasks: { counts, tiles } }) {
+  const [heading, comb, bar, words] = item.children;
+  item.className = `node ${style}`;
+  setText(heading.firstChild, name);
+  setText(heading.lastChild, facts);
+  setText(words, inWords(counts));
+  bar.hidden = tiles.length === total(counts);
+  drawBar(bar, counts);
+  const named = tiles.map((tile) => ({ ...tile, name: tile.service + (tile.slot === null ? "" : `.${tile.slot}`) }));
+  syncChildren(comb, named.sort(byName), {
+    key: ({ id }) => id,
+    create: () => element("i"),
+    update(tile, { name, service, phase }) {
+      const dimmed = chosen !== null && chosen !== service ? " dimmed" : "";
+      const label = `${name}: ${phase}`;
+      setAttributes(tile, { class: `task ${phase}${dimmed}`, title: label, role: "img", "aria-label": label });
+    },
+  });
+}
+
+byId("filter").oninput = () => latest && showSwarm(latest);

@@ -1,0 +1,159 @@
+//! Answers the requests that the `net` thread hands over.
+
+use std::io::{self, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::cache::{Cache, Document};
+use super::ring::Sampler;
+use crate::client::{Client, ClientError};
+use crate::http::Response;
+use crate::net::{PageRequest, Pages};
+use crate::sys::metrics::Gauge;
+use crate::sys::queue::bounded;
+use crate::sys::thread;
+use crate::sys::time::{Instant, monotonic};
+
+/// Starts the `web` thread for the node with this control socket. It ends when the result and its clones are dropped.
+pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
+    let (pages, requests) = bounded::<PageRequest>(MAX_ANSWERS, Gauge::default());
+    let mut sampler = Sampler::default();
+    let raft = source(socket.to_owned(), move |client| sampler.sample(client));
+    let swarm = source(socket.to_owned(), |client| client.overview(OVERVIEW_TIMEOUT));
+    let site = Arc::new(Site {
+        raft: Cache::new(|_| RAFT_LIFETIME, raft),
+        swarm: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), swarm),
+    });
+    thread::spawn("web", move || {
+        while let Some(request) = requests.recv() {
+            // Each thread that answers holds a clone.
+            if Arc::strong_count(&site) > MAX_ANSWERS {
+                refuse(request);
+                continue;
+            }
+            let site = site.clone();
+            if let Err(error) = thread::spawn("web-answer", move || site.answer(request)) {
+                log::debug!("cannot start a thread for the status page: {error}");
+            }
+        }
+    })?;
+    Ok(pages)
+}
+
+struct Site {
+    raft: Cache,
+    swarm: Cache,
+}
+
+impl Site {
+    fn answer(&self, PageRequest { mut socket, path, wants_body }: PageRequest) {
+        let fixed = |status, text: &'static str| Document { status, body: Bytes::from_static(text.as_bytes()) };
+        let (content_type, document) = match (path.as_str(), FILES.iter().find(|(name, ..)| *name == path)) {
+            (_, Some((_, content_type, text))) => (*content_type, fixed(200, text)),
+            ("/ui/raft.json", _) => (JSON, self.raft.get()),
+            ("/ui/swarm.json", _) => (JSON, self.swarm.get()),
+            _ => (TEXT, fixed(404, "not found\n")),
+        };
+        let deadline = monotonic() + SEND_TIMEOUT;
+        let mut send = || {
+            let mut bytes = head(document.status, content_type, document.body.len())?;
+            bytes.extend_from_slice(if wants_body { &document.body[..] } else { &[] });
+            write_by(deadline, &mut socket, &bytes)
+        };
+        if let Err(error) = send() {
+            log::debug!("a browser did not take {path:.80}: {error}");
+        }
+    }
+}
+
+/// Does not block: the socket is still non-blocking, and its buffer is empty.
+fn refuse(mut request: PageRequest) {
+    // The page retries either way.
+    let _ = head(503, TEXT, 0).and_then(|head| request.socket.write_all(&head));
+}
+
+fn head(status: u16, content_type: &str, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    Response::new(status)
+        .with("Content-Type", content_type)
+        .with("Content-Length", length)
+        .with("Content-Security-Policy", POLICY)
+        .with("X-Content-Type-Options", "nosniff")
+        .with("Cross-Origin-Resource-Policy", "same-origin")
+        .with("Referrer-Policy", "no-referrer")
+        .with("Cache-Control", "no-store")
+        .with("Connection", "close")
+        .write(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// A timeout for each write would let a reader that takes a byte at a time keep the thread.
+fn write_by(deadline: Instant, socket: &mut TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+    socket.set_nonblocking(false)?;
+    while !bytes.is_empty() {
+        let left = Some(deadline.since(monotonic())).filter(|left| !left.is_zero()).ok_or(io::ErrorKind::TimedOut)?;
+        socket.set_write_timeout(Some(left))?;
+        match socket.write(bytes) {
+            Ok(written) => bytes = &bytes[written..],
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Makes documents by asking the node. A refusal becomes a 503 with its message, which the page shows.
+fn source<T: Serialize>(
+    socket: PathBuf,
+    mut read: impl FnMut(&mut Client) -> Result<T, ClientError> + Send + 'static,
+) -> impl FnMut() -> Document + Send + 'static {
+    move || {
+        let (status, body) = match Client::local(&socket, CONNECT_TIMEOUT).and_then(|mut client| read(&mut client)) {
+            Ok(value) => (200, serde_json::to_vec(&value)),
+            Err(ClientError::Refused(status)) => (503, serde_json::to_vec(&Problem { error: &status.message })),
+            // These messages name the socket's path.
+            Err(_) => (503, serde_json::to_vec(&Problem { error: "the node does not answer" })),
+        };
+        Document { status, body: body.expect("documents have only strings as keys").into() }
+    }
+}
+
+#[derive(Serialize)]
+struct Problem<'a> {
+    error: &'a str,
+}
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// Path, content type and contents.
+pub(super) const FILES: [(&str, &str, &str); 8] = [
+    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    ("/ui/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    ("/ui/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("/ui/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/ui/dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("/ui/ring.js", SCRIPT, include_str!("page/ring.js")),
+    ("/ui/timeline.js", SCRIPT, include_str!("page/timeline.js")),
+    ("/ui/swarm.js", SCRIPT, include_str!("page/swarm.js")),
+];
+
+/// Trusted Types make the browser refuse `innerHTML` and its like.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+/// Answers under way at a time; more requests get a 503.
+const MAX_ANSWERS: usize = 32;
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(30);
+const RAFT_LIFETIME: Duration = Duration::from_millis(200);
+const SWARM_LIFETIME: Duration = Duration::from_millis(400);
+/// A summary is kept this many times as long as it took, so a large swarm spends at most a tenth of a core on it.
+const REST_FACTOR: u32 = 10;

@@ -1,0 +1,175 @@
+//! The summary that the status page shows. Its size is bounded whatever the size of the swarm.
+
+use std::collections::BTreeMap;
+
+use super::census::Census;
+use super::explain;
+use crate::allocator::port_name;
+use crate::orchestrator::progress;
+use crate::store::State;
+use crate::types::NodeId;
+use crate::types::object::{Availability, Node, NodeState, Service, Task};
+use crate::types::workload::overview::{
+    Health, NodeRow, Overview, Phase, PhaseCounts, ServiceRow, TaskGroup, TaskTile,
+};
+use crate::types::workload::{Convergence, ServiceSummary};
+
+/// Looks at every task.
+pub(super) fn overview(state: &State, now_ms: u64) -> Overview {
+    let census = Census::take(state);
+    let (mut tasks, mut by_node) = (PhaseCounts::default(), BTreeMap::<Option<NodeId>, PhaseCounts>::new());
+    for (task, phase) in &census.tasks {
+        tasks.count(*phase);
+        by_node.entry(task.node_id).or_default().count(*phase);
+    }
+    let counts = |node: Option<NodeId>| by_node.get(&node).copied().unwrap_or_default();
+    let mut nodes: Vec<&Node> = state.nodes().collect();
+    let (node_count, ready_node_count) =
+        (nodes.len() as u64, nodes.iter().filter(|node| is_ready(node)).count() as u64);
+    nodes.sort_by_cached_key(|node| (is_calm(node, &counts(Some(node.id))), &node.description.hostname));
+    nodes.truncate(MAX_NODES);
+    nodes.sort_by_key(|node| &node.description.hostname);
+
+    let listed = nodes.iter().map(|node| Some(node.id)).chain([None]);
+    let mut groups: BTreeMap<_, _> =
+        listed.map(|node| (node, TaskGroup { counts: counts(node), tiles: Vec::new() })).collect();
+    let has_tiles = |group: &TaskGroup| group.counts.total() <= MAX_TILES_IN_GROUP;
+    let tile_count: u64 = groups.values().filter(|group| has_tiles(group)).map(|group| group.counts.total()).sum();
+    let mut elsewhere = PhaseCounts::default();
+    for (task, phase) in &census.tasks {
+        match groups.get_mut(&task.node_id) {
+            Some(group) if tile_count <= MAX_TILES && has_tiles(group) => group.tiles.push(tile(task, *phase)),
+            Some(_) => {}
+            None => elsewhere.count(*phase),
+        }
+    }
+    let unassigned = groups.remove(&None).unwrap_or_default();
+    let node_row = |node: &Node| NodeRow {
+        id: node.id,
+        name: node.description.hostname.clone(),
+        role: node.role,
+        state: node.status.state,
+        availability: node.spec.availability,
+        tasks: groups.remove(&Some(node.id)).unwrap_or_default(),
+    };
+    Overview {
+        tasks,
+        service_count: state.services().count() as u64,
+        node_count,
+        ready_node_count,
+        services: services(state, now_ms, &census),
+        nodes: nodes.into_iter().map(node_row).collect(),
+        unassigned,
+        elsewhere,
+    }
+}
+
+pub(super) fn health(summary: &ServiceSummary) -> Health {
+    let of = |convergence: &Convergence| match convergence {
+        Convergence::Converged => Health::Converged,
+        Convergence::Converging { .. } => Health::Converging,
+        Convergence::Failed { .. } => Health::Failed,
+    };
+    of(&summary.tasks).min(of(&summary.update))
+}
+
+fn is_ready(node: &Node) -> bool {
+    node.status.state == NodeState::Ready
+}
+
+fn is_calm(node: &Node, tasks: &PhaseCounts) -> bool {
+    is_ready(node) && node.spec.availability == Availability::Active && tasks.failing == 0
+}
+
+fn tile(task: &Task, phase: Phase) -> TaskTile {
+    let (service, slot) = (task.service_annotations.name.clone(), (!task.is_global()).then_some(task.slot));
+    TaskTile { id: task.id, service, slot, phase }
+}
+
+fn services(state: &State, now_ms: u64, census: &Census<'_>) -> Vec<ServiceRow> {
+    let mut rows: Vec<_> =
+        state.services().map(|service| (service_row(state, now_ms, census, service), service)).collect();
+    rows.sort_by(|(left, _), (right, _)| (left.health, &left.name).cmp(&(right.health, &right.name)));
+    rows.truncate(MAX_SERVICES);
+    for (row, service) in rows.iter_mut().take(MAX_EXPLAINED).filter(|(row, _)| row.health != Health::Converged) {
+        let reasons = explain::service(state, now_ms, service).reasons.into_iter().take(MAX_REASONS);
+        row.reasons = reasons.map(|reason| (reason.count, public_text(&reason.text))).collect();
+    }
+    rows.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
+    rows.into_iter().map(|(row, _)| row).collect()
+}
+
+fn service_row(state: &State, now_ms: u64, census: &Census<'_>, service: &Service) -> ServiceRow {
+    let (summary, counts) = (progress::summary(now_ms, state, service), census.of_service(service.id));
+    let task = &service.spec.task;
+    let image = task.container().map_or(task.executor(), |container| &container.image);
+    let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| port.published_port != 0);
+    ServiceRow {
+        id: service.id,
+        name: service.spec.annotations.name.clone(),
+        mode: service.spec.mode.name().to_owned(),
+        image: shortened(image.split_once("@sha256:").map_or(image, |(name, _)| name)),
+        ports: ports.take(MAX_PORTS).map(port_name).collect(),
+        running: summary.running,
+        desired: summary.desired,
+        completed: summary.completed,
+        up_to_date: summary.up_to_date,
+        restarts: counts.restarts,
+        health: health(&summary),
+        update: service.update_status.as_ref().map(|status| status.state),
+        tasks: counts.phases,
+        reasons: Vec::new(),
+    }
+}
+
+/// An error without what it may repeat of a task: the output of a health check, the text of a template, and anything in
+/// quotes, such as a command or a path.
+fn public_text(text: &str) -> String {
+    let cut = |text: String, (marker, instead): &(&str, &str)| match text.split_once(marker) {
+        Some((before, _)) => format!("{before}{instead}"),
+        None => text,
+    };
+    let text = PRIVATE_ENDINGS.iter().fold(text.to_owned(), cut);
+    match (text.find('"'), text.rfind('"')) {
+        (Some(first), Some(last)) if first < last => shortened(&format!("{}…{}", &text[..first], &text[last + 1..])),
+        (Some(first), _) => shortened(&format!("{}…", &text[..first])),
+        _ => shortened(&text),
+    }
+}
+
+fn shortened(text: &str) -> String {
+    text.char_indices().nth(MAX_TEXT_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// Where the private part of an error begins, and what replaces it.
+const PRIVATE_ENDINGS: [(&str, &str); 2] =
+    [("unhealthy: ", "unhealthy"), ("the template ", "a template cannot be expanded")];
+
+const MAX_SERVICES: usize = 200;
+const MAX_NODES: usize = 200;
+const MAX_TILES: u64 = 1500;
+const MAX_TILES_IN_GROUP: u64 = 120;
+/// An explanation may look at every task.
+const MAX_EXPLAINED: usize = 20;
+const MAX_REASONS: usize = 3;
+const MAX_PORTS: usize = 8;
+const MAX_TEXT_CHARS: usize = 240;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_lose_what_they_repeat_of_a_task() {
+        for (text, expected) in [
+            ("failed: exited with code 3", "failed: exited with code 3"),
+            ("failed: unhealthy: password=x; its 3 restarts are used up", "failed: unhealthy"),
+            (r#"cannot run "/a\"b": command not found in PATH"#, "cannot run …: command not found in PATH"),
+            (r#"exec: "cut off"#, "exec: …"),
+            ("could not start: the template in env KEY: oops", "could not start: a template cannot be expanded"),
+        ] {
+            assert_eq!(public_text(text), expected);
+        }
+        assert_eq!(public_text(&"ä".repeat(1000)).chars().count(), MAX_TEXT_CHARS + 1);
+    }
+}

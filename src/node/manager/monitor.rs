@@ -1,0 +1,83 @@
+//! A manager's metrics of workloads: the `monitor` thread, and an observer among the leader's controllers.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use crate::control::workload;
+use crate::controller::{Batch, Changed, Controller};
+use crate::store::{State, Store};
+use crate::sys::metrics::{Gauge, Histogram, Metrics};
+use crate::sys::queue::{Received, Sender, bounded};
+use crate::sys::thread;
+use crate::sys::time::{monotonic, wall_ms};
+
+/// The gauges that take a look at every task. The `net` thread only copies their text. The default has none.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    text: Arc<Mutex<String>>,
+    /// Dropping it ends the thread.
+    _running: Option<Sender<()>>,
+}
+
+impl Monitor {
+    pub fn start(store: Arc<Store>) -> io::Result<Self> {
+        let (running, stopped) = bounded::<()>(1, Gauge::default());
+        let monitor = Self { text: Arc::default(), _running: Some(running) };
+        let text = monitor.text.clone();
+        thread::spawn("monitor", move || {
+            let (mut seen, mut pause) = (None, Duration::ZERO);
+            while matches!(stopped.recv_until(monotonic() + pause), Received::TimedOut) {
+                let (began, state) = (monotonic(), store.snapshot());
+                if seen.replace(state.revision()) != Some(state.revision()) {
+                    let fresh = workload::gauges(&state, wall_ms());
+                    *lock(&text) = fresh;
+                }
+                pause = (monotonic().since(began) * REST_FACTOR).max(SHORTEST_PAUSE);
+            }
+        })?;
+        Ok(monitor)
+    }
+
+    pub fn append_to(&self, page: &mut String) {
+        page.push_str(&lock(&self.text));
+    }
+}
+
+fn lock(text: &Mutex<String>) -> MutexGuard<'_, String> {
+    text.lock().expect("no code panics while it holds this lock")
+}
+
+/// Measures the time from a task's creation to its assignment. It writes nothing.
+pub struct SchedulingObserver(Histogram);
+
+impl SchedulingObserver {
+    pub fn new(metrics: &Metrics) -> Self {
+        Self(metrics.histogram("skep_scheduling_seconds"))
+    }
+}
+
+impl Controller for SchedulingObserver {
+    fn rebuild(&mut self, _: &State) {}
+
+    fn changed(&mut self, _: &State, change: Changed<'_>) {
+        if let Changed::Task { old: Some(old), new: Some(new) } = change
+            && old.node_id.is_none()
+            && new.node_id.is_some()
+        {
+            self.0.record(Duration::from_millis(new.meta.updated_at.0.saturating_sub(new.meta.created_at.0)));
+        }
+    }
+
+    fn reconcile(&mut self, _: u64, _: &State, _: &mut Batch) {}
+
+    fn retry(&mut self) {}
+
+    fn next_deadline(&self) -> Option<u64> {
+        None
+    }
+}
+
+const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+/// The thread rests this many times as long as it has worked, so it takes at most 5 % of a core.
+const REST_FACTOR: u32 = 20;
