@@ -113,7 +113,7 @@ fn wait_for_tasks_to_end(context: &mut CommandContext, waiter: &Waiter, stack: &
             .tasks_as(&tasks_of(stack), false, poll.read_timeout(), |summary| summary.task.status.state.is_terminal());
         let state = match ended.map(|ended| ended.iter().filter(|has_ended| !**has_ended).count()) {
             Ok(0) => return Ok(()),
-            Ok(left) => format!("{left} tasks are still stopping"),
+            Ok(left) => format!("waiting for {left} of its tasks to stop"),
             Err(error) if is_transient(&error) => format!("waiting for a manager: {}", error.status().message),
             Err(error) => return Err(error.into()),
         };

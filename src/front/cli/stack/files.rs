@@ -31,7 +31,10 @@ pub fn load(args: &FileArgs, warnings: &mut Warnings) -> Result<Project, Failure
 }
 
 fn source(path: &Path) -> Result<Source, Failure> {
-    let file = TextFile::read(path, MAX_FILE_BYTES)?;
+    let is_too_large = |failure: &Failure| failure.message.ends_with(&format!("{MAX_FILE_BYTES} bytes"));
+    let file = TextFile::read(path, MAX_FILE_BYTES).map_err(|failure| {
+        if is_too_large(&failure) { failure.with_hint("split it into several files") } else { failure }
+    })?;
     Ok(Source { name: file.name().to_owned(), text: file.text() })
 }
 
