@@ -59,6 +59,25 @@ fn a_sole_manager_without_its_log_refuses_writes_and_its_state_can_be_saved() {
 }
 
 #[test]
+fn a_manager_without_its_whole_directory_names_a_way_to_its_socket() {
+    let swarm = Swarm::of(1);
+    let (manager, backup) = (&swarm.managers[0], swarm.path().join("rescued.backup"));
+    manager.create_config("before", b"x");
+    eventually("the directory is removed", || fs::remove_dir_all(&manager.dir).ok());
+    let socket = eventually("the manager names a path", || {
+        Some(manager.log_since(0).split_once("--stale --socket ")?.1.split_once('`')?.0.to_owned())
+    });
+    skep(|command| {
+        command.args(["backup", "save", text(&backup), "--stale", "--socket", &socket]);
+    })
+    .ok();
+    let inspected = skep(|command| {
+        command.args(["backup", "inspect", text(&backup)]);
+    });
+    assert!(inspected.ok().contains("config"));
+}
+
+#[test]
 fn a_leader_whose_open_segment_is_replaced_hands_over() {
     let swarm = Swarm::of(3);
     let old = swarm.leader();

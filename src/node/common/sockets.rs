@@ -2,10 +2,12 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
 
 use super::{Config, StartError, StartFailure};
 
@@ -27,6 +29,22 @@ pub struct Sockets {
     pub http: Option<TcpListener>,
     /// What others are told.
     pub advertise: String,
+}
+
+/// Keeps a way to the control socket after its file was removed.
+#[derive(Debug)]
+pub struct SocketAnchor(Option<OwnedFd>);
+
+impl SocketAnchor {
+    pub fn new(socket: &Path) -> Self {
+        Self(rustix::fs::open(socket, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok())
+    }
+
+    /// A path that leads to the socket, if its own no longer does.
+    pub fn substitute(&self) -> Option<String> {
+        let file = self.0.as_ref().filter(|file| rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink == 0))?;
+        Some(format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()))
+    }
 }
 
 /// Binds everything, before anything is written: a port in use must not leave half a node behind. A worker has no port

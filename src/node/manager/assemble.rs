@@ -23,7 +23,7 @@ use crate::dispatcher::status::StatusInbox;
 use crate::net::{self, NetHandle, NetInbox};
 use crate::node::common::description::{describe, hello_without_place};
 use crate::node::common::error::internal;
-use crate::node::common::sockets::Sockets;
+use crate::node::common::sockets::{SocketAnchor, Sockets};
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::node::common::task_host::{Source, TaskHost};
 use crate::node::common::{StartError, StartFailure};
@@ -187,9 +187,17 @@ impl<'a> Starter<'a> {
         }
 
         let reserve = Reserve::new(Arc::new(RealDisk), &dir.raft(), segment_bytes(self.file.profile));
-        let (space, space_thread) =
-            space::spawn(reserve, reader.clone(), self.file.profile, store.clone(), self.raft.clone(), &self.metrics)
-                .map_err(internal)?;
+        let socket = SocketAnchor::new(&self.context.sockets.path);
+        let (space, space_thread) = space::spawn(
+            reserve,
+            reader.clone(),
+            socket,
+            self.file.profile,
+            store.clone(),
+            self.raft.clone(),
+            &self.metrics,
+        )
+        .map_err(internal)?;
         let (snapshot_jobs, snapshot_thread) = snapshots::spawn_writer(
             store.clone(),
             snapshots.clone(),

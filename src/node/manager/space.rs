@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::common::sockets::SocketAnchor;
 use crate::raft::Event;
 use crate::raft::run::{Handle, Input};
 use crate::store::{State, Store};
@@ -32,6 +33,7 @@ const fn plenty_bytes(profile: Profile) -> u64 {
 pub fn spawn(
     reserve: Reserve,
     log: LogReader,
+    socket: SocketAnchor,
     profile: Profile,
     store: Arc<Store>,
     raft: Handle,
@@ -44,7 +46,12 @@ pub fn spawn(
     let mut last = DiskSpace::default();
     let mut failing = false;
     let mut files = Files { monitor: FileMonitor::new(log.clone()), log, loss: None };
+    let mut has_told_of_socket = false;
     let mut look = move || -> Duration {
+        if let Some(path) = (last.is_log_lost() && !has_told_of_socket).then(|| socket.substitute()).flatten() {
+            log::error!(target: LOG_TARGET, "the control socket was removed too; use `skep backup save FILE --stale --socket {path}`");
+            has_told_of_socket = true;
+        }
         let space = match files.check(&raft) {
             Some(lost) => Ok(lost),
             None => reserve.check(last.level, store.view(State::all_bytes)),
