@@ -49,7 +49,7 @@ fn dockers_spellings_work_and_arguments_without_effect_warn() {
     assert_eq!(both[0]["spec"]["annotations"]["labels"], json!({ "flag": "" }));
     assert_eq!(both[1], read("secret inspect b"));
     let ended = run("secret remove a missing b --json");
-    assert!(ended.code == Some(3) && ended.stderr.contains("not asked yet: b"), "{}", ended.stderr);
+    assert!(ended.code == Some(3) && ended.stderr.contains("not attempted: b"), "{}", ended.stderr);
     assert_eq!(serde_json::from_str::<Value>(&ended.stdout).unwrap()[0]["id"], both[0]["id"]);
     assert_eq!(run("secret rm b c").ok().lines().count(), 2);
     assert_eq!(read("secret list"), json!([]));

@@ -69,7 +69,7 @@ pub fn at_name(mut failure: Failure, names: &[String], place: usize) -> Failure 
     }
     let left: Vec<_> = names[place + 1..].iter().map(|name| clean(name)).collect();
     if !left.is_empty() {
-        failure.message += &format!("; not asked yet: {}", left.join(" "));
+        failure.message += &format!("; not attempted: {}", left.join(" "));
     }
     failure
 }

@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, Seek as _};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -108,6 +109,10 @@ const DOS_END_OF_FILE: char = '\u{1a}';
 pub fn open_descriptor(number: u32) -> io::Result<File> {
     let mut file = crate::shim::duplicate_descriptor(number)?;
     if file.metadata()?.is_file() {
+        // The descriptor may be open for writing only.
+        if let Ok(own) = File::open(format!("/proc/self/fd/{}", file.as_raw_fd())) {
+            return Ok(own);
+        }
         file.rewind()?;
     }
     Ok(file)
@@ -116,6 +121,15 @@ pub fn open_descriptor(number: u32) -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_is_read_through_a_descriptor_that_is_open_for_writing() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let mut written = File::create(dir.path().join("key"))?;
+        io::Write::write_all(&mut written, b"blue")?;
+        assert_eq!(io::read_to_string(open_descriptor(written.as_raw_fd().unsigned_abs())?)?, "blue");
+        Ok(())
+    }
 
     fn check(bytes: &[u8]) -> Result<Vec<String>, String> {
         let file = TextFile::decode("f".to_owned(), bytes).map_err(|failure| failure.message)?;

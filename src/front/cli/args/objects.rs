@@ -84,7 +84,7 @@ pub enum DataCommand {
         #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "labels")]
         label: Vec<(String, String)>,
         /// Remove a label; may be repeated
-        #[arg(long, value_name = "K", group = "labels")]
+        #[arg(long, value_name = "K[=V]", group = "labels")]
         label_rm: Vec<String>,
         #[command(flatten)]
         version: VersionArg,

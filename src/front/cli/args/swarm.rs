@@ -60,7 +60,7 @@ pub enum NodeCommand {
         #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "changes")]
         label: Vec<(String, String)>,
         /// Remove a label; may be repeated
-        #[arg(long, value_name = "K", group = "changes")]
+        #[arg(long, value_name = "K[=V]", group = "changes")]
         label_rm: Vec<String>,
         #[command(flatten)]
         version: VersionArg,
