@@ -1,7 +1,7 @@
 //! skep: Docker Swarm mode in one binary.
 //!
-//! skep runs services as processes across a group of machines, with rolling updates, health checks, published ports and
-//! jobs. Beneath them are a Raft group, a replicated object store with transactions and watch, a length-prefixed
+//! skep runs services as processes or containers across a group of machines, with rolling updates, health checks, published
+//! ports, overlay networks and jobs. Beneath them are a Raft group, a replicated object store with transactions and watch, a length-prefixed
 //! protocol over mutual TLS, and a certificate authority with join tokens. There is no gRPC and no async runtime. skep
 //! runs as a daemon (`skep run`) or as a library.
 //!
