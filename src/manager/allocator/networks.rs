@@ -17,8 +17,6 @@ use crate::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRI
 use crate::types::{Code, Expect, Kind, ObjectId, Operation, Status};
 
 pub const INGRESS_ID: ObjectId = ObjectId(0x3f1c_52a7_9be0_4d68_a1d3_7c05_e894_26bb);
-/// As in Docker. Networks that users create follow it.
-pub const INGRESS_VXLAN_ID: u32 = 4096;
 /// The entry of a task's attachment that holds the address of its node on that network.
 pub const NODE_ADDRESS_OPTION: &str = "skep.node-address";
 
@@ -55,7 +53,7 @@ fn predefined(state: &State, id: ObjectId) -> Option<Network> {
     let mut network = Network { id, meta, spec, driver_state: Some(driver), ..Network::default() };
     if id == INGRESS_ID {
         let subnet = super::subnets::default_subnets(cluster).next()?;
-        super::subnets::assign(&mut network, subnet, INGRESS_VXLAN_ID);
+        super::subnets::assign(&mut network, subnet, super::subnets::first_vxlan_id(cluster));
     }
     Some(network)
 }

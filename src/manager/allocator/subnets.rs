@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use ipnet::Ipv4Net;
 
-use super::networks::{self, INGRESS_ID, INGRESS_VXLAN_ID, subnet, vxlan_id};
+use super::networks::{self, INGRESS_ID, subnet, vxlan_id};
 use crate::store::State;
 use crate::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
 use crate::types::workload::network::{OVERLAY_DRIVER, VXLAN_ID_OPTION};
@@ -19,7 +19,7 @@ pub fn allocate_subnet(state: &State, network: &mut Network) -> Result<Vec<Opera
     let given = network.spec.ipam.iter().flat_map(|ipam| &ipam.configs).find_map(|config| config.subnet.parse().ok());
     let subnet = given.map_or_else(|| next_default(state), |given| check_given(state, given))?;
     let highest = state.networks().filter_map(|other| Some((vxlan_id(other)?, other.id))).max();
-    let next = highest.map_or(INGRESS_VXLAN_ID, |(number, _)| number) + 1;
+    let next = highest.map(|(number, _)| number).or(state.cluster().map(first_vxlan_id)).unwrap_or_default() + 1;
     if next > MAX_VXLAN_ID {
         return Err(Status::new(Code::FailedPrecondition, "all VXLAN ids are used")
             .with_hint("remove the newest network, and create it again"));
@@ -29,6 +29,12 @@ pub fn allocate_subnet(state: &State, network: &mut Network) -> Result<Vec<Opera
     let any_of = vec![Selector::Custom { index: VXLAN_INDEX.to_owned(), value: next.to_string() }];
     let remains = highest.map(|(_, id)| Operation::Require { kind: Kind::Network, id, expect: Expect::Present });
     Ok(remains.into_iter().chain([Operation::RequireNone { kind: Kind::Network, any_of }]).collect())
+}
+
+/// The id of the first `ingress`, which the other networks follow. A host may also be in a Docker swarm, whose ids begin at 4096,
+/// or in another skep swarm, so each swarm begins at one of 200 places far from there.
+pub(super) fn first_vxlan_id(cluster: &Cluster) -> u32 {
+    (16 + (cluster.id.0 % 200) as u32) << 16
 }
 
 /// The subnets of the swarm's default pools, in order.

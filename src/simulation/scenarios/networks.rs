@@ -184,7 +184,7 @@ fn a_removed_network_frees_its_name_at_once_and_its_subnet_when_its_tasks_have_e
     world.create(&slow.network(new));
     world.run(1000);
     let subnets: BTreeSet<_> = world.nodes[0].overlays.iter().map(|it| (it.vxlan_id, it.subnet.to_string())).collect();
-    assert_eq!(subnets, [(4097, "10.0.1.0".to_owned()), (4098, "10.0.2.0".to_owned())].into());
+    assert_eq!(subnets, [(0x11_0001, "10.0.1.0".to_owned()), (0x11_0002, "10.0.2.0".to_owned())].into());
     world.settle();
     assert_eq!((world.state().network(old), world.nodes[0].overlays.len()), (None, 1));
 }

@@ -200,27 +200,30 @@ impl Plan {
 pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String {
     let name = guard_table(node);
     let matches = |ids: &dyn Display| format!("udp dport {VXLAN_PORT} @th,96,24 {ids}");
-    let (mut ids, mut accepts) = (BTreeSet::new(), Vec::new());
+    let (mut ids, mut accepts, mut transits) = (BTreeSet::new(), Vec::new(), Vec::new());
     for plan in plans {
         ids.insert(plan.vxlan_id);
         if !plan.peers.is_empty() {
             let family = if plan.source.is_ipv4() { "ip" } else { "ip6" };
-            accepts.push(format!("{} {family} saddr {} accept", matches(&plan.vxlan_id), set(&plan.peers)));
+            let (id, peers) = (matches(&plan.vxlan_id), set(&plan.peers));
+            accepts.push(format!("{id} {family} saddr {peers} accept"));
+            transits.push(format!("{id} {family} saddr {peers} {family} daddr {peers} accept"));
         }
     }
     if ids.is_empty() {
         return format!("add table {name}\ndelete table {name}\n");
     }
     let drop = format!("{} counter drop", matches(&set(&ids)));
-    // An overlay is no way into the host. A local container may forge a peer's address.
-    let mut input = vec![format!("iifname \"{BRIDGE_PREFIX}*\" drop")];
-    input.extend([&format!("{GATEWAY_PREFIX}*"), "docker0"].map(|bridge| format!("iifname \"{bridge}\" {drop}")));
-    input.extend(accepts);
-    input.push(drop.clone());
+    // A local container may forge a peer's address.
+    let forged = [&format!("{GATEWAY_PREFIX}*"), "docker0"].map(|bridge| format!("iifname \"{bridge}\" {drop}"));
+    // An overlay is no way into the host.
+    let from_overlay = format!("iifname \"{BRIDGE_PREFIX}*\" drop");
+    let input = [&[from_overlay][..], &forged, &accepts, std::slice::from_ref(&drop)].concat();
+    // A container's packet to a peer would be masqueraded, and look like this node's own. The node may be its peers' router.
+    let forward = [&forged[..], &transits, &[drop]].concat();
     let chains = [
         Chain { name: "input", hook: "filter hook input priority -10", rules: input },
-        // A container's packet to a peer would be masqueraded, and look like this node's own.
-        Chain { name: "forward", hook: "filter hook forward priority -10", rules: vec![drop] },
+        Chain { name: "forward", hook: "filter hook forward priority -10", rules: forward },
     ];
     table(&name, &chains)
 }

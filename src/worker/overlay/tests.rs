@@ -87,7 +87,9 @@ fn each_vxlan_id_is_accepted_only_from_the_nodes_of_its_network() {
     let script = guard(NODE, [plan(&overlay()), plan(&lonely)].iter());
     let rules: Vec<&str> = script.lines().filter_map(|line| Some(line.split_once(" udp dport 4789 ")?.1)).collect();
     let drop = "@th,96,24 { 4097, 4098 } counter drop";
-    assert_eq!(rules, [drop, drop, "@th,96,24 4097 ip saddr { 192.0.2.2 } accept", drop, drop]);
+    assert_eq!(rules[..4], [drop, drop, "@th,96,24 4097 ip saddr { 192.0.2.2 } accept", drop]);
+    let between_peers = "@th,96,24 4097 ip saddr { 192.0.2.2 } ip daddr { 192.0.2.2 } accept";
+    assert_eq!(rules[4..], [drop, drop, between_peers, drop]);
     assert!(guard(NODE, [].iter()).lines().last().unwrap().starts_with("delete table inet skep-"));
 }
 

@@ -133,6 +133,8 @@ pub(super) fn check_attachments(task: &TaskSpec) -> Checked {
         let message = || "network: only a standalone container can ask for an address".to_owned();
         let may_ask = task.container().is_none();
         demand(attachment.addresses.is_empty() || may_ask, message, "reach a service by its name")?;
+        let message = || "network: driver options of an attachment are not supported".to_owned();
+        demand(attachment.driver_options.is_empty(), message, "leave out driver-opt or driver_opts")?;
         let message = || format!("network: at most {MAX_ALIASES} aliases on a network");
         demand(attachment.aliases.len() <= MAX_ALIASES, message, "use fewer")?;
         for alias in &attachment.aliases {
