@@ -129,7 +129,7 @@ fn the_docker_command_creates_updates_and_removes_a_service() {
     assert!(created.ok().contains("overall progress: 2 out of 2 tasks"));
     assert_eq!(docker.ok("service ls --format '{{.Name}} {{.Replicas}} {{.Image}}'"), "web 2/2 host:latest");
     assert_eq!(docker.sorted("service ps web --format '{{.Node}}'"), ["m1", "w1"]);
-    assert!(docker.ok("service inspect --pretty web").contains("Networks: front"));
+    assert!(docker.ok("service inspect --pretty web").contains("Source:\tpassword"));
     assert_eq!(docker.ok("inspect --format '{{.Spec.Name}}' web"), "web");
     docker.fails("secret rm password", "in use");
 
@@ -144,9 +144,15 @@ fn the_docker_command_creates_updates_and_removes_a_service() {
 
     let logs = docker.follow("service logs -f web");
     logs.await_text("@w1    | one hunter2");
+    // The command may return before the swarm notes the end of an update. That write would put the next one out of sequence.
+    let await_state = |state: &str| {
+        eventually(state, || (docker.get("/services/web")["UpdateStatus"]["State"] == state).then_some(()));
+    };
     docker.ok("service update --env-add V=two web");
+    await_state("completed");
     logs.await_text("| two hunter2");
     docker.ok("service rollback web");
+    await_state("rollback_completed");
     assert_eq!(docker.ok("service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Env}}' web"), "[V=one]");
     docker.ok("service scale web=3");
     cluster.await_running("web", 3);
