@@ -17,7 +17,7 @@ pub fn condition(met: bool, what: &str) -> bool {
         let required = std::env::var_os("SKEP_TEST_REQUIRE_TOOLS").is_some_and(|value| value == "1");
         assert!(!required, "{test} needs {what}, and SKEP_TEST_REQUIRE_TOOLS is set");
         // `eprintln!` would be captured, and hidden because the test passes.
-        writeln!(std::io::stderr(), "SKIPPED {test}: it needs {what}").unwrap();
+        let _ = writeln!(std::io::stderr(), "SKIPPED {test}: it needs {what}");
     }
     met
 }

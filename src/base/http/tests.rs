@@ -1,3 +1,5 @@
+#![allow(clippy::unwrap_used)]
+
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 
 use super::*;
