@@ -2,14 +2,16 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::engine::{self, Host, IMAGE};
 use super::needs;
 use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually};
-use super::workloads::{pids, run_on};
+use super::workloads::{pids, run_on, shim_pid, signal};
 
 /// A swarm of one node.
 struct Node {
@@ -259,6 +261,35 @@ fn an_image_is_pulled_with_the_stored_credentials_and_brings_its_health_check() 
     let kept = node.host.sh(&format!("cat {}/containers/*", node.swarm.managers[0].dir.display()));
     // Every encoded JSON object begins with the second.
     assert!(["hunter2", "eyJ"].iter().all(|part| !seen.contains(part) && !kept.contains(part)), "{seen}{kept}");
+}
+
+#[test]
+fn a_mounted_docker_socket_lists_the_services_across_restarts() {
+    if !engine::is_possible() {
+        return;
+    }
+    let mut node = Node::start(&[]);
+    let mount = "type=bind,source=/var/run/docker.sock,target=/docker.sock,readonly";
+    node.create(&format!("--name proxy --restart-delay 0s --mount {mount}"), IDLE).ok();
+    let running_pid = |node: &Node| node.await_task("proxy", "running")["pid"].as_u64().unwrap();
+    let check = |pid: u64| {
+        let mut stream = UnixStream::connect(format!("/proc/{pid}/root/docker.sock")).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(b"GET /services HTTP/1.0\r\n\r\n").unwrap();
+        let answer = std::io::read_to_string(stream).unwrap();
+        assert!(answer.contains(r#""Name":"proxy""#), "{answer}");
+    };
+    let first = running_pid(&node);
+    check(first);
+
+    node.manager().kill();
+    node.manager().start();
+    assert_eq!(running_pid(&node), first);
+    check(first);
+
+    signal(shim_pid(node.manager()).unwrap(), Signal::KILL);
+    assert!(node.await_task("proxy", "failed")["error"].as_str().unwrap().contains("Docker socket was lost"));
+    check(running_pid(&node));
 }
 
 /// `me` with the password `hunter2`.

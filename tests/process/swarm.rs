@@ -283,6 +283,8 @@ impl Manager {
 
     /// Stops the shim and the tasks, which outlive the daemon.
     pub fn stop_tasks(&self) {
+        // Containers end with the host of their engine, without waiting for their grace periods.
+        let _ = std::fs::remove_dir_all(self.dir.join("containers"));
         if self.dir.join("shim").exists() {
             let _ =
                 binary_in(&self.wrapper, &self.program).args(["shim", "--stop", "--data-dir"]).arg(&self.dir).output();

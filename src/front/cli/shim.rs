@@ -146,7 +146,7 @@ fn remove_earlier_containers(data_dir: &Path) -> Result<(), Failure> {
     let _lock = node::lock_data_dir(data_dir)?;
     if docker::has_records(data_dir) {
         log::info!("removing the containers of an earlier start, because the node runs without the docker executor");
-        docker::remove_containers(data_dir).unwrap_or_else(|error| log::warn!("cannot remove the containers: {error}"));
+        docker::remove_containers(data_dir).unwrap_or_else(|error| log::warn!("{error}"));
     }
     docker::forget_engine_state(data_dir);
     Ok(())
@@ -179,7 +179,7 @@ pub fn run(common: &Common, args: &ShimArgs) -> Ended {
     let dir = data_dir(common)?;
     logger::install(if args.stop { log::LevelFilter::Warn } else { log::LevelFilter::Info });
     let (verb, result) = match args.stop {
-        true => ("stop", shim::stop(&dir)),
+        true => ("stop", stop_all(&dir)),
         false => ("run", shim::serve(&dir, ServeOptions { is_connected: args.connected, stays: args.stay })),
     };
     result.map(|()| Exit::Done).map_err(|error| {
@@ -190,6 +190,13 @@ pub fn run(common: &Common, args: &ShimArgs) -> Ended {
         };
         failure.while_attempting(|| format!("cannot {verb} the shim of {}", dir.display()))
     })
+}
+
+/// A daemon that runs keeps its containers. Processes are stopped even if the engine does not answer.
+fn stop_all(data_dir: &Path) -> std::io::Result<()> {
+    let lock = docker::has_records(data_dir).then(|| node::lock_data_dir(data_dir).ok()).flatten();
+    let removed = lock.map_or(Ok(()), |_lock| docker::remove_containers(data_dir));
+    shim::stop(data_dir).and(removed)
 }
 
 fn executor(text: &str) -> Result<ExecutorChoice, String> {

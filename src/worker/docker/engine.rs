@@ -137,6 +137,9 @@ impl Engine {
         socket.write_all(&[&bytes, body.as_bytes()].concat())?;
         let mut reader = BufReader::new(socket.try_clone()?);
         let response = Response::read(&mut reader)?;
+        if response.headers.get("Server").is_some_and(|server| server.starts_with("skep/")) {
+            return Err(EngineError::Unreachable("it is the socket of a skep node".to_owned()));
+        }
         let mut stream = Body::new(reader, response.framing(&request.method)?);
         if response.status < 400 {
             return Ok((stream, socket));

@@ -9,17 +9,17 @@ use std::time::Duration;
 use super::discovery::Discovery;
 use super::logs::Log;
 use super::monitor::Monitor;
-use super::record::forget_engine_state;
+use super::record::{Records, forget_engine_state};
 use super::table::Shared;
 use super::task::{Order, Task};
 use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::shim::{ProcessExecutor, ShimHandle};
 use crate::sys::thread;
 use crate::sys::wake::Wake;
+use crate::types::ObjectId;
 use crate::types::object::TaskState;
 use crate::types::workload::network::Overlay;
 use crate::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
-use crate::types::{NodeId, ObjectId};
 
 /// Runs the tasks whose image is not `host` as containers, on the node's Docker or Podman engine.
 ///
@@ -172,18 +172,17 @@ impl std::fmt::Debug for DockerExecutor {
 /// Stops and removes the containers of an earlier start, for a node that starts without this executor. The caller holds the
 /// lock of the data directory.
 pub fn remove_containers(data_dir: &Path) -> io::Result<()> {
-    let sockets = super::record::Records::of(data_dir).load().into_values().map(|record| record.engine).collect();
-    let executor = DockerExecutor::with_shim(ShimHandle::default()).with_discovery(Discovery::at(sockets));
-    // The records name the containers, so the node's identity is not needed.
-    let (id, listen_ip) = (NodeId::default(), Ipv4Addr::LOCALHOST.into());
+    let Some((_, record)) = Records::of(data_dir).load().pop_first() else { return Ok(()) };
+    let executor = DockerExecutor::with_shim(ShimHandle::default()).with_engine_socket(record.engine);
+    let (id, listen_ip) = (record.node, Ipv4Addr::LOCALHOST.into());
     let node = NodeInfo { id, hostname: String::new(), data_dir: data_dir.to_owned(), listen_ip };
     executor.attach(&node, Reporter::new(Wake::new()?))?;
     let is_done = executor.shared.get().is_some_and(|shared| {
         shared.wait_until(REMOVE_PATIENCE, |table| table.engine.is_some() || table.outage.is_some());
         DockerExecutor::remove_all(shared, false, REMOVE_PATIENCE)
     });
-    executor.detach(Detach::KeepTasks);
-    is_done.then_some(()).ok_or_else(|| io::Error::other("their engine does not answer, or they do not stop"))
+    executor.detach(if is_done { Detach::RemoveTasks } else { Detach::KeepTasks });
+    is_done.then_some(()).ok_or_else(|| io::Error::other("some containers were not removed; check their engine"))
 }
 
 /// Within the time that the task manager gives its executors.

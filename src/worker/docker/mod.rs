@@ -35,6 +35,8 @@ mod spec;
 mod start;
 mod table;
 mod task;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use discovery::Discovery;
 pub use executor::DockerExecutor;

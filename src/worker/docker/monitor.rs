@@ -53,7 +53,7 @@ impl Monitor {
             let reason = match self.discovery.find().map(|engine| (self.follow(&engine), engine)) {
                 Ok((Ok(()), _)) => return,
                 // An engine may end its stream of events and still be well.
-                Ok((Err(_), engine)) if monotonic().since(began) > PING_INTERVAL && engine.ping().is_ok() => continue,
+                Ok((Err(error), _)) if error == events_ended() && monotonic().since(began) > PING_INTERVAL => continue,
                 Ok((Err(error), engine)) => format!("{} at {}: {error}", engine.name, engine.socket.display()),
                 Err(reason) => reason,
             };
@@ -141,7 +141,8 @@ impl Monitor {
                 running.insert(id);
             }
             if !known.contains(&id) {
-                self.shared.update(|table| table.insert(Task::without_record(id, text(&container["Id"]))));
+                let task = Task::without_record(id, self.shared.node.id, engine, text(&container["Id"]));
+                self.shared.update(|table| table.insert(task));
             }
         }
         let has_started = |entry: &Entry| matches!(entry.record.status.state, TaskState::Starting | TaskState::Running);
@@ -204,8 +205,12 @@ fn read_event(events: &mut Stream, line: &mut Vec<u8>) -> Result<Option<Value>, 
     match events.by_ref().take(MAX_EVENT_BYTES.saturating_sub(line.len()) as u64).read_until(b'\n', line) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
         Ok(_) if line.ends_with(b"\n") => Ok(serde_json::from_slice(&std::mem::take(line)).ok()),
-        _ => Err(EngineError::Unreachable("its stream of events has ended".to_owned())),
+        _ => Err(events_ended()),
     }
+}
+
+fn events_ended() -> EngineError {
+    EngineError::Unreachable("its stream of events has ended".to_owned())
 }
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);

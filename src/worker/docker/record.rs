@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 use super::networks::Member;
 use crate::shim::{HealthCheck, Status};
 use crate::sys::time::wall_ms;
-use crate::types::ObjectId;
 use crate::types::object::TaskState;
+use crate::types::{NodeId, ObjectId};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    pub version: u32,
     pub status: Status,
+    pub node: NodeId,
     /// The socket of the engine that has the container.
     pub engine: PathBuf,
     /// The container's id; its name while it is being created; empty before.
@@ -45,15 +45,25 @@ pub struct Record {
     pub is_released: bool,
 }
 
+/// The file of a record.
+#[derive(Serialize, Deserialize)]
+struct Saved<R> {
+    version: u32,
+    /// The device and inode of the data directory. The records in a copy of it name the containers of the original.
+    origin: Option<(u64, u64)>,
+    record: R,
+}
+
 /// The directory of the records.
 #[derive(Clone, Debug)]
 pub struct Records {
     dir: PathBuf,
+    origin: Option<(u64, u64)>,
 }
 
 impl Record {
     pub fn new(task: ObjectId) -> Self {
-        Self { version: VERSION, member: Member { task, ..Member::default() }, ..Self::default() }
+        Self { member: Member { task, ..Member::default() }, ..Self::default() }
     }
 
     /// Changes the state, with a later timestamp. Returns whether anything has changed.
@@ -70,14 +80,16 @@ impl Record {
 
 impl Records {
     pub fn of(data_dir: &Path) -> Self {
-        Self { dir: data_dir.join("containers") }
+        let origin = fs::metadata(data_dir).ok().map(|found| (found.dev(), found.ino()));
+        Self { dir: data_dir.join("containers"), origin }
     }
 
-    /// Deletes a record that cannot be read. Its container is found by its labels.
+    /// Deletes a record that cannot be read or was written elsewhere. A container without a record is found by its labels.
     pub fn load(&self) -> BTreeMap<ObjectId, Record> {
         let read = |id: ObjectId| {
             let bytes = fs::read(self.dir.join(id.to_string())).ok()?;
-            serde_json::from_slice(&bytes).ok().filter(|record: &Record| record.version == VERSION)
+            let saved: Saved<Record> = serde_json::from_slice(&bytes).ok()?;
+            (saved.version == VERSION && saved.origin == self.origin).then_some(saved.record)
         };
         let mut records = BTreeMap::new();
         for id in self.ids() {
@@ -90,7 +102,7 @@ impl Records {
     }
 
     pub fn save(&self, id: ObjectId, record: &Record) -> io::Result<()> {
-        self.write(&id.to_string(), record)
+        self.write(&id.to_string(), &Saved { version: VERSION, origin: self.origin, record })
     }
 
     pub fn delete(&self, id: ObjectId) {

@@ -69,7 +69,7 @@ impl Task {
     fn create(&mut self, step: &Step<'_>, launch: &Launch) -> Result<(), Obstacle> {
         let task = &launch.task;
         let nameservers = task.spec.container().and_then(|spec| spec.dns.as_ref()).map(|dns| dns.nameservers.clone());
-        self.record.engine.clone_from(&step.engine.socket);
+        (self.record.node, self.record.engine) = (step.shared.node.id, step.engine.socket.clone());
         self.record.member = Member {
             task: task.id,
             networks: task.networks.clone(),

@@ -13,8 +13,8 @@ use crate::executor::Launch;
 use crate::shim::{Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation};
 use crate::sys::queue::Latest;
 use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::ObjectId;
 use crate::types::object::{ContainerStatus, TaskState};
+use crate::types::{NodeId, ObjectId};
 
 pub struct Task {
     pub id: ObjectId,
@@ -90,9 +90,10 @@ impl Task {
     }
 
     /// A container of this node whose record was lost. It is stopped, because its ports and its health check are unknown.
-    pub fn without_record(id: ObjectId, container: String) -> Self {
+    pub fn without_record(id: ObjectId, node: NodeId, engine: &Engine, container: String) -> Self {
         let stop_error = Some("its node has lost the record of its container".to_owned());
         let mut record = Record { container, stop_error, stop_grace_ms: DEFAULT_STOP_GRACE_MS, ..Record::new(id) };
+        (record.node, record.engine) = (node, engine.socket.clone());
         record.set_state(TaskState::Starting, "stopping", "");
         Self::recover(id, record)
     }
@@ -120,7 +121,7 @@ impl Task {
         }
         match self.record.stop_error {
             Some(_) => self.continue_stop(step),
-            None => Ok(self.check_health(step)),
+            None => self.check_health(step),
         }
     }
 
@@ -235,18 +236,18 @@ impl Task {
         self.clean_up(step)
     }
 
-    fn check_health(&mut self, step: &Step<'_>) -> Next {
-        let Some(check) = self.record.health_check.clone() else { return Next::OnChange };
+    fn check_health(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+        let Some(check) = self.record.health_check.clone() else { return Ok(Next::OnChange) };
         let (now, is_running) = (monotonic(), self.record.status.state == TaskState::Running);
         let health = self.health.get_or_insert_with(|| Health::new(&check, now, is_running));
         let Some(probe) = &self.probe else {
             if now < health.next_probe {
-                return Next::At(health.next_probe);
+                return Ok(Next::At(health.next_probe));
             }
             self.probe = Some(probe::submit(step, self.id, self.record.container.clone(), check));
-            return Next::OnChange;
+            return Ok(Next::OnChange);
         };
-        let Some(outcome) = probe.take() else { return Next::OnChange };
+        let Some(outcome) = probe.take() else { return Ok(Next::OnChange) };
         self.probe = None;
         match outcome {
             Outcome::Healthy => {
@@ -256,12 +257,16 @@ impl Task {
             Outcome::Failed(output) => {
                 health.on_failure(&check, now);
                 if health.is_unhealthy(&check) {
-                    self.begin_stop(step, &format!("unhealthy: {output}"));
+                    // A check also fails in a container that has just exited.
+                    self.observe(step)?;
+                    if !self.has_ended() {
+                        self.begin_stop(step, &format!("unhealthy: {output}"));
+                    }
                 }
             }
             Outcome::Unknown => health.next_probe = now + PROBE_RETRY_PAUSE,
         }
-        Next::At(now)
+        Ok(Next::At(now))
     }
 
     /// `error` is empty if the stop was requested.
