@@ -2,7 +2,7 @@
 //!
 //! The engine is the parent of containers, and the daemon talks to it. The shim only answers [`Call`]s.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -155,10 +155,10 @@ impl Containers {
 
     fn is_drained(&mut self, id: ObjectId, process: &ContainerProcess) -> Result<bool, String> {
         let now = monotonic();
-        if !self.drains.contains_key(&id) {
+        if let btree_map::Entry::Vacant(entry) = self.drains.entry(id) {
             let namespace = File::open(format!("/proc/{}/ns/net", process.pid)).ok();
             let namespace = namespace.filter(|_| is_in_container(process)).ok_or("its process is out of reach")?;
-            self.drains.insert(id, (now, ConnectionScanner::of_namespace(namespace)));
+            entry.insert((now, ConnectionScanner::of_namespace(namespace)));
         }
         Ok(self.drains.get_mut(&id).is_some_and(|(since, scanner)| scanner.are_all_closed(*since, now)))
     }
