@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::client::connect_unix;
 use crate::http::{Body, Query, Request, Response, encode_path};
 use crate::shim::describe;
+use crate::sys::time::wall_ms;
 
 /// An engine that has answered.
 #[derive(Clone, Debug)]
@@ -49,6 +50,19 @@ pub struct Container {
     /// Of the spec, else of the image.
     pub stop_signal: String,
 }
+
+/// Why a container has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Unprompted,
+    /// The engine was asked to signal it.
+    Signalled,
+    /// The engine has restarted since, or has had many other events.
+    Forgotten,
+}
+
+/// SIGHUP, SIGUSR1 and SIGUSR2 do not ask a program to stop.
+const RELOAD_SIGNALS: [&str; 3] = ["1", "10", "12"];
 
 impl Engine {
     /// Asks the engine at `socket` for its version.
@@ -102,6 +116,29 @@ impl Engine {
                 stop_signal: signal.as_u64().map_or_else(|| text(signal), |number| number.to_string()),
             }
         }))
+    }
+
+    /// What the engine remembers of how a container ended. Docker keeps its last 256 events, in memory.
+    pub fn ending(&self, container: &str) -> Result<Ending, EngineError> {
+        let filters = serde_json::json!({ "type": ["container"], "container": [container] });
+        let now_ms = wall_ms();
+        // The answer ends at `until`, which must not lie ahead.
+        let until = format!("{}.{:03}", now_ms / 1000, now_ms % 1000);
+        let query = Query::default().with("since", 1).with("until", until).with("filters", filters);
+        let stream = match self.open(Request::new("GET", format!("/events?{query}")), None, PING_TIMEOUT) {
+            Err(EngineError::Refused { .. }) => return Ok(Ending::Forgotten),
+            opened => opened?.0,
+        };
+        let mut ending = Ending::Forgotten;
+        for event in serde_json::Deserializer::from_reader(stream).into_iter::<Value>().map_while(Result::ok) {
+            let signal = event["Actor"]["Attributes"]["signal"].as_str().unwrap_or_default();
+            match event["Action"].as_str() {
+                Some("kill") if !RELOAD_SIGNALS.contains(&signal) => return Ok(Ending::Signalled),
+                Some("die" | "died") => ending = Ending::Unprompted,
+                _ => {}
+            }
+        }
+        Ok(ending)
     }
 
     /// A container that has ended is no error.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::discovery::Discovery;
 use super::engine::{Engine, EngineError, PING_TIMEOUT, Stream, text};
-use super::spec::{NODE_ID_LABEL, TASK_ID_LABEL};
+use super::spec::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
 use super::start::api_inode;
 use super::table::{Entry, Shared};
 use super::task::{Order, Task};
@@ -136,7 +138,7 @@ impl Monitor {
         let listed = engine.call("GET", &format!("/containers/json?{query}"), None)?;
         let mut running = BTreeSet::new();
         for container in listed.as_array().into_iter().flatten() {
-            let Some(id) = own_task(container) else { continue };
+            let Some(id) = own_task(container).filter(|_| !self.is_of_original(container)) else { continue };
             if container["State"] == "running" {
                 running.insert(id);
             }
@@ -146,13 +148,24 @@ impl Monitor {
             }
         }
         let has_started = |entry: &Entry| matches!(entry.record.status.state, TaskState::Starting | TaskState::Running);
-        self.mark_stale(|id, entry| has_started(entry) && !running.contains(&id));
+        self.mark_stale(|id, entry| {
+            if running.contains(&id) { entry.record.status.state.is_terminal() } else { has_started(entry) }
+        });
         Ok(())
+    }
+
+    /// Whether this daemon runs on a copy of the data directory that a listed container belongs to.
+    fn is_of_original(&self, container: &Value) -> bool {
+        let identity = |dir: &Path| dir.metadata().ok().map(|found| (found.dev(), found.ino()));
+        let original = container["Labels"][DATA_DIR_LABEL].as_str().and_then(|dir| identity(Path::new(dir)));
+        original.is_some() && original != identity(&self.shared.node.data_dir)
     }
 
     fn on_event(&self, event: &Value) {
         if event["Action"] == "start" {
-            self.shared.networks.on_start(&text(&event["Actor"]["ID"]));
+            let container = text(&event["Actor"]["ID"]);
+            self.shared.networks.on_start(&container);
+            self.mark_stale(|_, entry| entry.record.container == container && entry.record.status.state.is_terminal());
         }
         if matches!(event["Action"].as_str(), Some("die" | "died" | "destroy" | "remove")) {
             let (container, label) = (&event["Actor"]["ID"], &event["Actor"]["Attributes"][TASK_ID_LABEL]);

@@ -29,6 +29,8 @@ pub fn submit(step: &Step<'_>, task: ObjectId, container: String, check: HealthC
     step.shared.probes.submit(move || {
         sender.put(match run(&engine, &shared.shim, &container, &check) {
             Ok(outcome) => outcome,
+            // As in Docker, a paused container is not checked.
+            Err(EngineError::Refused { message, .. }) if message.contains("is paused") => Outcome::Unknown,
             Err(EngineError::Refused { message, .. }) => Outcome::Failed(message),
             Err(EngineError::Unreachable(_)) => Outcome::Unknown,
         });

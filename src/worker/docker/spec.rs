@@ -15,6 +15,7 @@ use crate::types::object::{
 use crate::types::workload::network::HOST_NETWORK;
 
 pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
+pub const DATA_DIR_LABEL: &str = "skep.data-dir";
 pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
 /// What the node has prepared for a container.
@@ -148,6 +149,7 @@ fn labels(task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> BTreeMap<String
         (TASK_ID_LABEL, task.id.to_string()),
         ("com.docker.swarm.task.name", task.full_name()),
         (NODE_ID_LABEL, node.id.to_string()),
+        (DATA_DIR_LABEL, node.data_dir.to_string_lossy().into_owned()),
         ("com.docker.swarm.service.id", task.service_id.map(|id| id.to_string()).unwrap_or_default()),
         ("com.docker.swarm.service.name", task.service_annotations.name.clone()),
     ];

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::engine::{Container, Engine, EngineError};
+use super::engine::{Container, Ending, Engine, EngineError};
 use super::probe::{self, Outcome};
 use super::pull::Pull;
 use super::record::Record;
@@ -21,6 +21,8 @@ pub struct Task {
     pub record: Record,
     /// The container must be inspected before anything else is done.
     pub is_stale: bool,
+    /// The daemon or the engine was away since the container was last seen alive.
+    was_unobserved: bool,
     /// Until the container is created.
     pub(super) launch: Option<Arc<Launch>>,
     pub(super) pull: Option<Arc<Pull>>,
@@ -71,7 +73,7 @@ impl Task {
         let id = launch.task.id;
         let mut record = Record::new(id);
         record.set_state(TaskState::Accepted, "accepted", "");
-        Self { launch: Some(Arc::new(launch)), ..Self::recover(id, record) }
+        Self { launch: Some(Arc::new(launch)), was_unobserved: false, ..Self::recover(id, record) }
     }
 
     pub fn recover(id: ObjectId, record: Record) -> Self {
@@ -79,6 +81,7 @@ impl Task {
             id,
             record,
             is_stale: true,
+            was_unobserved: true,
             launch: None,
             pull: None,
             reservation: None,
@@ -105,10 +108,11 @@ impl Task {
                 return Ok(next);
             }
         } else if let Some(outage) = &step.outage {
+            self.was_unobserved = true;
             return Err(EngineError::Unreachable(outage.clone()));
         }
-        if std::mem::take(&mut self.is_stale) && !self.has_ended() {
-            self.observe(step)?;
+        if std::mem::take(&mut self.is_stale) {
+            if self.has_ended() { self.keep_ended(step)? } else { self.observe(step)? }
         }
         if self.has_ended() {
             return self.clean_up(step);
@@ -185,7 +189,37 @@ impl Task {
         }
         match found {
             Some(it) if it.is_alive() || self.record.is_attachment && it.was_never_started() => self.on_alive(step, it),
-            found => self.on_exit(step, found.as_ref()),
+            found => {
+                self.note_outside_stop(step, found.as_ref())?;
+                self.on_exit(step, found.as_ref());
+            }
+        }
+        Ok(())
+    }
+
+    /// A program that exits with 0 on a stop signal has not finished its work. If it is not known whether it got one, because
+    /// the engine or the machine may have restarted, it is safer to run it again.
+    fn note_outside_stop(&mut self, step: &Step<'_>, container: Option<&Container>) -> Result<(), EngineError> {
+        let seems_complete = container.is_some_and(|it| it.exit_code == 0 && !it.was_never_started());
+        if seems_complete && self.record.stop_error.is_none() && !self.record.is_attachment {
+            self.record.stop_error = match step.engine.ending(&self.record.container)? {
+                Ending::Signalled => Some("its container was stopped from outside".to_owned()),
+                Ending::Forgotten if self.was_unobserved => {
+                    Some("its container ended while the engine or the node was down".to_owned())
+                }
+                Ending::Forgotten | Ending::Unprompted => None,
+            };
+        }
+        Ok(())
+    }
+
+    /// Kills the container of an ended task that somebody has started again. It would run beside the task's successor.
+    fn keep_ended(&self, step: &Step<'_>) -> Result<(), EngineError> {
+        let container = &self.record.container;
+        let is_own = !self.record.is_attachment && !container.is_empty() && step.outage.is_none();
+        if is_own && step.engine.inspect(container)?.is_some_and(|it| it.is_alive()) {
+            log::warn!("killing the container of task {}, which was started again after the task had ended", self.id);
+            step.engine.kill(container, "SIGKILL")?;
         }
         Ok(())
     }
@@ -199,7 +233,7 @@ impl Task {
                 None => self.report(step, TaskState::Running, "started", ""),
             }
         }
-        self.container = container;
+        (self.container, self.was_unobserved) = (container, false);
         if self.record.api_inode.is_some_and(|inode| api_inode(&step.shared.node) != Some(inode)) {
             self.begin_stop(step, "its Docker socket was lost when the node's shim ended");
         }

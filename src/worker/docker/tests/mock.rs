@@ -36,6 +36,8 @@ pub struct State {
     /// The log of every container: seconds since 1970, such as `01.5`, and text.
     pub log: Vec<(String, String)>,
     pub server: &'static str,
+    /// The events that the engine remembers.
+    pub history: Vec<Value>,
     followers: Vec<UnixStream>,
     is_dropped: bool,
 }
@@ -93,8 +95,14 @@ impl State {
     pub fn exit(&mut self, id: &str, exit_code: i32) {
         let container = self.containers.get_mut(id).unwrap();
         (container.status, container.exit_code) = ("exited", exit_code);
-        let event = json!({ "Action": "die", "Actor": { "ID": id, "Attributes": container.labels } });
+        let labels = container.labels.clone();
+        self.emit("die", id, &labels);
+    }
+
+    pub fn emit(&mut self, action: &str, id: &str, attributes: &Value) {
+        let event = json!({ "Action": action, "Actor": { "ID": id, "Attributes": attributes } });
         self.followers.retain_mut(|follower| writeln!(follower, "{event}").is_ok());
+        self.history.push(event);
     }
 
     /// `None` is 404.
@@ -104,6 +112,12 @@ impl State {
             ["version"] => {
                 let name = if self.is_podman { "Podman Engine" } else { "Engine" };
                 json!({ "ApiVersion": "1.41", "Version": "1", "Components": [{ "Name": name }] })
+            }
+            ["events"] if !parameter("until").is_empty() => {
+                let is_asked = |event: &&Value| parameter("filters").contains(&event["Actor"]["ID"].to_string());
+                return Some(
+                    self.history.iter().filter(is_asked).flat_map(|it| format!("{it}\n").into_bytes()).collect(),
+                );
             }
             ["_ping" | "events"] => return Some(Vec::new()),
             ["networks"] => json!([]),
@@ -139,6 +153,9 @@ impl State {
             _ => {}
         }
         let state = json!({ "Status": container.status, "ExitCode": container.exit_code, "Pid": 7 });
+        if verb == "start" && self.exits_at_once {
+            self.exit(id, 0);
+        }
         if signal == "SIGKILL" {
             self.exit(id, 137);
         }
@@ -176,7 +193,7 @@ fn serve((state, changed): &(Mutex<State>, Condvar), mut stream: UnixStream) -> 
         return Ok(());
     }
     Response::new(if answer.is_some() { 200 } else { 404 }).with("Server", state.server).write(&mut stream)?;
-    if name == "events" {
+    if name == "events" && request.query().get("until").is_none() {
         state.followers.push(stream.try_clone()?);
     }
     drop(state);

@@ -250,6 +250,55 @@ fn a_copy_of_the_data_directory_does_not_remove_the_containers_of_the_original()
 }
 
 #[test]
+fn a_daemon_on_a_copy_of_the_data_directory_does_not_adopt_the_containers_of_the_original() {
+    let mut it = Fixture::start();
+    it.run(1);
+    let copy = tempfile::tempdir().unwrap();
+    let (executor, reporter) = attach(copy.path(), &it.engine);
+    let original = std::mem::replace(&mut it.executor, executor);
+    (it.reporter, it.is_ready, it.statuses) = (reporter, None, BTreeMap::new());
+    it.until(|it| it.is_ready == Some(true));
+    assert_eq!(it.statuses, BTreeMap::new());
+    original.detach(Detach::KeepTasks);
+}
+
+#[test]
+fn a_container_that_exits_with_0_has_completed_only_if_nobody_stopped_it() {
+    let mut it = Fixture::start();
+    (1..=4).for_each(|number| it.run(number));
+    for (number, signal) in [(1, "15"), (2, "1")] {
+        it.engine.change(|state| {
+            state.emit("kill", &name(number), &json!({ "signal": signal }));
+            state.exit(&name(number), 0);
+        });
+    }
+    assert_eq!(it.reach(1, TaskState::Failed), "its container was stopped from outside");
+    it.reach(2, TaskState::Complete);
+    it.restart(|it| {
+        it.engine.change(|state| {
+            state.exit(&name(3), 0);
+            state.history.clear();
+            state.exit(&name(4), 0);
+        });
+    });
+    assert!(it.reach(3, TaskState::Failed).contains("while the engine or the node was down"));
+    it.reach(4, TaskState::Complete);
+}
+
+#[test]
+fn the_container_of_an_ended_task_is_killed_when_it_is_started_again() {
+    let mut it = Fixture::start();
+    it.run(1);
+    it.engine.change(|state| state.exit(&name(1), 3));
+    it.reach(1, TaskState::Failed);
+    it.engine.change(|state| {
+        state.containers.get_mut(&name(1)).unwrap().status = "running";
+        state.emit("start", &name(1), &json!({}));
+    });
+    it.until(|it| it.engine.state().containers[&name(1)].status == "exited");
+}
+
+#[test]
 fn an_optional_executor_is_absent_until_an_engine_appears() {
     let dir = tempfile::tempdir().unwrap();
     let (socket, reporter) = (dir.path().join("engine.sock"), Reporter::new(Wake::new().unwrap()));
