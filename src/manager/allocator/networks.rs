@@ -10,10 +10,11 @@ use ipnet::Ipv4Net;
 
 use crate::store::State;
 use crate::types::object::{
-    Annotations, Driver, Meta, Network, NetworkAttachment, NetworkSpec, ResolutionMode, Service, Task, VirtualIp,
+    Annotations, Driver, Meta, Network, NetworkAttachment, NetworkSpec, ResolutionMode, Service, Task, TaskSpec,
+    VirtualIp,
 };
-use crate::types::workload::DOCKER_EXECUTOR;
 use crate::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::types::{Code, Expect, Kind, ObjectId, Operation, Status};
 
 pub const INGRESS_ID: ObjectId = ObjectId(0x3f1c_52a7_9be0_4d68_a1d3_7c05_e894_26bb);
@@ -71,6 +72,17 @@ pub fn require(state: &State, id: ObjectId) -> Result<Option<Operation>, Status>
     // Only its removal changes a network.
     let expect = Expect::Version(network.meta.version);
     Ok((id != HOST_NETWORK_ID).then_some(Operation::Require { kind: Kind::Network, id, expect }))
+}
+
+/// Refuses a process whose `networks` are all internal. It would run on its node's network, with a way out.
+pub fn check_isolation(task: &TaskSpec, networks: &[&NetworkSpec]) -> Result<(), Status> {
+    let is_isolated = !networks.is_empty() && networks.iter().all(|network| network.internal);
+    if is_isolated && task.executor() == PROCESS_EXECUTOR {
+        let message = "network: all its networks are internal, but a process uses its node's network";
+        return Err(Status::new(Code::InvalidArgument, message)
+            .with_hint("use a container image, or add a network that is not internal"));
+    }
+    Ok(())
 }
 
 pub fn subnet(network: &Network) -> Option<Ipv4Net> {

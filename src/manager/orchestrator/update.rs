@@ -247,7 +247,7 @@ pub fn roll_back(state: &State, old: &Service, now_ms: u64) -> Result<(Service, 
     Ok((service, demands))
 }
 
-/// Demands that the secrets, configs and networks of a service exist.
+/// Demands that the secrets, configs and networks of a service exist, and that it can use those networks.
 pub fn require_references(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
     let container = service.spec.task.container();
     let secrets = container.iter().flat_map(|it| &it.secrets).map(|it| (Kind::Secret, it.secret_id, &it.secret_name));
@@ -257,8 +257,11 @@ pub fn require_references(state: &State, service: &Service) -> Result<Vec<Operat
         Some(object) if object.has_name(name) => Ok(Operation::Require { kind, id, expect: Expect::Present }),
         _ => Err(missing(kind, name)),
     };
+    let attached: Vec<_> = service.spec.task.networks.iter().filter_map(|it| networks::get(state, it.target)).collect();
     let networks = service.spec.task.networks.iter().filter_map(|it| networks::require(state, it.target).transpose());
-    secrets.chain(configs).map(require).chain(networks).collect()
+    let demands = secrets.chain(configs).map(require).chain(networks).collect::<Result<_, _>>()?;
+    networks::check_isolation(&service.spec.task, &attached.iter().map(|it| &it.spec).collect::<Vec<_>>())?;
+    Ok(demands)
 }
 
 fn missing(kind: Kind, name: &str) -> Status {

@@ -223,3 +223,32 @@ fn a_node_attaches_and_detaches_only_its_own_containers_on_attachable_networks()
     assert_eq!((world.state().all_tasks().count(), world.nodes[0].overlays.len()), (0, 0));
     remove_network(&mut world, "open").unwrap();
 }
+
+#[test]
+fn a_process_with_only_internal_networks_is_refused() {
+    let mut world = World::new(1, 1);
+    let inner = world.try_create_network("inner", "", |spec| spec.internal = true).unwrap();
+    let outer = world.create_network("outer", "");
+    let isolated = Spec::replicated("a", 1).network(inner);
+    let refusal = world.try_write(WorkloadWrite::CreateService(isolated.clone().0.into())).unwrap_err();
+    assert!(refusal.message.contains("are internal") && refusal.hint.contains("container image"), "{refusal}");
+    world.create(&Spec::replicated("b", 1).network(inner).network(outer));
+    world.create(&isolated.clone().in_container());
+    world.settle();
+    assert_eq!((world.serving("a").len(), world.serving("b").len()), (1, 1));
+    let state = world.state();
+    let crate::types::Object::Service(old) = &state.by_name(crate::types::Kind::Service, "a").unwrap().object else {
+        panic!()
+    };
+    let update = crate::orchestrator::update::begin(&state, old, isolated.0, false, world.now_ms);
+    assert_eq!(update.unwrap_err().message, refusal.message);
+}
+
+#[test]
+fn options_of_the_ipam_driver_are_refused() {
+    let with_option = |spec: &mut NetworkSpec| {
+        spec.ipam.as_mut().unwrap().driver.options = [("a".to_owned(), "b".to_owned())].into();
+    };
+    let refusal = World::new(1, 1).try_create_network("net", "", with_option).unwrap_err();
+    assert!(refusal.message.starts_with("ipam-opt: "), "{refusal}");
+}

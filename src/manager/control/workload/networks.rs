@@ -172,6 +172,8 @@ pub(crate) fn check_spec(spec: &NetworkSpec) -> Checked {
     let Some(ipam) = &spec.ipam else { return Ok(()) };
     let message = || format!("ipam-driver: {:.80?} is not supported", ipam.driver.name);
     demand(["", "default"].contains(&ipam.driver.name.as_str()), message, "leave it out")?;
+    let message = || "ipam-opt: the default IPAM driver has no options".to_owned();
+    demand(ipam.driver.options.is_empty(), message, "leave it out")?;
     demand(ipam.configs.len() <= 1, || "subnet: a network has one subnet".to_owned(), "name one that is large enough")?;
     ipam.configs.iter().try_for_each(check_subnet)
 }
