@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::node::{Map, Node, Value, Warnings};
 use super::variables::Variables;
-use super::{Files, fields};
+use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
+use super::{Files, check_service_count, fields};
 use crate::syntax::mounts::PROPAGATIONS;
 use crate::syntax::ports;
 use crate::types::Status;
@@ -24,8 +25,17 @@ pub struct Expander<'a> {
 
 impl Expander<'_> {
     pub fn file(&mut self, root: &mut Node) -> Result<(), Status> {
+        check_service_count(entries(root, "services").map(|service| &*service))?;
+        // A range of ports, a command or an `env_file` becomes many values, and aliases repeat them.
+        let mut size = Size::default();
         for service in entries(root, "services") {
             self.service(service)?;
+            size.add(service);
+            if size.values > MAX_VALUES || size.bytes > MAX_EXPANDED_BYTES {
+                let limits = format!("{MAX_VALUES} values or {} MiB of text", MAX_EXPANDED_BYTES >> 20);
+                let error = service.error(format!("in long form, the services have more than {limits}"));
+                return Err(error.with_hint("use smaller port ranges and env files, or several stacks"));
+            }
         }
         for section in ["networks", "volumes", "secrets", "configs"] {
             for object in entries(root, section) {
@@ -159,6 +169,27 @@ impl Expander<'_> {
     }
 }
 
+#[derive(Default)]
+struct Size {
+    values: usize,
+    bytes: usize,
+}
+
+impl Size {
+    fn add(&mut self, node: &Node) {
+        self.values += 1;
+        match &node.value {
+            Value::Null => {}
+            Value::Scalar { text, .. } => self.bytes += text.len(),
+            Value::List(items) => items.iter().for_each(|item| self.add(item)),
+            Value::Map(map) => {
+                self.bytes += map.keys().map(String::len).sum::<usize>();
+                map.values().for_each(|value| self.add(value));
+            }
+        }
+    }
+}
+
 /// The values of the mapping `key` of `node`.
 fn entries<'a>(node: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mut Node> + use<'a> {
     let map = match child(node, key) {
@@ -213,6 +244,7 @@ fn split_words(text: &str) -> Result<Vec<String>, String> {
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match (character, quote) {
+            _ if words.len() > MAX_VALUES => return Err(format!("more than {MAX_VALUES} words")),
             _ if Some(character) == quote => quote = None,
             ('\\', None | Some('"')) => {
                 word.get_or_insert_default().push(characters.next().ok_or("the text ends in a backslash")?);

@@ -23,6 +23,7 @@ mod fields;
 mod merge;
 mod node;
 mod plan;
+mod ports;
 mod variables;
 mod yaml;
 
@@ -40,6 +41,9 @@ use crate::types::{Code, Kind, Status};
 
 /// The label that names an object's stack.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+/// The label that holds a service's image as the file names it.
+const IMAGE_LABEL: &str = "com.docker.stack.image";
+const MAX_SERVICES: usize = 1000;
 /// A stack file or `.env` file is smaller than this.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 
@@ -179,6 +183,12 @@ impl Stack {
     pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {
         self.services.iter_mut().map(|service| &mut service.spec)
     }
+}
+
+fn check_service_count<'a>(mut services: impl Iterator<Item = &'a Node>) -> Result<(), Status> {
+    services
+        .nth(MAX_SERVICES)
+        .map_or(Ok(()), |node| Err(node.error(format!("a stack has at most {MAX_SERVICES} services"))))
 }
 
 /// Removes the services that have profiles of which none is active, and returns their keys.

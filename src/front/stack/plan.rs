@@ -2,18 +2,20 @@
 //!
 //! The data of a secret or config cannot change. Changed data becomes a new version, `NAME.v2`, whose label
 //! [`VERSION_OF_LABEL`] names the original. Services then refer to that version, so their tasks are replaced. An old version
-//! stays while a service or its previous spec refers to it, which keeps a rollback possible.
+//! stays while a service or its previous spec refers to it, which keeps a rollback possible. The original always
+//! stays: someone else may have created it, and other stacks may name it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::node::Warnings;
-use super::{DataDefinition, DataSpec, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack};
-use crate::settings::{self, TaskTemplate};
-use crate::types::object::{
-    Annotations, Network, NetworkSpec, PortConfig, Protocol, PublishMode, Runtime, Service, ServiceSpec, UpdateState,
+use super::{
+    DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
 };
+use crate::allocator::networks::check_isolation;
+use crate::settings::TaskTemplate;
+use crate::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
 use crate::types::{Code, Kind, ObjectId, Status};
 
 /// What the swarm has, of all stacks and none.
@@ -109,7 +111,7 @@ impl Plan {
             planner.network(network, warnings)?;
         }
         for data in &stack.data {
-            planner.data(data)?;
+            planner.data(data, warnings)?;
         }
         // Before the other services, which may take over their ports.
         planner.orphans(prune, warnings);
@@ -166,25 +168,28 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn data(&mut self, definition: &DataDefinition) -> Result<(), Status> {
+    fn data(&mut self, definition: &DataDefinition, warnings: &mut Warnings) -> Result<(), Status> {
         let DataDefinition { location, kind, name, spec } = definition;
-        let key = (*kind, name.clone());
-        let Some(spec) = spec else {
-            let found = self.stored(*kind, name).ok_or_else(|| {
-                let error = location.error(format!("the external {kind} {name} does not exist"));
-                Status { code: Code::NotFound, ..error }
-                    .with_hint(format!("create it with `skep {kind} create {name} FILE`"))
-            })?;
-            self.versions.entry(key).or_insert((found.annotations.name.clone(), found.id));
-            return Ok(());
-        };
+        let Some(spec) = spec else { return self.external_data(definition, warnings) };
         let versions = self.existing.data.iter().filter(|stored| stored.is_version_of(*kind, name));
-        let step = match versions.clone().filter(|stored| stored.is_current).max_by_key(|stored| stored.version()) {
-            Some(current) => relabel(current, &spec.annotations.labels),
+        let step = match versions.filter(|stored| stored.is_current).max_by_key(|stored| stored.version()) {
+            Some(current) => {
+                if !self.is_own(&current.annotations) {
+                    let what = format!("the {kind} {} exists and becomes part of this stack", current.annotations.name);
+                    warnings.add(location, format!("{what}, so `skep stack rm` removes it"));
+                }
+                relabel(current, &spec.annotations.labels)
+            }
             None => {
                 let mut spec = spec.clone();
-                if let Some(last) = versions.map(StoredData::version).max() {
-                    let mut names = (u64::from(last) + 1..).map(|version| version_name(name, version));
+                if let Some(last) = self.newest(*kind, name) {
+                    if !self.is_own(&last.annotations) {
+                        let what = format!("the {kind} {} exists with other data", last.annotations.name);
+                        let error = location.error(format!("{what} and does not belong to this stack"));
+                        return Err(Status { code: Code::AlreadyExists, ..error }
+                            .with_hint("declare it with `external: true`, or give it another name"));
+                    }
+                    let mut names = (u64::from(last.version()) + 1..).map(|version| version_name(name, version));
                     spec.annotations.name = names.find(|name| self.is_free(*kind, name)).unwrap_or_default();
                     spec.annotations.labels.insert(VERSION_OF_LABEL.to_owned(), name.clone());
                 } else if self.stored(*kind, name).is_some() {
@@ -193,9 +198,29 @@ impl<'a> Planner<'a> {
                 Step::new(*kind, &spec.annotations.name.clone(), None, Operation::CreateData(spec.into()))
             }
         };
-        self.versions.insert(key, (step.name.clone(), step.id.unwrap_or_default()));
+        self.versions.insert((*kind, name.clone()), (step.name.clone(), step.id.unwrap_or_default()));
         self.plan.steps.push(step);
         Ok(())
+    }
+
+    fn external_data(&mut self, definition: &DataDefinition, warnings: &mut Warnings) -> Result<(), Status> {
+        let DataDefinition { location, kind, name, .. } = definition;
+        let found = self.stored(*kind, name).ok_or_else(|| {
+            let error = location.error(format!("the external {kind} {name} does not exist"));
+            Status { code: Code::NotFound, ..error }
+                .with_hint(format!("create it with `skep {kind} create {name} FILE`"))
+        })?;
+        let newest = self.newest(*kind, original(&found.annotations));
+        if let Some(newer) = newest.filter(|it| it.version() > found.version() && !self.is_own(&it.annotations)) {
+            let newer = &newer.annotations.name;
+            warnings.add(location, format!("the external {kind} {name} has a newer version; `name: {newer}` uses it"));
+        }
+        self.versions.entry((*kind, name.clone())).or_insert((found.annotations.name.clone(), found.id));
+        Ok(())
+    }
+
+    fn newest(&self, kind: Kind, name: &str) -> Option<&'a StoredData> {
+        self.existing.data.iter().filter(|it| it.is_version_of(kind, name)).max_by_key(|it| it.version())
     }
 
     fn stored(&self, kind: Kind, name: &str) -> Option<&'a StoredData> {
@@ -225,39 +250,21 @@ impl<'a> Planner<'a> {
     }
 
     fn services(&mut self) -> Result<(), Status> {
-        self.check_ports()?;
-        let held: BTreeMap<Port, ObjectId> =
-            self.existing.services.iter().flat_map(|it| held_ports(it).map(|port| (port, it.id))).collect();
-        let mut steps = Vec::new();
-        for definition in &self.stack.services {
-            let step = self.service(definition)?;
-            let mut wanted = ingress_ports(settings::ports(&definition.spec));
-            steps.push((wanted.any(|port| held.get(&port).is_some_and(|holder| Some(*holder) != step.id)), step));
+        let pruned: BTreeSet<ObjectId> =
+            self.plan.steps.iter().filter(|step| step.kind == Kind::Service).filter_map(|step| step.id).collect();
+        let staying: Vec<&Service> = self.existing.services.iter().filter(|it| !pruned.contains(&it.id)).collect();
+        for index in ports::write_order(&self.stack.services, &staying)? {
+            let step = self.service(&self.stack.services[index])?;
+            self.plan.steps.push(step);
         }
-        // A service that takes a port from another one comes after it.
-        steps.sort_by_key(|(takes_over, _)| *takes_over);
-        self.plan.steps.extend(steps.into_iter().map(|(_, step)| step));
         Ok(())
     }
 
-    /// No two services will publish one port.
-    fn check_ports(&self) -> Result<(), Status> {
-        let declared = self.stack.services.iter().map(|service| &service.spec.annotations.name);
-        let pruned = self.plan.steps.iter().filter(|step| step.kind == Kind::Service).map(|step| &step.name);
-        let changing: BTreeSet<&String> = declared.chain(pruned).collect();
-        let mut owners = BTreeMap::new();
-        for service in self.existing.services.iter().filter(|it| !changing.contains(&it.spec.annotations.name)) {
-            owners.extend(held_ports(service).map(|port| (port, &service.spec.annotations.name)));
-        }
-        for ServiceDefinition { location, spec, .. } in &self.stack.services {
-            for port in ingress_ports(settings::ports(spec)) {
-                if let Some(owner) = owners.insert(port, &spec.annotations.name) {
-                    let error = location.error(format!("port {} is also published by the service {owner}", port.1));
-                    return Err(error.with_hint("publish another port"));
-                }
-            }
-        }
-        Ok(())
+    /// A network that exists keeps its settings, whatever the files say.
+    fn network_spec(&self, name: &str) -> Option<&'a NetworkSpec> {
+        let stored = self.existing.networks.iter().find(|it| it.name().eq_ignore_ascii_case(name));
+        let mut declared = self.stack.networks.iter().filter(|it| it.name == name);
+        stored.map(|it| &it.spec).or_else(|| declared.find_map(|it| it.spec.as_ref()))
     }
 
     fn service(&self, definition: &ServiceDefinition) -> Result<Step, Status> {
@@ -265,6 +272,8 @@ impl<'a> Planner<'a> {
         new.resolve_networks(&self.plan.networks);
         self.resolve_data(&mut new.spec);
         let (name, location) = (&definition.spec.annotations.name, &definition.location);
+        let networks: Vec<_> = definition.networks.iter().filter_map(|name| self.network_spec(name)).collect();
+        check_isolation(&new.spec.task, &networks).map_err(|it| location.error(it.message).with_hint(it.hint))?;
         let Some(old) = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name))
         else {
             return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
@@ -309,7 +318,7 @@ impl<'a> Planner<'a> {
             needed.extend(container.secrets.iter().map(|reference| reference.secret_id));
             needed.extend(container.configs.iter().map(|reference| reference.config_id));
         }
-        for stored in self.existing.data.iter().filter(|stored| !needed.contains(&stored.id)) {
+        for stored in self.existing.data.iter().filter(|stored| stored.version() > 1 && !needed.contains(&stored.id)) {
             if self.is_own(&stored.annotations) && self.stack.spec_of(stored.kind, &stored.annotations).is_some() {
                 let name = &stored.annotations.name;
                 self.plan.steps.push(Step::new(stored.kind, name, Some(stored.id), Operation::Remove));
@@ -368,11 +377,12 @@ fn relabel(stored: &StoredData, labels: &BTreeMap<String, String>) -> Step {
 }
 
 /// Keeps what a file cannot say and what would replace tasks if it were lost: the count of forced updates, and the digest
-/// to which Docker's client has pinned the same image.
+/// to which Docker's client has pinned the same image. A digest that the old file named is not kept.
 fn carry_over(old: &ServiceSpec, new: &mut ServiceSpec) {
     new.annotations.indices.clone_from(&old.annotations.indices);
     new.task.force_update = old.task.force_update;
     if let (Some(old_container), Runtime::Container(container)) = (old.task.container(), &mut new.task.runtime)
+        && old.annotations.labels.get(IMAGE_LABEL) == new.annotations.labels.get(IMAGE_LABEL)
         && old_container.image.split_once('@').is_some_and(|(tagged, _)| tagged == container.image)
     {
         container.image.clone_from(&old_container.image);
@@ -400,17 +410,6 @@ fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
 /// The objects in a spec whose fields are compared one by one, each with the prefix of its field names.
 const CHANGE_GROUPS: [(&str, &str); 4] =
     [("", ""), ("/annotations", "service_"), ("/task", ""), ("/task/runtime/container", "")];
-
-type Port = (Protocol, u32);
-
-fn held_ports(service: &Service) -> impl Iterator<Item = Port> {
-    ingress_ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))
-}
-
-fn ingress_ports(ports: &[PortConfig]) -> impl Iterator<Item = Port> {
-    let fixed = ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress && port.published_port != 0);
-    fixed.map(|port| (port.protocol, port.published_port))
-}
 
 const VERSION_OF_LABEL: &str = "skep.stack.version-of";
 const MAX_DATA_NAME_LENGTH: usize = 64;

@@ -264,7 +264,7 @@ pub fn to_json(node: &Node) -> serde_json::Value {
 
 const MERGE_KEY: &str = "<<";
 const MAX_DEPTH: usize = 64;
-const MAX_VALUES: usize = 250_000;
+pub const MAX_VALUES: usize = 250_000;
 pub const MAX_EXPANDED_BYTES: usize = 16 << 20;
 
 #[cfg(test)]

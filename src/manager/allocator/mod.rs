@@ -21,5 +21,5 @@ mod ports;
 mod subnets;
 
 pub use addresses::Allocator;
-pub use ports::{allocate_ports, port_name};
+pub use ports::{allocate_ports, choose_ports, port_name, rival_modes};
 pub use subnets::allocate_subnet;

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 
 use crate::settings;
 use crate::store::State;
-use crate::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
+use crate::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
 use crate::types::{Code, Kind, Operation, Selector, Status};
 
 /// Ingress ports that a spec leaves open come from here.
@@ -20,27 +20,10 @@ const DYNAMIC_PORTS: RangeInclusive<u32> = 30_000..=32_767;
 /// Sets the endpoint and the port indices of `service` from its spec. Keeps the dynamic ports and the virtual
 /// addresses of its present endpoint. Returns the demands that must precede the write of the service in its change.
 pub fn allocate_ports(state: &State, service: &mut Service) -> Result<Vec<Operation>, Status> {
-    let mut ports = settings::ports(&service.spec).to_vec();
-    let mut taken: BTreeSet<(Protocol, u32)> = ports.iter().map(|port| (port.protocol, port.published_port)).collect();
-    let Endpoint { virtual_ips, .. } = service.endpoint.clone().unwrap_or_default();
-    let mut former = service.endpoint.take().map(|endpoint| dynamic_ports(&endpoint)).unwrap_or_default();
-    let is_open = |port: &&mut PortConfig| port.published_port == 0 && port.publish_mode == PublishMode::Ingress;
-    for port in ports.iter_mut().filter(is_open) {
-        let same = former.iter().position(|it| (it.protocol, it.target_port) == (port.protocol, port.target_port));
-        let kept = same.map(|at| former.remove(at).published_port);
-        port.published_port = kept.filter(|number| taken.insert((port.protocol, *number))).unwrap_or(0);
-    }
-    let mut next = BTreeMap::new();
-    for port in ports.iter_mut().filter(is_open) {
-        let is_free = |number: &u32| {
-            let selectors = rivals(&PortConfig { published_port: *number, ..port.clone() });
-            !taken.contains(&(port.protocol, *number)) && state.find_some(Kind::Service, &selectors, 1).is_empty()
-        };
-        port.published_port = next.entry(port.protocol).or_insert(DYNAMIC_PORTS).find(is_free).ok_or_else(|| {
-            Status::new(Code::FailedPrecondition, "all ports from 30000 to 32767 are published")
-                .with_hint("name a port: `--publish 8080:80`")
-        })?;
-    }
+    let former = service.endpoint.take();
+    let is_free = |port: &PortConfig| state.find_some(Kind::Service, &rivals(port), 1).is_empty();
+    let ports = choose_ports(&service.spec, former.as_ref(), is_free)?;
+    let Endpoint { virtual_ips, .. } = former.unwrap_or_default();
     let (mut indices, mut any_of) = (BTreeMap::new(), Vec::new());
     for port in ports.iter().filter(|port| port.published_port != 0) {
         for rival in rivals(port) {
@@ -59,6 +42,44 @@ pub fn allocate_ports(state: &State, service: &mut Service) -> Result<Vec<Operat
     let spec = service.spec.endpoint.clone().or_else(|| (!virtual_ips.is_empty()).then(Default::default));
     service.endpoint = spec.map(|spec| Endpoint { spec, ports, virtual_ips });
     Ok((!any_of.is_empty()).then_some(Operation::RequireNone { kind: Kind::Service, any_of }).into_iter().collect())
+}
+
+/// The ports of a spec, with a number for each ingress port that it leaves open: the one that it has in the `former`
+/// endpoint, or the first that is free.
+pub fn choose_ports(
+    spec: &ServiceSpec,
+    former: Option<&Endpoint>,
+    is_free: impl Fn(&PortConfig) -> bool,
+) -> Result<Vec<PortConfig>, Status> {
+    let mut ports = settings::ports(spec).to_vec();
+    let mut taken: BTreeSet<(Protocol, u32)> = ports.iter().map(|port| (port.protocol, port.published_port)).collect();
+    let mut former = former.map(dynamic_ports).unwrap_or_default();
+    let is_open = |port: &&mut PortConfig| port.published_port == 0 && port.publish_mode == PublishMode::Ingress;
+    for port in ports.iter_mut().filter(is_open) {
+        let same = former.iter().position(|it| (it.protocol, it.target_port) == (port.protocol, port.target_port));
+        let kept = same.map(|at| former.remove(at).published_port);
+        port.published_port = kept.filter(|number| taken.insert((port.protocol, *number))).unwrap_or(0);
+    }
+    let mut next = BTreeMap::new();
+    for port in ports.iter_mut().filter(is_open) {
+        let is_usable = |number: &u32| {
+            !taken.contains(&(port.protocol, *number))
+                && is_free(&PortConfig { published_port: *number, ..port.clone() })
+        };
+        port.published_port = next.entry(port.protocol).or_insert(DYNAMIC_PORTS).find(is_usable).ok_or_else(|| {
+            Status::new(Code::FailedPrecondition, "all ports from 30000 to 32767 are published")
+                .with_hint("name a port: `--publish 8080:80`")
+        })?;
+    }
+    Ok(ports)
+}
+
+/// The modes in which no other service may publish a port that one publishes in `mode`.
+pub const fn rival_modes(mode: PublishMode) -> &'static [PublishMode] {
+    match mode {
+        PublishMode::Ingress => &[PublishMode::Ingress, PublishMode::Host],
+        PublishMode::Host => &[PublishMode::Ingress],
+    }
 }
 
 /// A published port as people write it: `80/tcp`.
@@ -82,10 +103,7 @@ fn dynamic_ports(endpoint: &Endpoint) -> Vec<PortConfig> {
 
 /// Selects the services whose ports clash with this one.
 fn rivals(port: &PortConfig) -> Vec<Selector> {
-    let modes: &[PublishMode] = match port.publish_mode {
-        PublishMode::Ingress => &[PublishMode::Ingress, PublishMode::Host],
-        PublishMode::Host => &[PublishMode::Ingress],
-    };
+    let modes = rival_modes(port.publish_mode);
     modes.iter().map(|mode| Selector::Custom { index: index_name(port), value: mode_name(*mode).to_owned() }).collect()
 }
 

@@ -37,9 +37,7 @@ pub fn stack(
     if services.is_empty() && project.inactive.is_empty() {
         return Err(project.root.error("the file has no services"));
     }
-    if let Some((_, node)) = services.get(MAX_SERVICES) {
-        return Err(node.error(format!("a stack has at most {MAX_SERVICES} services")));
-    }
+    super::check_service_count(services.iter().map(|(_, node)| *node))?;
     let services = services.into_iter().map(|(key, node)| converter.service(key, node)).collect::<Result<_, _>>()?;
     converter.finish(services)
 }
@@ -146,5 +144,3 @@ fn refused_at(location: &Location) -> impl FnOnce(Status) -> Status {
 fn undeclared(at: &Node, kind: &str, key: &str) -> Status {
     at.error(format!("the {kind} {key:.80} is not declared")).with_hint(format!("add it to the top-level {kind}s"))
 }
-
-const MAX_SERVICES: usize = 1000;

@@ -6,7 +6,7 @@ use super::{Converter, deploy, refused_at, undeclared};
 use crate::control::workload as checks;
 use crate::stack::fields::{self, Fields};
 use crate::stack::node::{Node, Value};
-use crate::stack::{NAMESPACE_LABEL, ServiceDefinition};
+use crate::stack::{IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
 use crate::syntax::ports::{self, PUBLISH_MODES};
 use crate::syntax::values::{self, choice};
 use crate::types::object::{
@@ -219,8 +219,6 @@ fn ulimit(name: &str, node: &Node) -> Result<Ulimit, Status> {
     Ok(Ulimit { name: name.to_owned(), soft, hard })
 }
 
-/// The label that holds the image as the file names it.
-const IMAGE_LABEL: &str = "com.docker.stack.image";
 const DEFAULT_NETWORK: &str = "default";
 
 /// Keys that `docker stack deploy` accepts and does not send, and keys that only steer Compose itself.

@@ -192,6 +192,21 @@ fn an_error_names_its_line_and_key() {
 }
 
 #[test]
+fn aliases_of_short_forms_are_refused_before_they_fill_the_memory() {
+    let words = format!("command: {}", "a ".repeat(2000));
+    for (keys, count, said) in [
+        ("ports: ['1-256']", 20_000, "a stack has at most 1000 services"),
+        ("ports: ['1-256']", 1000, "more than 250000 values"),
+        (&words, 1000, "more than 250000 values"),
+    ] {
+        let services: Vec<_> = (0..count).map(|number| format!("  s{number}: *a")).collect();
+        let text = format!("x-a: &a {{image: x, {keys}}}\nservices:\n{}", services.join("\n"));
+        let error = project(&[&text], &[], &mut Warnings::default()).err().unwrap();
+        assert!(error.message.contains(said), "{error}");
+    }
+}
+
+#[test]
 fn keys_without_effect_and_surprising_values_are_listed() {
     let keys = "x-note: a\nprivileged: true\nenvironment: {V: 1.10}\nsecrets: [{source: key, mode: 400}]\nrestart: no\ncommand: a\u{a0}b";
     let (_, warnings) = load(&[&file(keys)]).unwrap();

@@ -1,26 +1,35 @@
 //! Plans against a swarm that is only a value.
 
 use super::*;
+use crate::allocator::{choose_ports, rival_modes};
 use crate::stack::plan::{Existing, Operation, StoredData};
 use crate::types::ObjectId;
-use crate::types::object::{Endpoint, Network, Runtime, Service, UpdateState, UpdateStatus};
+use crate::types::object::{Endpoint, Network, PortConfig, Runtime, Service, UpdateState, UpdateStatus};
 
 #[derive(Default)]
 struct FakeSwarm {
     existing: Existing,
     data: BTreeMap<ObjectId, Vec<u8>>,
     ids: u128,
+    /// Of the last plan.
+    warnings: Warnings,
 }
 
 impl FakeSwarm {
     /// Deploys a file as the stack `s`, with pruning. Returns the steps that change something.
     fn deploy(&mut self, text: &str) -> Result<Vec<String>, String> {
-        let (stack, _) = load(&[text])?;
+        self.deploy_as("s", text)
+    }
+
+    fn deploy_as(&mut self, name: &str, text: &str) -> Result<Vec<String>, String> {
+        let warnings = &mut Warnings::default();
+        let stack = project(&[text], &[], warnings).unwrap().stack(name, &Directory, warnings).unwrap();
         for stored in &mut self.existing.data {
             let declared = stack.spec_of(stored.kind, &stored.annotations);
             stored.is_current = declared.is_some_and(|spec| spec.data.0 == self.data[&stored.id]);
         }
-        let plan = Plan::new(&stack, &self.existing, true, &mut Warnings::default()).map_err(|it| it.message)?;
+        self.warnings = Warnings::default();
+        let plan = Plan::new(&stack, &self.existing, true, &mut self.warnings).map_err(|it| it.message)?;
         let changing = plan.steps.iter().filter(|step| step.action() != Action::Keep);
         let show = |step: &Step| format!("{} {} {}", step.action().name(), step.name, step.changes.join(","));
         let shown = changing.map(|step| show(step).trim().to_owned()).collect();
@@ -32,7 +41,10 @@ impl FakeSwarm {
         self.ids += 1;
         let (id, existing) = (step.id.unwrap_or(ObjectId(self.ids)), &mut self.existing);
         match step.operation {
-            Operation::Keep | Operation::Relabel { .. } => {}
+            Operation::Keep => {}
+            Operation::Relabel { set, .. } => {
+                existing.data.iter_mut().find(|stored| stored.id == id).unwrap().annotations.labels.extend(set);
+            }
             Operation::CreateNetwork(spec) => existing.networks.push(Network { id, spec: *spec, ..Network::default() }),
             Operation::CreateData(spec) => {
                 self.data.insert(id, spec.data.0.clone());
@@ -54,8 +66,16 @@ impl FakeSwarm {
         for config in &mut container.configs {
             config.config_id = data.iter().find(|stored| stored.annotations.name == config.config_name).unwrap().id;
         }
-        let previous_spec = services.extract_if(.., |service| service.id == id).next().map(|old| old.spec.into());
-        let endpoint = Some(Endpoint { ports: spec.endpoint.clone().unwrap().ports, ..Endpoint::default() });
+        let old = services.extract_if(.., |service| service.id == id).next();
+        let is_free = |port: &PortConfig| {
+            let mut held = services.iter().flat_map(|it| &it.endpoint).flat_map(|it| &it.ports);
+            let modes = rival_modes(port.publish_mode);
+            !held.any(|it| it.published_port == port.published_port && modes.contains(&it.publish_mode))
+        };
+        let ports = choose_ports(&spec, old.as_ref().and_then(|old| old.endpoint.as_ref()), is_free).unwrap();
+        assert!(ports.iter().all(is_free), "the manager would refuse {ports:?}");
+        let endpoint = Some(Endpoint { spec: spec.endpoint.clone().unwrap(), ports, ..Endpoint::default() });
+        let previous_spec = old.map(|old| old.spec.into());
         services.push(Service { id, spec, previous_spec, endpoint, ..Service::default() });
     }
 }
@@ -97,9 +117,10 @@ fn changed_data_gets_a_version_and_old_ones_go_when_no_rollback_needs_them() {
     assert_eq!(deploy("two"), ["create s_c.v2", "update s_a configs"]);
     assert_eq!(deploy("two"), [""; 0]);
     assert_eq!(deploy("three"), ["create s_c.v3", "update s_a configs"]);
-    assert_eq!(deploy("two"), ["update s_a configs", "remove s_c"]);
+    assert_eq!(deploy("two"), ["update s_a configs"]);
     assert_eq!(deploy("two, labels: [l]"), ["update s_c.v2 labels"]);
     assert_eq!(deploy("four"), ["create s_c.v4", "update s_a configs"]);
+    assert_eq!(deploy("four"), ["remove s_c.v3"]);
 }
 
 #[test]
@@ -119,6 +140,8 @@ fn what_the_swarm_would_refuse_is_refused_before_the_first_step() {
         ("services: {a: {image: i, deploy: {mode: global}}}", "the mode of s_a is replicated"),
         ("services: {other: {image: i}}", "another service has the name s_other"),
         ("services: {a: {image: i, ports: ['80:1']}}", "port 80 is also published by the service s_other"),
+        ("services: {a: {image: i, ports: [{target: 1, published: 80, mode: host}]}}", "port 80 is also published"),
+        ("services: {a: {image: host, command: x, networks: [n]}}\nnetworks: {n: {internal: true}}", "are internal"),
         ("services: {a: &a {image: i, ports: ['1:1']}, b: *a}", "port 1 is also published by the service s_a"),
         ("services: {a: {image: i, secrets: [k]}}\nsecrets: {k: {external: true}}", "external secret k does not exist"),
         ("services: {a: {image: i}}\nnetworks: {default: {external: true, name: n}}", "network n does not exist"),
@@ -126,5 +149,88 @@ fn what_the_swarm_would_refuse_is_refused_before_the_first_step() {
     ] {
         let error = swarm.deploy(text).expect_err(text);
         assert!(error.starts_with("1, line ") && error.contains(said), "{error}");
+    }
+}
+
+#[test]
+fn a_digest_that_leaves_the_file_leaves_the_service() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy(&format!("services: {{a: {{image: 'i:1@sha256:{}'}}}}", "0a".repeat(32))).unwrap();
+    assert_eq!(swarm.deploy("services: {a: {image: 'i:1'}}").unwrap(), ["update s_a service_labels,image"]);
+}
+
+/// A file whose service uses the config `tls`, declared with these keys.
+fn using_tls(keys: &str) -> String {
+    format!("services: {{a: {{image: i, configs: [c]}}}}\nconfigs: {{c: {{name: tls, {keys}}}}}")
+}
+
+#[test]
+fn data_of_others_gets_no_version_and_is_not_removed_after_it_was_taken_over() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy_as("m", &using_tls("content: one")).unwrap();
+    swarm.existing.services.clear();
+    let error = swarm.deploy(&using_tls("content: two")).unwrap_err();
+    assert!(error.ends_with("the config tls exists with other data and does not belong to this stack"), "{error}");
+    assert_eq!(swarm.deploy(&using_tls("content: one")).unwrap()[1], "update tls labels");
+    assert!(swarm.warnings.messages()[0].contains("becomes part of this stack"));
+    for content in ["two", "three", "four", "four"] {
+        swarm.deploy(&using_tls(&format!("content: {content}"))).unwrap();
+    }
+    let names: Vec<_> = swarm.existing.data.iter().map(|it| it.annotations.name.as_str()).collect();
+    assert_eq!(names, ["tls", "tls.v3", "tls.v4"]);
+}
+
+#[test]
+fn a_stack_is_told_of_a_newer_version_of_its_external_data() {
+    let mut swarm = FakeSwarm::default();
+    swarm.deploy_as("m", &using_tls("content: one")).unwrap();
+    swarm.deploy(&using_tls("external: true")).unwrap();
+    assert_eq!(swarm.warnings.messages(), [""; 0]);
+    swarm.deploy_as("m", &using_tls("content: two")).unwrap();
+    assert_eq!(swarm.deploy(&using_tls("external: true")).unwrap(), [""; 0]);
+    assert!(swarm.warnings.messages()[0].ends_with("tls has a newer version; `name: tls.v2` uses it"));
+    assert_eq!(swarm.deploy(&using_tls("external: true").replace("tls", "tls.v2")).unwrap(), ["update s_a configs"]);
+    assert_eq!(swarm.warnings.messages(), [""; 0]);
+}
+
+/// A file whose services `a`, `b` and so on have these ports.
+fn publishing(ports: &[&str]) -> String {
+    let services = ('a'..).zip(ports).map(|(key, ports)| format!("  {key}: {{image: i, ports: [{ports}]}}"));
+    format!("services:\n{}", services.collect::<Vec<_>>().join("\n"))
+}
+
+#[test]
+fn services_are_written_in_an_order_in_which_their_ports_are_free() {
+    let host = "{target: 1, published: 80, mode: host}";
+    let cases: [(&[&str], &[&str], &str); 6] = [
+        (&[""], &["80", "'30000:80'"], "ba"),
+        (&[""], &["80, '81:81'", "'30000:80'"], "ba"),
+        (&["'1:1'", "'2:1'", "'3:1'"], &["'2:1'", "'3:1'", "'4:1'"], "cba"),
+        (&["", host], &["'80:1'", ""], "ba"),
+        (&["", "80"], &["'30000:1'", ""], "ba"),
+        (&[""], &[host, host], "ab"),
+    ];
+    for (before, after, order) in cases {
+        let mut swarm = FakeSwarm::default();
+        swarm.deploy(&publishing(before)).unwrap();
+        let steps = swarm.deploy(&publishing(after)).unwrap();
+        let keys: String = steps.iter().map(|step| &step.split_once("s_").unwrap().1[..1]).collect();
+        assert_eq!(keys, order, "{after:?}");
+    }
+}
+
+#[test]
+fn ports_that_no_order_frees_are_refused() {
+    let cases: [(&[&str], &[&str], &str); 4] = [
+        (&["'1:1'", "'2:1'"], &["'2:1'", "'1:1'"], "the service s_b has port 2, and cannot release it first"),
+        (&[""], &["'80:1'", "{target: 1, published: 80, mode: host}"], "port 80 is also published by the service s_a"),
+        (&["80"], &["80", "'30000:1'"], "port 30000 is also published by the service s_a"),
+        (&[""], &["80, '30001:1'", "80, '30000:1'"], "s_a would be given port 30000, which the service s_b publishes"),
+    ];
+    for (before, after, said) in cases {
+        let mut swarm = FakeSwarm::default();
+        swarm.deploy(&publishing(before)).unwrap();
+        let error = swarm.deploy(&publishing(after)).unwrap_err();
+        assert!(error.ends_with(said), "{error}");
     }
 }

@@ -1,0 +1,133 @@
+//! Finds an order in which the manager accepts the ports of a stack's services, by trying the writes with its rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ServiceDefinition;
+use crate::allocator::{choose_ports, rival_modes};
+use crate::settings;
+use crate::types::Status;
+use crate::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
+
+/// The indices of `services` in the order of their writes. `existing` are the swarm's services that are not pruned.
+///
+/// A service comes after those that release a port for it. If it leaves a port open, it also comes after those that name
+/// the port which it would be given.
+pub(super) fn write_order(services: &[ServiceDefinition], existing: &[&Service]) -> Result<Vec<usize>, Status> {
+    let endpoints = existing.iter().filter_map(|it| Some((it.spec.annotations.name.as_str(), it.endpoint.as_ref()?)));
+    let mut trial = Trial {
+        endpoints: endpoints.collect(),
+        pending: services.iter().map(|it| it.spec.annotations.name.as_str()).collect(),
+        held: Publishers::default(),
+        named: named_ports(services)?,
+    };
+    for (name, endpoint) in &trial.endpoints {
+        trial.held.add(name, &endpoint.ports);
+    }
+    let (mut order, mut waiting) = (Vec::new(), (0..services.len()).collect::<Vec<_>>());
+    loop {
+        let (written, mut obstacle) = (order.len(), None);
+        for index in std::mem::take(&mut waiting) {
+            match trial.write(&services[index])? {
+                Attempt::Written => order.push(index),
+                Attempt::Waits(why) => {
+                    waiting.push(index);
+                    obstacle.get_or_insert(why);
+                }
+            }
+        }
+        match obstacle {
+            None => return Ok(order),
+            Some(why) if order.len() == written => return Err(why),
+            Some(_) => {}
+        }
+    }
+}
+
+/// The ports of the swarm after some of the writes.
+struct Trial<'a> {
+    /// As they are before any write, by the name of the service.
+    endpoints: BTreeMap<&'a str, &'a Endpoint>,
+    /// The services that are not written yet.
+    pending: BTreeSet<&'a str>,
+    held: Publishers<'a>,
+    /// The ports that the files name.
+    named: Publishers<'a>,
+}
+
+enum Attempt {
+    Written,
+    /// Another write must come first. The error is for the case that none can.
+    Waits(Status),
+}
+
+impl<'a> Trial<'a> {
+    fn write(&mut self, service: &'a ServiceDefinition) -> Result<Attempt, Status> {
+        let (name, location) = (service.spec.annotations.name.as_str(), &service.location);
+        let former = self.endpoints.get(name).copied();
+        let ports = choose_ports(&service.spec, former, |port| self.held.rivals(port).next().is_none())
+            .map_err(|status| location.error(status.message).with_hint("name a published port, as in 8080:80"))?;
+        for port in &ports {
+            let number = port.published_port;
+            if let Some(holder) = self.held.rivals(port).find(|holder| *holder != name) {
+                if !self.pending.contains(holder) {
+                    return Err(clash(service, port, holder));
+                }
+                let why = format!("the service {holder} has port {number}, and cannot release it first");
+                let hint = "services cannot swap ports in one deploy: deploy once without this port, and then with it";
+                return Ok(Attempt::Waits(location.error(why).with_hint(hint)));
+            }
+            let is_new = self.held.rivals(port).next().is_none();
+            if let Some(other) = self.named.rivals(port).find(|other| is_new && *other != name) {
+                let why = format!("{name} would be given port {number}, which the service {other} publishes");
+                return Ok(Attempt::Waits(location.error(why).with_hint("name a published port, as in 8080:80")));
+            }
+        }
+        self.held.remove(name, former.map_or(&[], |endpoint| &endpoint.ports));
+        self.held.add(name, &ports);
+        self.pending.remove(name);
+        Ok(Attempt::Written)
+    }
+}
+
+/// The names of the services that publish each port.
+#[derive(Default)]
+struct Publishers<'a>(BTreeMap<(Protocol, u32, PublishMode), BTreeSet<&'a str>>);
+
+impl<'a> Publishers<'a> {
+    fn add(&mut self, service: &'a str, ports: &[PortConfig]) {
+        for port in ports.iter().filter(|port| port.published_port != 0) {
+            self.0.entry((port.protocol, port.published_port, port.publish_mode)).or_default().insert(service);
+        }
+    }
+
+    fn remove(&mut self, service: &str, ports: &[PortConfig]) {
+        for port in ports {
+            if let Some(names) = self.0.get_mut(&(port.protocol, port.published_port, port.publish_mode)) {
+                names.remove(service);
+            }
+        }
+    }
+
+    /// The services whose ports clash with this one.
+    fn rivals(&self, port: &PortConfig) -> impl Iterator<Item = &'a str> {
+        let modes = rival_modes(port.publish_mode).iter();
+        modes.filter_map(move |mode| self.0.get(&(port.protocol, port.published_port, *mode))).flatten().copied()
+    }
+}
+
+fn named_ports(services: &[ServiceDefinition]) -> Result<Publishers<'_>, Status> {
+    let mut named = Publishers::default();
+    for service in services {
+        let ports = settings::ports(&service.spec);
+        if let Some((port, other)) = ports.iter().find_map(|port| Some((port, named.rivals(port).next()?))) {
+            return Err(clash(service, port, other));
+        }
+        named.add(&service.spec.annotations.name, ports);
+    }
+    Ok(named)
+}
+
+fn clash(service: &ServiceDefinition, port: &PortConfig, other: &str) -> Status {
+    let why = format!("port {} is also published by the service {other}", port.published_port);
+    service.location.error(why).with_hint("publish another port")
+}
