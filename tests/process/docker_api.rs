@@ -192,6 +192,11 @@ fn a_stack_deployed_again_keeps_its_tasks_and_can_be_removed_and_deployed_at_onc
     assert_eq!(cluster.await_running("s_a", 3)[..2], first);
     assert_eq!(docker.ok("stack services s --format '{{.Name}} {{.Replicas}}'"), "s_a 3/3");
     assert_eq!(docker.sorted("stack ps s -f name=s_a --format '{{.Name}}'"), ["s_a.1", "s_a.2", "s_a.3"]);
+    let label = "-f label=com.docker.stack.namespace";
+    for list in ["service ls", "secret ls", "config ls", "network ls", "node ps self"] {
+        assert_ne!(docker.ok(&format!("{list} -q {label}=s {label}")), "", "{list}");
+        assert_eq!(docker.ok(&format!("{list} -q {label}=a {label}=s")), "", "{list}");
+    }
 
     fs::write(docker.dir.join("data"), "changed").unwrap();
     assert!(deploy(3, "").stderr.contains("only updates to Labels are allowed"));

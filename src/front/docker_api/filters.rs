@@ -49,7 +49,7 @@ impl Filters {
         })
     }
 
-    /// The values of `label`, as the managers take them.
+    /// The values of `label`, as the managers take them: one for each key. [`Self::allows_labels`] checks them all.
     pub fn labels(&self) -> BTreeMap<String, Option<String>> {
         let split = |text: &String| match text.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.to_owned())),

@@ -10,8 +10,9 @@ use crate::types::object::Sensitive;
 use crate::types::workload::wire::WorkloadWrite;
 
 pub fn list(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
-    let filter = call.filters(&["id", "name", "names", "label"])?.to_stored();
-    let objects = call.list(kind, &filter, false)?;
+    let filters = call.filters(&["id", "name", "names", "label"])?;
+    let mut objects = call.list(kind, &filters.to_stored(), false)?;
+    objects.retain(|object| filters.allows_labels("label", object.labels()));
     Ok(Reply::json(200, &objects.into_iter().filter_map(Data::new).collect::<Vec<_>>()))
 }
 

@@ -24,7 +24,9 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let mut summaries = call.manager()?.services(&filters.to_stored(), false, TIMEOUT)?;
     summaries.retain(|summary| {
         let spec = &summary.service.spec;
-        filters.allows_exactly("mode", spec.mode.name()) && allows_runtime(&filters, &spec.task)
+        filters.allows_exactly("mode", spec.mode.name())
+            && allows_runtime(&filters, &spec.task)
+            && filters.allows_labels("label", &spec.annotations.labels)
     });
     add_ingress_addresses(call, &mut summaries)?;
     let with_status = call.flag("status");

@@ -29,7 +29,10 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
         ..TaskFilter::default()
     };
     let mut tasks = call.manager()?.tasks_as(&filter, false, TIMEOUT, |summary| summary.task)?;
-    tasks.retain(|task| services::allows_runtime(&filters, &task.spec));
+    tasks.retain(|task| {
+        services::allows_runtime(&filters, &task.spec)
+            && filters.allows_labels("label", &task.service_annotations.labels)
+    });
 
     let only_current = !filters.values(UP_TO_DATE).is_empty();
     let needs_service = |task: &&stored::Task| only_current || task.status.state.is_terminal();
