@@ -23,6 +23,8 @@ pub struct CommandContext {
     /// Whether `timeout` was given, and holds for the whole command.
     pub is_limited: bool,
     pub socket: PathBuf,
+    /// That of `--data-dir`, or the default one. With `--socket` it may be another node's.
+    pub data_dir: Option<PathBuf>,
 }
 
 impl CommandContext {
@@ -34,7 +36,15 @@ impl CommandContext {
             _ => return Err(Failure::usage("--socket is given several times; only `skep bench` takes several")),
         };
         let client = Client::local(&socket, common.timeout)?;
-        Ok(Self { client, out, stale: common.stale, timeout: common.timeout, is_limited: common.is_limited, socket })
+        Ok(Self {
+            client,
+            out,
+            stale: common.stale,
+            timeout: common.timeout,
+            is_limited: common.is_limited,
+            socket,
+            data_dir: data_dir(common).ok(),
+        })
     }
 
     /// A read, linearizable unless `--stale`.

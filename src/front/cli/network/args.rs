@@ -126,7 +126,7 @@ pub struct ContainerArgs {
     pub network: String,
     /// The name or id of a container in this node's engine
     pub container: String,
-    /// This node's Docker API socket [default: docker.sock beside the control socket]
+    /// This node's Docker API socket [default: <data-dir>/docker.sock, or the one beside the control socket]
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
 }

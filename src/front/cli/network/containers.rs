@@ -2,7 +2,7 @@
 
 use std::io::{self, BufReader, Write as _};
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -26,7 +26,8 @@ pub fn disconnect(context: &CommandContext, target: &ContainerArgs, force: bool)
 }
 
 fn call(context: &CommandContext, target: &ContainerArgs, action: &str, body: &Value) -> Ended {
-    let socket = target.docker_socket.clone().unwrap_or_else(|| context.socket.with_file_name(SOCKET_FILE));
+    let socket =
+        target.docker_socket.clone().unwrap_or_else(|| find_socket(&context.socket, context.data_dir.as_deref()));
     let path = format!("/networks/{}/{action}", encode_path(&target.network));
     let timeout = if context.is_limited { context.timeout } else { DEFAULT_TIMEOUT };
     let failure = match post(&socket, &path, body.to_string().as_bytes(), timeout) {
@@ -37,9 +38,17 @@ fn call(context: &CommandContext, target: &ContainerArgs, action: &str, body: &V
                 .with_hint("the node may still finish; run the command again")
         }
         Err(error) => Failure::refused(Code::Unavailable, format!("{}: {error}", socket.display()))
-            .with_hint("if the node was started with --docker-socket, give the same path here"),
+            .with_hint("give the --data-dir or --docker-socket with which the node was started"),
     };
     Err(failure.while_attempting(|| format!("cannot {action} container {}", clean(&target.container))))
+}
+
+/// The Docker socket in the data directory, or else the one beside the control socket.
+fn find_socket(control: &Path, data_dir: Option<&Path>) -> PathBuf {
+    let beside = control.with_file_name(SOCKET_FILE);
+    // A control socket in a data directory names the node's own.
+    let data_dir = data_dir.filter(|_| !control.with_file_name("node.json").exists());
+    data_dir.map(|dir| dir.join(SOCKET_FILE)).filter(|inside| inside.exists() || !beside.exists()).unwrap_or(beside)
 }
 
 fn post(socket: &Path, path: &str, body: &[u8], timeout: Duration) -> io::Result<(u16, Vec<u8>)> {
@@ -70,3 +79,21 @@ fn refusal(status: u16, answer: &[u8]) -> Failure {
 /// The first container of a network on a node waits until the node has set the network up.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_docker_socket_is_found_in_the_data_directory_or_beside_the_control_socket() -> io::Result<()> {
+        let (data, run) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let (inside, beside) = (data.path().join(SOCKET_FILE), run.path().join(SOCKET_FILE));
+        let found = || find_socket(&run.path().join("skep.sock"), Some(data.path()));
+        assert_eq!(found(), inside);
+        for (created, expected) in [(&beside, &beside), (&inside, &inside), (&run.path().join("node.json"), &beside)] {
+            std::fs::write(created, "")?;
+            assert_eq!(found(), *expected);
+        }
+        Ok(())
+    }
+}
