@@ -140,7 +140,8 @@ fn the_docker_command_creates_updates_and_removes_a_service() {
     assert_eq!(attachment["Addresses"], json!([format!("{}/32", cluster.host("w1"))]));
     let ingress =
         json!({ "NetworkID": docker.get("/networks/ingress")["Id"], "Addr": format!("{}/32", cluster.host("m1")) });
-    assert_eq!(docker.get("/services")[0]["Endpoint"]["VirtualIPs"][0], ingress);
+    let front = json!({ "NetworkID": network, "Addr": ingress["Addr"] });
+    assert_eq!(docker.get("/services")[0]["Endpoint"]["VirtualIPs"], json!([ingress, front]));
 
     let logs = docker.follow("service logs -f web");
     logs.await_text("@w1    | one hunter2");

@@ -12,7 +12,7 @@ use crate::constraint;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::types::api::Filter;
 use crate::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
-use crate::types::workload::ServiceSummary;
+use crate::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
 
 const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
 
@@ -28,7 +28,7 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
             && allows_runtime(&filters, &spec.task)
             && filters.allows_labels("label", &spec.annotations.labels)
     });
-    add_ingress_addresses(call, &mut summaries)?;
+    add_node_addresses(call, &mut summaries)?;
     let with_status = call.flag("status");
     let render = |summary: ServiceSummary| {
         let status = with_status.then(|| ServiceStatus::from(&summary));
@@ -41,7 +41,7 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
 
 pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
     let mut summary = find(call)?;
-    add_ingress_addresses(call, std::slice::from_mut(&mut summary))?;
+    add_node_addresses(call, std::slice::from_mut(&mut summary))?;
     let mut service = Service::from(summary.service);
     if call.flag("insertDefaults") {
         service.spec.insert_defaults();
@@ -115,20 +115,27 @@ fn read_spec(call: &mut Call<'_>) -> Result<stored::ServiceSpec> {
     Ok(spec)
 }
 
-/// Shows this node's address as the virtual IP on the ingress network. Nothing is allocated there, but Prometheus makes its
-/// targets of virtual IPs and published ports, and this node does serve those ports.
-fn add_ingress_addresses(call: &mut Call<'_>, summaries: &mut [ServiceSummary]) -> Result<()> {
-    let endpoints = summaries.iter_mut().filter_map(|summary| summary.service.endpoint.as_mut());
-    let mut published =
-        endpoints.filter(|it| it.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress)).peekable();
-    if published.peek().is_none() {
+/// Shows this node's address as the virtual IP on the ingress network, and for a service of processes on every network. No
+/// other address leads to their ports, and Prometheus makes its targets of virtual IPs and published ports.
+fn add_node_addresses(call: &mut Call<'_>, summaries: &mut [ServiceSummary]) -> Result<()> {
+    let client = call.manager()?;
+    let Some(addr) = host_cidr(constraint::host_of(&client.hello().advertise)) else { return Ok(()) };
+    let mut published = Vec::new();
+    for stored::Service { spec, endpoint, .. } in summaries.iter_mut().map(|summary| &mut summary.service) {
+        let Some(endpoint) = endpoint else { continue };
+        if spec.task.executor() != DOCKER_EXECUTOR {
+            endpoint.virtual_ips.iter_mut().for_each(|it| it.addr.clone_from(&addr));
+        }
+        if endpoint.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress) {
+            published.push(endpoint);
+        }
+    }
+    if published.is_empty() {
         return Ok(());
     }
-    let client = call.manager()?;
-    let ingress = client.networks(&Filter::default(), true, TIMEOUT)?.into_iter().find(|it| it.spec.ingress);
-    if let (Some(ingress), Some(addr)) = (ingress, host_cidr(constraint::host_of(&client.hello().advertise))) {
+    if let Some(ingress) = client.networks(&Filter::default(), true, TIMEOUT)?.into_iter().find(|it| it.spec.ingress) {
         let address = VirtualIp { network_id: ingress.id, addr };
-        published.for_each(|endpoint| endpoint.virtual_ips.insert(0, address.clone()));
+        published.into_iter().for_each(|endpoint| endpoint.virtual_ips.insert(0, address.clone()));
     }
     Ok(())
 }
