@@ -1,5 +1,6 @@
 //! A blocking client of the Engine API, with one connection for each request.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -61,6 +62,8 @@ pub enum Ending {
     Forgotten,
 }
 
+const MAX_LABELS: usize = 32;
+const MAX_LABEL_BYTES: usize = 2 << 10;
 /// SIGHUP, SIGUSR1 and SIGUSR2 do not ask a program to stop.
 const RELOAD_SIGNALS: [&str; 3] = ["1", "10", "12"];
 
@@ -116,6 +119,18 @@ impl Engine {
                 stop_signal: signal.as_u64().map_or_else(|| text(signal), |number| number.to_string()),
             }
         }))
+    }
+
+    /// The labels of `dockerd --label`, as far as a node's description has room for them.
+    pub fn labels(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        let (info, mut bytes) = (if_found(self.call("GET", "/info", None))?.unwrap_or_default(), 0);
+        let labels = info["Labels"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let fitting = labels.filter(|label| !label.contains(char::is_control)).take(MAX_LABELS).take_while(|label| {
+            bytes += label.len();
+            bytes <= MAX_LABEL_BYTES
+        });
+        let pairs = fitting.map(|label| label.split_once('=').unwrap_or((label, "")));
+        Ok(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
     /// What the engine remembers of how a container ended. Docker keeps its last 256 events, in memory.

@@ -108,6 +108,7 @@ impl Monitor {
             self.unfinished.pop();
         }
         self.compare(engine)?;
+        shared.reporter.engine_labels(engine.labels()?);
         shared.update(|table| {
             if table.is_detached {
                 return;

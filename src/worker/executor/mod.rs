@@ -133,6 +133,7 @@ pub(crate) struct Reports {
     pub inventory: Option<BTreeSet<ObjectId>>,
     pub port_errors: Option<BTreeMap<String, String>>,
     pub proxy: Option<ProxyCounts>,
+    pub engine_labels: Option<BTreeMap<String, String>>,
 }
 
 impl Reporter {
@@ -189,6 +190,11 @@ impl Reporter {
     pub(crate) fn proxy_counts(&self, counts: ProxyCounts) {
         self.lock().proxy = Some(counts);
         self.wake.wake();
+    }
+
+    /// The labels of the node's container engine. They are announced with the next readiness.
+    pub(crate) fn engine_labels(&self, labels: BTreeMap<String, String>) {
+        self.lock().engine_labels = Some(labels);
     }
 
     pub(crate) fn take(&self) -> Reports {

@@ -52,6 +52,7 @@ struct SharedState {
     /// By name. `None` until the executor has said whether it is ready.
     readiness: BTreeMap<String, Option<Result<(), String>>>,
     port_errors: BTreeMap<String, String>,
+    engine_labels: BTreeMap<String, String>,
     stop: Option<Detach>,
 }
 
@@ -96,7 +97,7 @@ impl TaskManager {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Adds the executors, and the ports that cannot be served, to the node's description.
+    /// Adds the executors, the engine's labels, and the ports that cannot be served, to the node's description.
     pub fn describe(&self, description: &mut NodeDescription) {
         let state = self.shared.lock();
         for (name, readiness) in &state.readiness {
@@ -105,6 +106,7 @@ impl TaskManager {
                 readiness.as_ref().map_or(Some("it is starting"), |it| it.as_ref().err().map(String::as_str)),
             );
         }
+        description.engine_labels.clone_from(&state.engine_labels);
         state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
     }
 
@@ -214,6 +216,9 @@ impl Runner {
                     log::warn!("the {} executor cannot start tasks: {why}", executor.name());
                 }
                 self.shared.readiness_known.notify_all();
+            }
+            if let Some(labels) = reports.engine_labels.take() {
+                state.engine_labels = labels;
             }
             if let Some(errors) = reports.port_errors.take() {
                 state.port_errors = errors;

@@ -120,6 +120,7 @@ impl State {
                 );
             }
             ["_ping" | "events"] => return Some(Vec::new()),
+            ["info"] => json!({ "Labels": ["disk=ssd", "bare", "bad=\n"] }),
             ["networks"] => json!([]),
             ["images", "create"] => {
                 return Some(self.pull.iter().flat_map(|it| format!("{it}\n").into_bytes()).collect());

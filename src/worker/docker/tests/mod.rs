@@ -299,6 +299,13 @@ fn the_container_of_an_ended_task_is_killed_when_it_is_started_again() {
 }
 
 #[test]
+fn the_labels_of_the_engine_are_reported() {
+    let it = Fixture::start();
+    let labels = super::engine::Engine::connect(&it.engine.socket).unwrap().labels().unwrap();
+    assert_eq!(json!(labels), json!({ "disk": "ssd", "bare": "" }));
+}
+
+#[test]
 fn an_optional_executor_is_absent_until_an_engine_appears() {
     let dir = tempfile::tempdir().unwrap();
     let (socket, reporter) = (dir.path().join("engine.sock"), Reporter::new(Wake::new().unwrap()));
