@@ -58,7 +58,7 @@ fn a_browser_sees_tasks_an_election_and_the_end_of_the_swarm() {
     browser.await_text("#services .count", "7 / 7");
     cluster.run("service create -d --name db --replicas 2 --constraint node.labels.disk==ssd host sleep 1000").ok();
     browser.await_count("#nodes .task.pending", 2);
-    browser.await_text("#services .reasons", "3 lack node.labels.disk==ssd");
+    browser.await_text("#services .reasons", "3 lack a label");
 
     let watch = "window.flown = ''; new MutationObserver((changes) => changes.forEach((change) =>
         change.addedNodes.forEach((dot) => (window.flown += dot.getAttribute('class'))))

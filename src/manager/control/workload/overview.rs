@@ -122,19 +122,29 @@ fn service_row(state: &State, now_ms: u64, census: &Census<'_>, service: &Servic
     }
 }
 
-/// An error without what it may repeat of a task: the output of a health check, the text of a template, and anything in
-/// quotes, such as a command or a path.
+/// An error without what it may repeat of a task: the output of a health check, the text of a template, the labels of
+/// constraints, and anything in quotes, such as a command or a path.
 fn public_text(text: &str) -> String {
     let cut = |text: String, (marker, instead): &(&str, &str)| match text.split_once(marker) {
         Some((before, _)) => format!("{before}{instead}"),
         None => text,
     };
-    let text = PRIVATE_ENDINGS.iter().fold(text.to_owned(), cut);
+    let text = PRIVATE_ENDINGS.iter().fold(without_labels(text), cut);
     match (text.find('"'), text.rfind('"')) {
         (Some(first), Some(last)) if first < last => shortened(&format!("{}…{}", &text[..first], &text[last + 1..])),
         (Some(first), _) => shortened(&format!("{}…", &text[..first])),
         _ => shortened(&text),
     }
+}
+
+/// A constraint ends where the next count of nodes begins: `3 lack node.labels.disk==ssd, 2 are drained`.
+fn without_labels(text: &str) -> String {
+    let Some(start) = ["node.labels.", "engine.labels."].iter().filter_map(|key| text.find(key)).min() else {
+        return text.to_owned();
+    };
+    let rest = &text[start..];
+    let next = rest.match_indices(", ").find(|(at, _)| rest[at + 2..].starts_with(|c: char| c.is_ascii_digit()));
+    format!("{}a label{}", &text[..start], next.map_or(String::new(), |(at, _)| without_labels(&rest[at..])))
 }
 
 fn shortened(text: &str) -> String {
@@ -165,6 +175,10 @@ mod tests {
             ("failed: exited with code 3", "failed: exited with code 3"),
             ("failed: unhealthy: password=x; its 3 restarts are used up", "failed: unhealthy"),
             (r#"cannot run "/a\"b": command not found in PATH"#, "cannot run …: command not found in PATH"),
+            (
+                "3 lack node.labels.a==b c, 2 are drained, 1 lacks engine.labels.k!=v",
+                "3 lack a label, 2 are drained, 1 lacks a label",
+            ),
             (r#"exec: "cut off"#, "exec: …"),
             ("could not start: the template in env KEY: oops", "could not start: a template cannot be expanded"),
         ] {
