@@ -160,7 +160,9 @@ impl Orchestrator {
             match view.service.spec.mode {
                 ServiceMode::Replicated { replicas } => {
                     if let Some(mut agenda) = replicated::reconcile(&mut plan, replicas) {
-                        self.slots.extend(std::mem::take(&mut agenda.postponed).into_iter().map(|slot| (id, slot)));
+                        for (slot, at_ms) in std::mem::take(&mut agenda.postponed) {
+                            self.slots.mark_at((id, slot), Some(at_ms));
+                        }
                         self.agendas.insert(id, agenda);
                     }
                 }

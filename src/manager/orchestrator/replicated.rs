@@ -16,8 +16,8 @@ pub(super) struct Agenda {
     to_fill: BTreeSet<u64>,
     /// Slots that should go.
     to_remove: BTreeSet<u64>,
-    /// The slots that the pass had no room to look at.
-    pub postponed: Vec<u64>,
+    /// Slots to look at again, and when: 0 for those that the pass had no room for.
+    pub postponed: Vec<(u64, u64)>,
 }
 
 /// Returns `None` if the slots depend on each other.
@@ -35,10 +35,11 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) -> Option<Agenda
             occupied.iter().filter_map(|it| it.key.number()).chain(agenda.to_fill.clone()).collect();
         for number in numbers {
             if plan.is_half_full() {
-                agenda.postponed.push(number);
+                agenda.postponed.push((number, 0));
             } else {
                 let key = SlotKey::Number(number);
                 agenda.step(plan, slots.get(&key).unwrap_or(&Slot::empty(key)), number);
+                agenda.postponed.extend(plan.view.take_next_deadline_ms().map(|at_ms| (number, at_ms)));
             }
         }
         return Some(agenda);
