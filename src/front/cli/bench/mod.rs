@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use signal_hook::consts::SIGINT;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{BenchArgs, BenchCommand, Common, WatchBenchArgs, WriteBenchArgs};
 use super::context::{data_dir, unexpected};
@@ -158,7 +158,13 @@ pub fn run(common: &Common, command: &BenchCommand, out: &mut Output) -> Result<
         BenchCommand::Read(bench) => (Work::Read, bench, &creates, &everything),
         BenchCommand::Mixed { bench, write } => (Work::Mixed, bench, write, &everything),
         BenchCommand::Watch { bench, watch } => (Work::Watch, bench, &creates, watch),
-        BenchCommand::Swarm(args) => return swarm::run(common, args, stop, out),
+        BenchCommand::Swarm(args) => {
+            for signal in [SIGTERM, SIGHUP] {
+                signal_hook::flag::register(signal, stop.clone())
+                    .map_err(|error| Failure::internal(format!("cannot install a signal handler: {error}")))?;
+            }
+            return swarm::run(common, args, stop, out);
+        }
     };
     let plan = prepare(common, work, args, write, watch, stop)?;
     let look = || plan.sockets.iter().map(|socket| Sample::take(socket, plan.timeout)).collect::<Result<Vec<_>, _>>();

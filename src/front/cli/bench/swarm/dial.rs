@@ -8,7 +8,7 @@ use crate::pki::{self, NodeIdentity, PkiError, Trust};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::types::api::{Answer, Call, IssueRequest, ReportRequest, SessionRequest};
 use crate::types::object::{Availability, NodeDescription, Sensitive};
-use crate::types::{ChangeId, Code, NodeId, Status};
+use crate::types::{ChangeId, Code, Status};
 
 /// What a node needs to join.
 #[derive(Debug)]
@@ -33,7 +33,6 @@ pub struct Dialer {
 
 #[derive(Debug)]
 struct Certificate {
-    node: NodeId,
     issuer: String,
     config: Arc<rustls::ClientConfig>,
 }
@@ -47,10 +46,6 @@ pub struct Link {
 impl Dialer {
     pub const fn new(number: usize) -> Self {
         Self { number, attempts: 0, certificate: None, has_reported: false }
-    }
-
-    pub fn node(&self) -> Option<NodeId> {
-        self.certificate.as_ref().map(|certificate| certificate.node)
     }
 
     pub fn dial(&mut self, swarm: &Swarm) -> Result<Link, ClientError> {
@@ -104,12 +99,12 @@ fn join(swarm: &Swarm, addr: &str, description: &NodeDescription) -> Result<Cert
         description: description.clone(),
         availability: Availability::Active,
     };
-    let Answer::Certificate { node_id: node, chain, .. } = client.call(Call::Issue, &request, TIMEOUT)? else {
+    let Answer::Certificate { chain, .. } = client.call(Call::Issue, &request, TIMEOUT)? else {
         return Err(ClientError::Refused(Status::new(Code::Internal, "the manager sent no certificate")));
     };
     let identity = NodeIdentity::new(&chain, key).map_err(unusable)?;
     let issuer = pki::issuer_of(identity.chain_pem(), &swarm.root).unwrap_or_default();
-    Ok(Certificate { node, issuer, config: config(Some(&identity))? })
+    Ok(Certificate { issuer, config: config(Some(&identity))? })
 }
 
 fn connect(addr: &str, config: Arc<rustls::ClientConfig>) -> Result<Client, ClientError> {

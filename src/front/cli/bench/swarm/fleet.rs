@@ -18,7 +18,7 @@ use crate::client::ClientError;
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic};
 use crate::sys::wake::Wake;
-use crate::types::{Code, NodeId, Status};
+use crate::types::{Code, Status};
 
 /// What the nodes have seen.
 #[derive(Clone, Debug, Default)]
@@ -46,8 +46,6 @@ struct Shared {
     swarm: Swarm,
     counts: Mutex<Counts>,
     counted: Condvar,
-    /// The nodes that have a certificate.
-    joined: Mutex<BTreeSet<NodeId>>,
     wake: Wake,
     must_fail_a_task: AtomicBool,
     must_stop: AtomicBool,
@@ -61,7 +59,6 @@ impl Fleet {
             swarm,
             counts: Mutex::default(),
             counted: Condvar::new(),
-            joined: Mutex::default(),
             wake: Wake::new()?,
             must_fail_a_task: AtomicBool::new(false),
             must_stop: AtomicBool::new(false),
@@ -103,21 +100,19 @@ impl Fleet {
         self.shared.wake.wake();
     }
 
-    /// Closes all connections. Returns the nodes that have joined.
-    pub fn stop(self) -> Vec<NodeId> {
+    /// Closes all connections.
+    pub fn stop(self) {
         self.shared.must_stop.store(true, SeqCst);
         self.shared.wake.wake();
         for thread in self.threads {
             thread.join(Duration::from_secs(30));
         }
-        lock(&self.shared.joined).iter().copied().collect()
     }
 }
 
 fn dial(shared: &Shared, dials: &Receiver<Dialer>, to_serve: &Sender<Dialed>) {
     for mut dialer in dials.iter().take_while(|_| !shared.must_stop.load(SeqCst)) {
         let link = dialer.dial(&shared.swarm);
-        lock(&shared.joined).extend(dialer.node());
         // A dead manager refuses at once, and the next attempt goes to another.
         let pause = matches!(link, Err(ClientError::Refused(_))).then_some(REFUSAL_PAUSE);
         let pause = pause.or(link.is_err().then_some(REFUSAL_PAUSE / 100));

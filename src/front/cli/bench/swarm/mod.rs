@@ -22,9 +22,9 @@ use crate::client::{Client, ClientError};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::limits::allow_open_files;
 use crate::sys::time::{Instant, monotonic};
-use crate::types::api::{Answer, Call, QueryKind, Write};
+use crate::types::api::{Answer, Call, Filter, QueryKind, Write};
 use crate::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec};
-use crate::types::{Code, Role, Status};
+use crate::types::{Code, Kind, ObjectId, Role, Status};
 
 mod dial;
 mod fleet;
@@ -73,6 +73,10 @@ pub fn run(
     let name = format!("bench-{:06x}", OsEntropy.next_u64() >> 40);
     let mut context = CommandContext::open(common, Output::new(Box::new(std::io::sink()), out.json))?;
     let swarm = find_swarm(&mut context, &name)?;
+    check_manager(&mut context, args)?;
+    if !out.json {
+        tell(&format!("the names of this run's nodes and services begin with {name}"));
+    }
     let fleet = Fleet::start(swarm, args.nodes as usize)
         .map_err(|error| Failure::internal(format!("cannot start the simulated nodes: {error}")))?;
     let CommandContext { client, socket, timeout, .. } = context;
@@ -110,6 +114,29 @@ fn check(args: &SwarmBenchArgs) -> Result<(), Failure> {
     }
 }
 
+/// A manager that runs out of descriptors turns real nodes away too. It may get all simulated nodes, if the others fail.
+fn check_manager(context: &mut CommandContext, args: &SwarmBenchArgs) -> Result<(), Failure> {
+    let present = context.client.list_as(Kind::Node, &Filter::default(), false, context.timeout, drop)?.len();
+    let needed = 2 * (u64::from(args.nodes) + present as u64) + MANAGER_SPARE_FILES;
+    match manager_figure(&mut context.client, "limits", "Max open files", context.timeout) {
+        Some(allowed) if allowed < needed => {
+            let message = format!(
+                "with {} more nodes the manager needs {needed} open files, and its limit is {allowed}",
+                args.nodes
+            );
+            Err(Failure::usage(message).with_hint("restart it with a higher limit, or ask for fewer nodes"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The number after `label` in a file under `/proc` of the manager that `client` talks to.
+fn manager_figure(client: &mut Client, file: &str, label: &str, timeout: Duration) -> Option<u64> {
+    let Ok(Answer::Diagnosis(diagnosis)) = client.call(Call::Diagnose, &(), timeout) else { return None };
+    let text = std::fs::read_to_string(format!("/proc/{}/{file}", diagnosis.pid)).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+}
+
 fn find_swarm(context: &mut CommandContext, name: &str) -> Result<Swarm, Failure> {
     let (Answer::Token(token), Answer::Members(members), Answer::Root { root }) = (
         context.query(QueryKind::Token(Role::Worker))?,
@@ -133,7 +160,8 @@ impl Bench<'_> {
         let start = monotonic().since(began);
         let running_bytes = self.manager_memory_bytes();
         self.check_convergence()?;
-        let mut replacements = (0..REPLACEMENTS).map(|_| self.replace_one()).collect::<Result<Vec<_>, _>>()?;
+        let mut replacements =
+            (0..REPLACEMENTS.min(tasks)).map(|_| self.replace_one()).collect::<Result<Vec<_>, _>>()?;
         replacements.sort();
         let mut figures = json!({
             "nodes": nodes,
@@ -142,7 +170,7 @@ impl Bench<'_> {
             "join_seconds": join.as_secs_f64(),
             "start_seconds": start.as_secs_f64(),
             "tasks_per_second": tasks as f64 / start.as_secs_f64(),
-            "replace_seconds": replacements[REPLACEMENTS / 2].as_secs_f64(),
+            "replace_seconds": replacements[replacements.len() / 2].as_secs_f64(),
             "manager_bytes": { "idle": idle_bytes, "joined": joined_bytes, "running": running_bytes },
         });
         if let Some(span) = self.args.hold {
@@ -240,10 +268,7 @@ impl Bench<'_> {
 
     /// The resident memory of the manager that owns the control socket.
     fn manager_memory_bytes(&mut self) -> Option<u64> {
-        let Ok(Answer::Diagnosis(diagnosis)) = self.client.call(Call::Diagnose, &(), self.timeout) else { return None };
-        let status = std::fs::read_to_string(format!("/proc/{}/status", diagnosis.pid)).ok()?;
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?;
-        Some(kib.parse::<u64>().ok()? << 10)
+        manager_figure(&mut self.client, "status", "VmRSS:", self.timeout).map(|kib| kib << 10)
     }
 
     fn clean_up(mut self) -> Result<(), Failure> {
@@ -253,8 +278,12 @@ impl Bench<'_> {
         let tasks = self.args.tasks as usize;
         // The tasks of a removed node are deleted too, so a wait that fails leaves nothing.
         let _ = self.wait("tasks removed", tasks, |counts| tasks.saturating_sub(counts.held));
-        let (nodes, socket, timeout) = (self.fleet.stop(), &self.socket, self.timeout);
-        let remove = |nodes: &[crate::types::NodeId]| {
+        self.fleet.stop();
+        let (socket, timeout) = (&self.socket, self.timeout);
+        // By name, since a node whose certificate was lost on the way exists too.
+        let own = Filter { name_prefixes: vec![format!("{}-", self.name)], ..Filter::default() };
+        let nodes = self.client.list_as(Kind::Node, &own, false, timeout, |node| node.id())?;
+        let remove = |nodes: &[ObjectId]| {
             let mut client = Client::local(socket, timeout)?;
             nodes.iter().try_for_each(|node| {
                 unless_gone(client.write(Write::RemoveNode { node: node.to_string(), force: true }, timeout).map(drop))
@@ -285,7 +314,7 @@ fn report(figures: &Value, out: &mut Output) -> Result<(), Failure> {
     let (seconds, rate) = (number("start_seconds"), number("tasks_per_second"));
     out.line(&format!("{} tasks ran after {seconds:.2} s: {rate:.0} a second", figures["tasks"]))?;
     let replace_ms = number("replace_seconds") * 1e3;
-    out.line(&format!("a failed task was replaced in {replace_ms:.1} ms (median of {REPLACEMENTS})"))?;
+    out.line(&format!("a failed task was replaced in {replace_ms:.1} ms (median of up to {REPLACEMENTS})"))?;
     let (idle, joined, running) = (mib("idle"), mib("joined"), mib("running"));
     out.line(&format!(
         "the manager's memory: {idle} MiB before, {joined} MiB with the nodes, {running} MiB with the tasks"
@@ -302,6 +331,8 @@ fn report(figures: &Value, out: &mut Output) -> Result<(), Failure> {
 /// About the size of a small container spec.
 const PAYLOAD_BYTES: usize = 200;
 const REPLACEMENTS: usize = 15;
+/// For its log, its peers and its clients.
+const MANAGER_SPARE_FILES: u64 = 512;
 const REMOVERS: usize = 8;
 const PROGRESS: Duration = Duration::from_millis(200);
 const STANDSTILL: Duration = Duration::from_secs(60);

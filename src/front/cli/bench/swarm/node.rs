@@ -18,6 +18,8 @@ use crate::types::{Code, ObjectId, Status, Timestamp};
 pub struct SimulatedNode {
     machine: Machine,
     tasks: BTreeMap<ObjectId, Pretended>,
+    /// The tasks that are the first of their slot. A slot that fails twice would wait as a crash loop.
+    firsts: Vec<ObjectId>,
     pub link: Option<Link>,
     period: Duration,
     heartbeat_at: Instant,
@@ -44,7 +46,7 @@ impl SimulatedNode {
         let mut machine = Machine::new(NodeFields::default(), vec![executor.to_owned()]);
         machine.reports(0, Reports { readiness: Some(Ok(())), ..Reports::default() });
         let (period, heartbeat_at) = (Duration::from_secs(5), Instant::default());
-        Self { machine, tasks: BTreeMap::new(), link: None, period, heartbeat_at }
+        Self { machine, tasks: BTreeMap::new(), firsts: Vec::new(), link: None, period, heartbeat_at }
     }
 
     pub fn connected(&mut self, link: Link) {
@@ -52,9 +54,9 @@ impl SimulatedNode {
         self.link = Some(link);
     }
 
-    /// Returns false if no task runs here.
+    /// Returns false if no task that is the first of its slot runs here.
     pub fn fail_a_task(&mut self, counts: &mut Counts) -> bool {
-        let running = self.tasks.iter().find(|(_, state)| **state == Pretended::Confirmed).map(|(id, _)| *id);
+        let running = self.firsts.iter().copied().find(|id| self.tasks.get(id) == Some(&Pretended::Confirmed));
         running.inspect(|id| self.end(*id, TaskState::Failed, counts)).is_some()
     }
 
@@ -118,6 +120,7 @@ impl SimulatedNode {
         match effect {
             Effect::Start(_, launch) => {
                 self.tasks.insert(launch.task.id, Pretended::Started);
+                self.firsts.extend(launch.task.annotations.labels.is_empty().then_some(launch.task.id));
                 (counts.started, counts.held) = (counts.started + 1, counts.held + 1);
                 self.report(launch.task.id, TaskState::Running);
             }
