@@ -222,7 +222,7 @@ fn bad_input_is_refused_with_a_hint_and_changes_nothing() {
         ("create --name a --replicas 200001 host true", "200"),
         ("create --name a --label skep.nonsense=1 host true", "skep.nonsense"),
         ("create --name a --mount type=bind,src=/,dst=/host host true", "mount"),
-        ("create --name a --network front host true", "--network"),
+        ("create --name a --network front host true", "network front not found"),
         ("create --name a host", "command"),
         ("create --name web host true", "web"),
         ("update --config-add missing web", "missing"),

@@ -135,6 +135,7 @@ fn listed(kind: Kind) -> String {
         Kind::Node
         | Kind::Service
         | Kind::Task
+        | Kind::Network
         | Kind::Secret
         | Kind::Config
         | Kind::Extension
