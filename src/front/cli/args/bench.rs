@@ -49,7 +49,7 @@ pub enum BenchCommand {
         #[command(flatten)]
         watch: WatchBenchArgs,
     },
-    /// Join simulated nodes to the swarm, time the start of tasks on them, and remove both again. Not for a swarm in production
+    /// Join simulated nodes to a test swarm, time the start of tasks on them, and remove both
     Swarm(crate::cli::bench::SwarmBenchArgs),
 }
 
