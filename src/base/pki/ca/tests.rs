@@ -232,6 +232,10 @@ fn debug_shows_no_key() {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_failure_persistence(
+        proptest::test_runner::FileFailurePersistence::Direct("tests/roots/proptest-seeds.txt"),
+    ))]
+
     #[test]
     fn a_damaged_request_is_an_error_or_for_the_same_key(position in 0..400_usize, byte: u8, length in 0..400_usize) {
         let key = generate_key(&mut SeededEntropy::new(3));
