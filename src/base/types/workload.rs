@@ -14,6 +14,7 @@ pub(crate) mod change;
 pub mod network;
 pub(crate) mod overview;
 pub(crate) mod process;
+pub(crate) mod status;
 pub(crate) mod wire;
 
 /// The image that means: run the command as a process on the node.

@@ -30,6 +30,8 @@ pub struct Health {
     /// A failure before this time does not count.
     count_from: Instant,
     pub next_probe: Instant,
+    /// The task's status shows no newer output of a probe before this time.
+    report_from: Instant,
 }
 
 impl HealthCheck {
@@ -56,7 +58,8 @@ impl HealthCheck {
 impl Health {
     pub fn new(check: &HealthCheck, now: Instant, has_succeeded: bool) -> Self {
         let count_from = if has_succeeded { now } else { now + check.start_period.max(check.interval) };
-        Self { started: now, has_succeeded, failures: 0, count_from, next_probe: now + SHORTEST_PAUSE }
+        let (next_probe, report_from) = (now + SHORTEST_PAUSE, now + FIRST_REPORT);
+        Self { started: now, has_succeeded, failures: 0, count_from, next_probe, report_from }
     }
 
     pub fn on_success(&mut self, check: &HealthCheck, now: Instant) {
@@ -76,12 +79,28 @@ impl Health {
         }
     }
 
+    /// The new status message of a starting task whose probe has just failed with `output`, if one is due. `shown` is the
+    /// present message. Each new message is a write to the swarm's log, so they become rarer the longer the task starts.
+    pub fn starting_message(&mut self, now: Instant, shown: &str, output: &str) -> Option<String> {
+        let message = format!("{WAITING_FOR_HEALTH}: {output}");
+        if self.has_succeeded || now < self.report_from || message == shown {
+            return None;
+        }
+        self.report_from = now + (now.since(self.started) / 2).clamp(FIRST_REPORT, LONGEST_REPORT_PAUSE);
+        Some(message)
+    }
+
     pub const fn is_unhealthy(&self, check: &HealthCheck) -> bool {
         self.failures >= check.retries
     }
 }
 
+/// Begins the status message of a task that has not passed its health check yet.
+pub const WAITING_FOR_HEALTH: &str = "waiting for the health check";
+
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+const FIRST_REPORT: Duration = Duration::from_secs(1);
+const LONGEST_REPORT_PAUSE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -122,6 +141,18 @@ mod tests {
     fn the_extra_probes_and_the_start_period_do_not_count() {
         assert_eq!(check(0, |_| false), (None, Some(90_000)));
         assert_eq!(check(100_000, |_| false), (None, Some(160_000)));
+    }
+
+    #[test]
+    fn a_starting_task_shows_the_output_of_its_probes_ever_more_rarely() {
+        let config = HealthConfig { test: vec!["CMD".into(), "x".into()], ..HealthConfig::default() };
+        let mut health = Health::new(&HealthCheck::new(&config).unwrap().unwrap(), Instant::default(), false);
+        let at = |seconds: u64| Instant::default() + Duration::from_secs(seconds);
+        let reported = (0..120).filter(|now| health.starting_message(at(*now), "", &now.to_string()).is_some());
+        assert_eq!(Vec::from_iter(reported), [1, 2, 3, 5, 8, 12, 18, 27, 41, 62, 92]);
+        let message = health.starting_message(at(200), "", "refused").unwrap();
+        assert_eq!(message, "waiting for the health check: refused");
+        assert_eq!(health.starting_message(at(300), &message, "refused"), None);
     }
 
     #[test]

@@ -1,0 +1,21 @@
+//! The causes in a task's status that managers act on.
+//!
+//! The layout of a status is fixed, so a cause is the beginning of its `error`. Nodes of every release use these words.
+
+use crate::types::object::{TaskState, TaskStatus};
+
+/// The error of a task that ran when its machine was restarted.
+pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";
+/// Begins the error of a task that the kernel killed for memory.
+pub(crate) const OUT_OF_MEMORY: &str = "killed: out of memory";
+
+impl TaskStatus {
+    /// Whether the task's node ended it, and not its own program.
+    pub(crate) fn was_lost_with_node(&self) -> bool {
+        self.state == TaskState::Failed && self.error.starts_with(ENDED_BY_REBOOT)
+    }
+
+    pub(crate) fn was_out_of_memory(&self) -> bool {
+        self.state == TaskState::Failed && self.error.starts_with(OUT_OF_MEMORY)
+    }
+}
