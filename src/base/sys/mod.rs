@@ -22,4 +22,5 @@ pub mod queue;
 pub mod stage;
 pub mod thread;
 pub mod time;
+pub(crate) mod tree;
 pub(crate) mod wake;

@@ -320,11 +320,8 @@ impl DataDir {
             log::warn!(target: LOG_TARGET, "finished an interrupted recovery of {}", self.path.display());
         }
         // One that was interrupted before it was decided on leaves the log that it had begun.
-        match std::fs::remove_dir_all(self.path.join(NEXT_LOG)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                log::warn!(target: LOG_TARGET, "{NEXT_LOG} cannot be removed: {error}")
-            }
-            _ => {}
+        if let Err(error) = crate::sys::tree::remove(&self.path.join(NEXT_LOG)) {
+            log::warn!(target: LOG_TARGET, "{NEXT_LOG} cannot be removed: {error}");
         }
         Ok(())
     }
@@ -391,13 +388,10 @@ impl DataDir {
     /// Removes what a start that never finished left behind.
     pub fn wipe_unfinished(&self) -> Result<(), StartError> {
         for name in ["raft", "pki"] {
-            match std::fs::remove_dir_all(self.path.join(name)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    let what = format!("cannot remove {}/{name} of a start that did not finish", self.path.display());
-                    return Err(StartError::new(StartFailure::Internal, what, error, MEND));
-                }
-                _ => {}
-            }
+            crate::sys::tree::remove(&self.path.join(name)).map_err(|error| {
+                let what = format!("cannot remove {}/{name} of a start that did not finish", self.path.display());
+                StartError::new(StartFailure::Internal, what, error, MEND)
+            })?;
         }
         Ok(())
     }

@@ -99,7 +99,7 @@ impl DataDir {
     }
 
     fn forget(&self, old: &Path) {
-        if let Err(error) = std::fs::remove_dir_all(old) {
+        if let Err(error) = crate::sys::tree::remove(old) {
             log::warn!(target: LOG_TARGET, "{} cannot be removed: {error}", old.display());
         }
     }

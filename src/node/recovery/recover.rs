@@ -232,7 +232,7 @@ impl Recovery {
         let next = dir.path().join(NEXT_LOG);
         let give_up = |why: &dyn std::fmt::Display| {
             // What cannot be removed now is removed by the next attempt.
-            let _ = std::fs::remove_dir_all(&next);
+            let _ = crate::sys::tree::remove(&next);
             failed(why)
         };
         rebuild::write_next(&disk, dir.path(), &keys.store.keyring(), &state, segment_bytes, random)

@@ -2,17 +2,17 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, Mode, OFlags};
+use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
 use super::describe;
 use super::spec::{FileSpec, ProcessSpec};
 use super::user::{Accounts, Credentials};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::tree;
 
 /// The names are random, because other users can write to the parent directories.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -81,37 +81,10 @@ fn random_name(parent: &str) -> PathBuf {
     Path::new(parent).join(format!("skep-task-{:032x}", OsEntropy.next_u128()))
 }
 
-/// Deletes a directory without following links. A failure is logged.
+/// Deletes a directory, except what is mounted in it. A failure is logged.
 pub fn remove_tree(dir: &Path) {
-    let removed = fs::remove_dir_all(dir).or_else(|error| {
-        if error.kind() != io::ErrorKind::PermissionDenied {
-            return Err(error);
-        }
-        make_writable(dir);
-        fs::remove_dir_all(dir)
-    });
-    match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => log::warn!("cannot delete {}: {error}", dir.display()),
-        _ => {}
-    }
-}
-
-/// Gives the owner all rights to a directory and those below it, as far as possible.
-fn make_writable(dir: &Path) {
-    // Paths lead through descriptors, so that a link cannot be put in the place of a directory meanwhile.
-    let enter = |path: &Path| -> io::Result<(OwnedFd, fs::ReadDir)> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let descriptor = rustix::fs::open(path, flags, Mode::empty())?;
-        let path = format!("/proc/self/fd/{}", descriptor.as_raw_fd());
-        fs::set_permissions(&path, Permissions::from_mode(0o700))?;
-        Ok((descriptor, fs::read_dir(path)?))
-    };
-    let mut open = Vec::from_iter(enter(dir));
-    while let Some((_, entries)) = open.last_mut() {
-        match entries.next() {
-            Some(Ok(entry)) => open.extend(enter(&entry.path())),
-            _ => drop(open.pop()),
-        }
+    if let Err(error) = tree::remove(dir) {
+        log::warn!("cannot delete {}: {error}", dir.display());
     }
 }
 
