@@ -11,7 +11,6 @@ use serde_json::Value;
 use crate::client::connect_unix;
 use crate::http::{Body, Query, Request, Response, encode_path};
 use crate::shim::describe;
-use crate::sys::time::wall_ms;
 
 /// An engine that has answered.
 #[derive(Clone, Debug)]
@@ -52,20 +51,8 @@ pub struct Container {
     pub stop_signal: String,
 }
 
-/// Why a container has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
-    Unprompted,
-    /// The engine was asked to signal it.
-    Signalled,
-    /// The engine has restarted since, or has had many other events.
-    Forgotten,
-}
-
 const MAX_LABELS: usize = 32;
 const MAX_LABEL_BYTES: usize = 2 << 10;
-/// SIGHUP, SIGUSR1 and SIGUSR2 do not ask a program to stop.
-const RELOAD_SIGNALS: [&str; 3] = ["1", "10", "12"];
 
 impl Engine {
     /// Asks the engine at `socket` for its version.
@@ -131,29 +118,6 @@ impl Engine {
         });
         let pairs = fitting.map(|label| label.split_once('=').unwrap_or((label, "")));
         Ok(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
-    }
-
-    /// What the engine remembers of how a container ended. Docker keeps its last 256 events, in memory.
-    pub fn ending(&self, container: &str) -> Result<Ending, EngineError> {
-        let filters = serde_json::json!({ "type": ["container"], "container": [container] });
-        let now_ms = wall_ms();
-        // The answer ends at `until`, which must not lie ahead.
-        let until = format!("{}.{:03}", now_ms / 1000, now_ms % 1000);
-        let query = Query::default().with("since", 1).with("until", until).with("filters", filters);
-        let stream = match self.open(Request::new("GET", format!("/events?{query}")), None, PING_TIMEOUT) {
-            Err(EngineError::Refused { .. }) => return Ok(Ending::Forgotten),
-            opened => opened?.0,
-        };
-        let mut ending = Ending::Forgotten;
-        for event in serde_json::Deserializer::from_reader(stream).into_iter::<Value>().map_while(Result::ok) {
-            let signal = event["Actor"]["Attributes"]["signal"].as_str().unwrap_or_default();
-            match event["Action"].as_str() {
-                Some("kill") if !RELOAD_SIGNALS.contains(&signal) => return Ok(Ending::Signalled),
-                Some("die" | "died") => ending = Ending::Unprompted,
-                _ => {}
-            }
-        }
-        Ok(ending)
     }
 
     /// A container that has ended is no error.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::discovery::Discovery;
+use super::ending;
 use super::engine::{Engine, EngineError, PING_TIMEOUT, Stream, text};
 use super::spec::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
 use super::start::api_inode;
@@ -33,7 +34,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Also fills the table from the records.
+    /// Also fills the table from the records, and reports the tasks that have ended, because the engine may never answer.
     pub fn new(shared: Arc<Shared>, discovery: Discovery, is_required: bool) -> Self {
         let records = shared.records.load();
         let is_required = is_required || !records.is_empty();
@@ -42,7 +43,13 @@ impl Monitor {
             discovery.choose(&record.engine);
             match Task::recover(id, record) {
                 task if task.record.status.state < TaskState::Starting => unfinished.push(task),
-                task => shared.table().insert(task),
+                mut task => {
+                    task.end_if_rebooted(&shared);
+                    if task.has_ended() {
+                        shared.reporter.status(id, task.record.status.clone().into());
+                    }
+                    shared.table().insert(task);
+                }
             }
         }
         Self { shared, discovery, is_required, unfinished, reported: None }
@@ -107,7 +114,8 @@ impl Monitor {
             task.undo(&shared, engine)?;
             self.unfinished.pop();
         }
-        self.compare(engine)?;
+        // Before the node is ready for their replacements.
+        self.compare(engine)?.into_iter().try_for_each(|container| engine.kill(&container, "SIGKILL"))?;
         shared.reporter.engine_labels(engine.labels()?);
         shared.update(|table| {
             if table.is_detached {
@@ -131,8 +139,9 @@ impl Monitor {
         Ok(())
     }
 
-    /// Compares the tasks with the node's containers, in case an event or a record was lost.
-    fn compare(&self, engine: &Engine) -> Result<(), EngineError> {
+    /// Compares the tasks with the node's containers, in case an event or a record was lost. Returns the containers that run
+    /// although a reboot has ended their tasks.
+    fn compare(&self, engine: &Engine) -> Result<Vec<String>, EngineError> {
         let filters = json!({ "label": [format!("{NODE_ID_LABEL}={}", self.shared.node.id)] });
         let query = Query::default().with("all", 1).with("filters", filters);
         let known: BTreeSet<ObjectId> = self.shared.table().entries.keys().copied().collect();
@@ -152,7 +161,10 @@ impl Monitor {
         self.mark_stale(|id, entry| {
             if running.contains(&id) { entry.record.status.state.is_terminal() } else { has_started(entry) }
         });
-        Ok(())
+        let table = self.shared.table();
+        let records = running.iter().filter_map(|id| table.entries.get(id)).map(|entry| &entry.record);
+        let ended = records.filter(|it| it.status.state.is_terminal() && it.boot_id != self.shared.boot.id);
+        Ok(ended.map(|record| record.container.clone()).collect())
     }
 
     /// Whether this daemon runs on a copy of the data directory that a listed container belongs to.
@@ -163,6 +175,12 @@ impl Monitor {
     }
 
     fn on_event(&self, event: &Value) {
+        // The engine may have forgotten it by the end of the grace period.
+        if ending::is_stop(event) {
+            let mut table = self.shared.table();
+            let affected = table.entries.values_mut().filter(|entry| event["Actor"]["ID"] == entry.record.container);
+            affected.for_each(|entry| entry.was_signalled = true);
+        }
         if event["Action"] == "start" {
             let container = text(&event["Actor"]["ID"]);
             self.shared.networks.on_start(&container);

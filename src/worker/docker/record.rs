@@ -1,15 +1,17 @@
 //! What the executor keeps of a task on disk.
 //!
-//! Nothing is synced: a record matters while its container runs, and a loss of power ends the container.
+//! The record of a task that has started is synced. After a loss of power it is the only evidence that the task has ended,
+//! until the engine answers.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
-use std::io;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::boot::Boot;
 use super::networks::Member;
 use crate::shim::{HealthCheck, Status};
 use crate::sys::time::wall_ms;
@@ -21,6 +23,8 @@ use crate::types::{NodeId, ObjectId};
 pub struct Record {
     pub status: Status,
     pub node: NodeId,
+    /// The boot that the container runs in. Empty in a record of version 0.1.0, until its container is seen alive.
+    pub boot_id: String,
     /// The socket of the engine that has the container.
     pub engine: PathBuf,
     /// The container's id; its name while it is being created; empty before.
@@ -37,8 +41,10 @@ pub struct Record {
     pub api_inode: Option<u64>,
     /// Set once the task is being stopped: its error, which is empty if the stop was requested.
     pub stop_error: Option<String>,
-    /// When the stop signal was sent, in milliseconds since 1970.
+    /// When the stop signal was sent, in milliseconds since 1970. No deadline depends on it.
     pub signalled_ms: Option<u64>,
+    /// The same moment in milliseconds since the boot.
+    pub signalled_uptime_ms: Option<u64>,
     /// The shim may hold something for the task.
     pub uses_shim: bool,
     /// The task has ended, and has left its networks.
@@ -66,13 +72,16 @@ impl Record {
         Self { member: Member { task, ..Member::default() }, ..Self::default() }
     }
 
-    /// Changes the state, with a later timestamp. Returns whether anything has changed.
+    /// Changes the state, with a new timestamp. Returns whether anything has changed.
     pub fn set_state(&mut self, state: TaskState, message: &str, error: &str) -> bool {
         let status = &mut self.status;
         let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message, error);
         if is_new {
             (status.state, status.message, status.error) = (state, message.to_owned(), error.to_owned());
-            status.time_ms = wall_ms().max(status.time_ms + 1);
+            // It must differ from the recent ones, but must not stay ahead after the clock was set back.
+            let now_ms = wall_ms();
+            let is_recent = (now_ms..now_ms + 1000).contains(&status.time_ms);
+            status.time_ms = if is_recent { status.time_ms + 1 } else { now_ms };
         }
         is_new
     }
@@ -86,10 +95,14 @@ impl Records {
 
     /// Deletes a record that cannot be read or was written elsewhere. A container without a record is found by its labels.
     pub fn load(&self) -> BTreeMap<ObjectId, Record> {
+        let (boot, inode) = (Boot::current(), |origin: Option<(u64, u64)>| origin.map(|(_, inode)| inode));
         let read = |id: ObjectId| {
             let bytes = fs::read(self.dir.join(id.to_string())).ok()?;
             let saved: Saved<Record> = serde_json::from_slice(&bytes).ok()?;
-            (saved.version == VERSION && saved.origin == self.origin).then_some(saved.record)
+            // A disk may get another device number at a boot.
+            let is_own = saved.origin == self.origin
+                || inode(saved.origin) == inode(self.origin) && boot.is_after(&saved.record);
+            (saved.version == VERSION && is_own).then_some(saved.record)
         };
         let mut records = BTreeMap::new();
         for id in self.ids() {
@@ -102,7 +115,16 @@ impl Records {
     }
 
     pub fn save(&self, id: ObjectId, record: &Record) -> io::Result<()> {
-        self.write(&id.to_string(), &Saved { version: VERSION, origin: self.origin, record })
+        self.write(
+            &id.to_string(),
+            &Saved { version: VERSION, origin: self.origin, record },
+            record.status.state >= TaskState::Starting,
+        )
+    }
+
+    /// Makes the names of the saved records survive a loss of power.
+    pub fn sync(&self) -> io::Result<()> {
+        File::open(&self.dir)?.sync_all()
     }
 
     pub fn delete(&self, id: ObjectId) {
@@ -113,7 +135,7 @@ impl Records {
     }
 
     pub fn save_engine_state(&self, state: &Result<String, String>) {
-        if let Err(error) = self.write(ENGINE_FILE, state) {
+        if let Err(error) = self.write(ENGINE_FILE, state, false) {
             log::debug!("cannot note the state of the engine: {error}");
         }
     }
@@ -123,12 +145,19 @@ impl Records {
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
-    fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+    fn write(&self, name: &str, value: &impl Serialize, syncs: bool) -> io::Result<()> {
         // Usually it exists, and otherwise the write says what is wrong. A deleted data directory is not made anew.
         let _ = DirBuilder::new().mode(0o700).create(&self.dir);
         let temporary = self.dir.join(format!("{name}.new"));
-        fs::write(&temporary, serde_json::to_vec(value)?)?;
-        fs::rename(&temporary, self.dir.join(name))
+        let write = || {
+            let mut file = File::create(&temporary)?;
+            file.write_all(&serde_json::to_vec(value)?)?;
+            if syncs {
+                file.sync_data()?;
+            }
+            fs::rename(&temporary, self.dir.join(name))
+        };
+        write().inspect_err(|_| drop(fs::remove_file(&temporary)))
     }
 }
 

@@ -70,6 +70,7 @@ impl Task {
         let task = &launch.task;
         let nameservers = task.spec.container().and_then(|spec| spec.dns.as_ref()).map(|dns| dns.nameservers.clone());
         (self.record.node, self.record.engine) = (step.shared.node.id, step.engine.socket.clone());
+        self.record.boot_id.clone_from(&step.shared.boot.id);
         self.record.member = Member {
             task: task.id,
             networks: task.networks.clone(),
@@ -84,7 +85,7 @@ impl Task {
         }
         let mut starting = self.record.clone();
         starting.set_state(TaskState::Starting, "starting", "");
-        step.shared.records.save(self.id, &starting).map_err(unwritable)?;
+        step.shared.records.save(self.id, &starting).and_then(|()| step.shared.records.sync()).map_err(unwritable)?;
         self.record = starting;
         step.shared.publish(self.id, &self.record);
         Ok(())

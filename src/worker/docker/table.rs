@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::boot::Boot;
 use super::engine::Engine;
 use super::networks::Networks;
 use super::pool::{Pool, lock};
@@ -20,6 +21,7 @@ use crate::types::object::TaskState;
 /// What the executor's threads share.
 pub struct Shared {
     pub node: NodeInfo,
+    pub boot: Boot,
     /// The node's Docker API.
     pub api_socket: Option<PathBuf>,
     pub shim: ShimHandle,
@@ -55,6 +57,8 @@ pub struct Entry {
     pub order: Order,
     /// The container may have changed, and must be inspected.
     is_stale: bool,
+    /// An event has said that the container was asked to stop.
+    pub was_signalled: bool,
     due: Option<Instant>,
 }
 
@@ -62,6 +66,7 @@ impl Shared {
     pub fn new(node: &NodeInfo, api_socket: Option<PathBuf>, shim: ShimHandle, reporter: Reporter) -> Self {
         Self {
             node: node.clone(),
+            boot: Boot::current(),
             api_socket,
             networks: Networks::new(node, shim.clone()),
             shim,
@@ -164,7 +169,7 @@ impl Shared {
         let entry = table.entries.get_mut(&id)?;
         entry.due = None;
         Some((
-            Step { shared: self, engine, outage, is_hurried, order: entry.order },
+            Step { shared: self, engine, outage, is_hurried, order: entry.order, was_signalled: entry.was_signalled },
             std::mem::take(&mut entry.is_stale),
         ))
     }
@@ -178,6 +183,7 @@ impl Table {
             task: Some(Box::new(task)),
             order: Order::Run,
             is_stale: false,
+            was_signalled: false,
             due: Some(Instant::default()),
         });
     }

@@ -3,17 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::engine::{Container, Ending, Engine, EngineError};
+use super::boot::uptime_ms;
+use super::ending::{self, Ending};
+use super::engine::{Container, Engine, EngineError};
 use super::probe::{self, Outcome};
 use super::pull::Pull;
 use super::record::Record;
 use super::start::api_inode;
 use super::table::Shared;
 use crate::executor::Launch;
-use crate::shim::{Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation};
+use crate::shim::{Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation, WAITING_FOR_HEALTH};
 use crate::sys::queue::Latest;
 use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::object::{ContainerStatus, TaskState};
+use crate::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 use crate::types::{NodeId, ObjectId};
 
 pub struct Task {
@@ -34,6 +37,8 @@ pub struct Task {
     probe: Option<Latest<Outcome>>,
     /// Since when the task is out of the proxy and waits for its connections to close.
     draining_since: Option<Instant>,
+    /// When an exit with 0 on Podman is believed.
+    complete_at: Option<Instant>,
 }
 
 /// What the task manager wants of a task.
@@ -52,6 +57,8 @@ pub struct Step<'a> {
     pub outage: Option<String>,
     pub is_hurried: bool,
     pub order: Order,
+    /// An event has said that the container was asked to stop.
+    pub was_signalled: bool,
 }
 
 /// When a task needs its next step. An order or an event brings it forward.
@@ -89,6 +96,7 @@ impl Task {
             health: None,
             probe: None,
             draining_since: None,
+            complete_at: None,
         }
     }
 
@@ -99,6 +107,19 @@ impl Task {
         (record.node, record.engine) = (node, engine.socket.clone());
         record.set_state(TaskState::Starting, "stopping", "");
         Self::recover(id, record)
+    }
+
+    /// Ends a task of an earlier boot. Its container is kept for its log, like that of any ended task.
+    ///
+    /// A standalone container is left to the engine, whose restart policy may bring it back.
+    pub fn end_if_rebooted(&mut self, shared: &Shared) {
+        if self.has_ended() || self.record.is_attachment || !shared.boot.is_after(&self.record) {
+            return;
+        }
+        let (state, error) = self.stopped_as().unwrap_or((TaskState::Failed, ENDED_BY_REBOOT.to_owned()));
+        self.set_exit_code(-1);
+        self.record.set_state(state, state.name(), &error);
+        self.save(shared);
     }
 
     /// Does what is due. After an error the step is repeated.
@@ -116,6 +137,10 @@ impl Task {
         }
         if self.has_ended() {
             return self.clean_up(step);
+        }
+        if let Some(time) = self.complete_at {
+            self.is_stale = true;
+            return Ok(Next::At(time));
         }
         if self.record.is_attachment {
             return self.follow_attachment(step);
@@ -159,8 +184,19 @@ impl Task {
         self.report(step, state, if state == TaskState::Complete { "finished" } else { state.name() }, error);
     }
 
-    fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.record.status.state.is_terminal()
+    }
+
+    /// The last state and the error of a task that is being stopped.
+    fn stopped_as(&self) -> Option<(TaskState, String)> {
+        let error = self.record.stop_error.clone()?;
+        Some((if error.is_empty() { TaskState::Shutdown } else { TaskState::Failed }, error))
+    }
+
+    fn set_exit_code(&mut self, exit_code: i32) {
+        self.record.status.process =
+            Some(ContainerStatus { container_id: self.record.container.clone(), pid: 0, exit_code });
     }
 
     fn save(&self, shared: &Shared) {
@@ -190,27 +226,43 @@ impl Task {
         match found {
             Some(it) if it.is_alive() || self.record.is_attachment && it.was_never_started() => self.on_alive(step, it),
             found => {
-                self.note_outside_stop(step, found.as_ref())?;
-                self.on_exit(step, found.as_ref());
+                if self.find_cause(step, found.as_ref())? {
+                    self.on_exit(step, found.as_ref());
+                }
             }
         }
         Ok(())
     }
 
+    /// Sets `stop_error` if something outside has ended the container. Returns false if it is too early to tell.
+    ///
     /// A program that exits with 0 on a stop signal has not finished its work. If it is not known whether it got one, because
-    /// the engine or the machine may have restarted, it is safer to run it again.
-    fn note_outside_stop(&mut self, step: &Step<'_>, container: Option<&Container>) -> Result<(), EngineError> {
-        let seems_complete = container.is_some_and(|it| it.exit_code == 0 && !it.was_never_started());
-        if seems_complete && self.record.stop_error.is_none() && !self.record.is_attachment {
-            self.record.stop_error = match step.engine.ending(&self.record.container)? {
-                Ending::Signalled => Some("its container was stopped from outside".to_owned()),
-                Ending::Forgotten if self.was_unobserved => {
-                    Some("its container ended while the engine or the node was down".to_owned())
-                }
-                Ending::Forgotten | Ending::Unprompted => None,
-            };
+    /// the engine may have restarted, it is safer to run it again.
+    fn find_cause(&mut self, step: &Step<'_>, container: Option<&Container>) -> Result<bool, EngineError> {
+        if self.record.stop_error.is_some() || self.record.is_attachment {
+            return Ok(true);
         }
-        Ok(())
+        if step.shared.boot.may_be_after(&self.record) {
+            self.record.stop_error = Some(ENDED_BY_REBOOT.to_owned());
+            return Ok(true);
+        }
+        if !container.is_some_and(|it| it.exit_code == 0 && !it.was_never_started()) {
+            return Ok(true);
+        }
+        let now = monotonic();
+        if step.engine.is_podman && now < *self.complete_at.get_or_insert(now + PODMAN_COMPLETION_DELAY) {
+            return Ok(false);
+        }
+        let ending =
+            if step.was_signalled { Ending::Signalled } else { ending::of(&step.engine, &self.record.container)? };
+        self.record.stop_error = match ending {
+            Ending::Signalled => Some(STOPPED_FROM_OUTSIDE.to_owned()),
+            Ending::Forgotten if self.was_unobserved => {
+                Some("its container ended while the engine or the node was down".to_owned())
+            }
+            Ending::Forgotten | Ending::Unprompted => None,
+        };
+        Ok(true)
     }
 
     /// Kills the container of an ended task that somebody has started again. It would run beside the task's successor.
@@ -225,15 +277,23 @@ impl Task {
     }
 
     fn on_alive(&mut self, step: &Step<'_>, container: Container) {
+        if self.record.boot_id.is_empty() {
+            self.record.boot_id.clone_from(&step.shared.boot.id);
+            self.save(step.shared);
+        }
+        let first_pid = self.record.status.process.as_ref().map_or(0, |process| process.pid);
+        if first_pid > 0 && container.pid > 0 && container.pid != first_pid && !self.record.is_attachment {
+            self.begin_stop(step, STOPPED_FROM_OUTSIDE);
+        }
         if self.record.status.process.is_none() && self.record.stop_error.is_none() {
             let container_id = container.id.clone();
             self.record.status.process = Some(ContainerStatus { container_id, pid: container.pid, exit_code: 0 });
             match self.record.health_check {
-                Some(_) => self.report(step, TaskState::Starting, "waiting for the health check", ""),
+                Some(_) => self.report(step, TaskState::Starting, WAITING_FOR_HEALTH, ""),
                 None => self.report(step, TaskState::Running, "started", ""),
             }
         }
-        (self.container, self.was_unobserved) = (container, false);
+        (self.container, self.was_unobserved, self.complete_at) = (container, false, None);
         if self.record.api_inode.is_some_and(|inode| api_inode(&step.shared.node) != Some(inode)) {
             self.begin_stop(step, "its Docker socket was lost when the node's shim ended");
         }
@@ -242,18 +302,17 @@ impl Task {
     /// `None` if the container is gone.
     fn on_exit(&mut self, step: &Step<'_>, container: Option<&Container>) {
         let exit_code = container.map_or(-1, |container| container.exit_code);
-        self.record.status.process =
-            Some(ContainerStatus { container_id: self.record.container.clone(), pid: 0, exit_code });
-        let (state, error) = match (self.record.stop_error.clone(), container) {
+        self.set_exit_code(exit_code);
+        let (state, error) = match (self.stopped_as(), container) {
             _ if self.record.is_attachment => (TaskState::Complete, String::new()),
-            (Some(error), _) => (if error.is_empty() { TaskState::Shutdown } else { TaskState::Failed }, error),
+            (Some(stopped), _) => stopped,
             (None, None) => (TaskState::Failed, "its container was removed".to_owned()),
             (None, Some(it)) if it.was_never_started() => {
                 (TaskState::Rejected, format!("cannot start the container: {}", it.error))
             }
             (None, Some(_)) if exit_code == 0 => (TaskState::Complete, String::new()),
             (None, Some(it)) if it.was_out_of_memory => {
-                (TaskState::Failed, format!("killed: out of memory (exit code {exit_code})"))
+                (TaskState::Failed, format!("{OUT_OF_MEMORY} (exit code {exit_code})"))
             }
             (None, Some(_)) => (TaskState::Failed, format!("non-zero exit ({exit_code})")),
         };
@@ -293,9 +352,11 @@ impl Task {
                 if health.is_unhealthy(&check) {
                     // A check also fails in a container that has just exited.
                     self.observe(step)?;
-                    if !self.has_ended() {
+                    if !self.has_ended() && self.complete_at.is_none() {
                         self.begin_stop(step, &format!("unhealthy: {output}"));
                     }
+                } else if let Some(message) = health.starting_message(now, &self.record.status.message, &output) {
+                    self.report(step, TaskState::Starting, &message, "");
                 }
             }
             Outcome::Unknown => health.next_probe = now + PROBE_RETRY_PAUSE,
@@ -332,10 +393,14 @@ impl Task {
             let signal = Some(self.container.stop_signal.as_str()).filter(|signal| !signal.is_empty());
             step.engine.kill(&self.record.container, signal.unwrap_or("SIGTERM"))?;
             self.record.signalled_ms = Some(wall_ms());
+        }
+        // Also for a record of version 0.1.0, whose grace period begins again.
+        if self.record.signalled_uptime_ms.is_none() {
+            self.record.signalled_uptime_ms = Some(uptime_ms());
             self.save(step.shared);
         }
         let grace_ms = self.record.stop_grace_ms.min(if step.is_hurried { HURRIED_GRACE_MS } else { u64::MAX });
-        let waited_ms = self.record.signalled_ms.map_or(0, |signalled_ms| wall_ms().saturating_sub(signalled_ms));
+        let waited_ms = self.record.signalled_uptime_ms.map_or(0, |since_ms| uptime_ms().saturating_sub(since_ms));
         if waited_ms >= grace_ms {
             step.engine.kill(&self.record.container, "SIGKILL")?;
         }
@@ -377,6 +442,9 @@ impl Task {
 
     fn release(&mut self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
         if !self.record.is_released {
+            if std::mem::take(&mut self.record.uses_shim) {
+                shared.shim.notify(Call::Release(self.id));
+            }
             shared.networks.release(engine, &self.record.member)?;
             self.record.is_released = true;
             self.save(shared);
@@ -394,6 +462,10 @@ impl Task {
     }
 }
 
+const STOPPED_FROM_OUTSIDE: &str = "its container was stopped from outside";
+/// At a shutdown, systemd signals Podman's containers and this daemon at the same time, and Podman has no event for that. The
+/// wait leaves the verdict to the next boot. Podman's `stop` may also come after its `die`.
+const PODMAN_COMPLETION_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// In case the event of a container's end is lost.

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use crate::http::{Body, Frame, Request, Response, Stream};
 
+/// Above the largest pid of Linux.
+const FIRST_PID: i32 = 5_000_000;
+
 pub struct MockEngine {
     pub socket: PathBuf,
     shared: Arc<(Mutex<State>, Condvar)>,
@@ -38,6 +41,8 @@ pub struct State {
     pub server: &'static str,
     /// The events that the engine remembers.
     pub history: Vec<Value>,
+    /// Each health check fails with this output. `None` if it succeeds.
+    pub probe_output: Option<&'static str>,
     followers: Vec<UnixStream>,
     is_dropped: bool,
 }
@@ -47,6 +52,7 @@ pub struct MockContainer {
     pub labels: Value,
     pub status: &'static str,
     pub exit_code: i32,
+    pub restarts: i32,
     pub signals: Vec<String>,
 }
 
@@ -113,7 +119,9 @@ impl State {
                 let name = if self.is_podman { "Podman Engine" } else { "Engine" };
                 json!({ "ApiVersion": "1.41", "Version": "1", "Components": [{ "Name": name }] })
             }
-            ["events"] if !parameter("until").is_empty() => {
+            // All events are from before the clock was set back.
+            ["events"] if !parameter("until").is_empty() => return Some(Vec::new()),
+            ["events"] if !parameter("since").is_empty() => {
                 let is_asked = |event: &&Value| parameter("filters").contains(&event["Actor"]["ID"].to_string());
                 return Some(
                     self.history.iter().filter(is_asked).flat_map(|it| format!("{it}\n").into_bytes()).collect(),
@@ -138,6 +146,13 @@ impl State {
                 json!({ "Id": parameter("name") })
             }
             ["containers", _, "logs"] => return Some(self.read_log(&parameter("since"), &parameter("tail"))),
+            ["exec", _, "start"] => {
+                let mut bytes = Vec::new();
+                Frame { stream: Stream::Stdout, payload: self.probe_output.unwrap_or_default().into() }
+                    .encode(&mut bytes);
+                return Some(bytes);
+            }
+            ["exec", _, "json"] => json!({ "ExitCode": u8::from(self.probe_output.is_some()) }),
             ["containers", id] => self.containers.remove(*id).map(|_| Value::Null)?,
             ["containers", id, verb] => self.act(id, verb, parameter("signal"))?,
             _ => return None,
@@ -153,7 +168,7 @@ impl State {
             "kill" => container.signals.push(signal.clone()),
             _ => {}
         }
-        let state = json!({ "Status": container.status, "ExitCode": container.exit_code, "Pid": 7 });
+        let state = json!({ "Status": container.status, "ExitCode": container.exit_code, "Pid": FIRST_PID + container.restarts });
         if verb == "start" && self.exits_at_once {
             self.exit(id, 0);
         }
@@ -194,7 +209,7 @@ fn serve((state, changed): &(Mutex<State>, Condvar), mut stream: UnixStream) -> 
         return Ok(());
     }
     Response::new(if answer.is_some() { 200 } else { 404 }).with("Server", state.server).write(&mut stream)?;
-    if name == "events" && request.query().get("until").is_none() {
+    if name == "events" && request.query().get("since").is_none() {
         state.followers.push(stream.try_clone()?);
     }
     drop(state);

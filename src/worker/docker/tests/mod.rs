@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod accidents;
 mod logs;
 mod mock;
 mod spec;
@@ -35,8 +36,13 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Self {
+        Self::start_with(|_| {})
+    }
+
+    fn start_with(configure: impl FnOnce(&mut mock::State)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let engine = MockEngine::start(&dir.path().join("engine.sock"));
+        engine.change(configure);
         let (executor, reporter) = attach(dir.path(), &engine);
         let mut fixture = Self { executor, reporter, is_ready: None, statuses: BTreeMap::new(), engine, dir };
         fixture.until(|it| it.is_ready == Some(true));
@@ -45,12 +51,17 @@ impl Fixture {
 
     /// As a new daemon, after `meanwhile`.
     fn restart(&mut self, meanwhile: impl FnOnce(&Self)) {
+        self.begin_restart(meanwhile);
+        self.until(|it| it.is_ready == Some(true));
+    }
+
+    /// Does not wait for the engine.
+    fn begin_restart(&mut self, meanwhile: impl FnOnce(&Self)) {
         self.executor.detach(Detach::KeepTasks);
         meanwhile(self);
         (self.executor, self.reporter) = attach(self.dir.path(), &self.engine);
         self.is_ready = None;
         self.statuses.clear();
-        self.until(|it| it.is_ready == Some(true));
     }
 
     fn launch(&self, number: u128) {
