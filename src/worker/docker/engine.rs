@@ -76,7 +76,9 @@ impl Engine {
 
     /// Makes a request and reads the whole answer; an empty one is `null`. `target` has no version prefix.
     pub fn call(&self, method: &str, target: &str, body: Option<&Value>) -> Result<Value, EngineError> {
-        json(self.open(Request::new(method, target), body, CALL_TIMEOUT)?.0)
+        let (stream, socket) = self.open(Request::new(method, target), body, CALL_TIMEOUT)?;
+        drop(socket);
+        json(stream)
     }
 
     /// Makes a request whose answer is a stream, and also returns its socket. `timeout` applies to each read.
@@ -151,11 +153,13 @@ impl Engine {
         let mut bytes = Vec::new();
         request.write(&mut bytes)?;
         socket.write_all(&[&bytes, body.as_bytes()].concat())?;
-        let mut reader = BufReader::new(socket.try_clone()?);
+        let mut reader = BufReader::new(socket);
         let response = Response::read(&mut reader)?;
         if response.headers.get("Server").is_some_and(|server| server.starts_with("skep/")) {
             return Err(EngineError::Unreachable("it is the socket of a skep node".to_owned()));
         }
+        // Only now, so that a request that hangs has one descriptor.
+        let socket = reader.get_ref().try_clone()?;
         let mut stream = Body::new(reader, response.framing(&request.method)?);
         if response.status < 400 {
             return Ok((stream, socket));

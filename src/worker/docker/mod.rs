@@ -11,8 +11,8 @@
 //!
 //! A task advances in steps (`task`). The thread `containers` gives each task that is due to a pool (`table`), and a task has
 //! at most one step at a time. The thread `engine` keeps one stream of events open and pings the engine (`monitor`). Starts,
-//! other steps, pulls and health checks each have a pool with a limit, so a slow one of them does not hold up the others,
-//! and the threads and connections are bounded however many containers there are.
+//! other steps, pulls and health checks each have a pool with a limit and a share for each service (`pool`), so slow calls
+//! do not hold up the others, and the threads and connections are bounded however many containers there are.
 //!
 //! Not here: when a task starts or stops (`tasks`), and the proxy for published ports (`shim`).
 //!

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, PING_TIMEOUT, text};
+use super::record::Record;
 use super::task::Step;
 use crate::http::{Frame, Request};
 use crate::shim::{Call, ContainerProcess, HealthCheck, ShimHandle};
@@ -23,10 +24,10 @@ pub enum Outcome {
 }
 
 /// Queues a check. The task is woken when the outcome is there.
-pub fn submit(step: &Step<'_>, task: ObjectId, container: String, check: HealthCheck) -> Latest<Outcome> {
-    let outcome = Latest::default();
+pub fn submit(step: &Step<'_>, task: ObjectId, record: &Record, check: HealthCheck) -> Latest<Outcome> {
+    let (outcome, container) = (Latest::default(), record.container.clone());
     let (shared, engine, sender) = (step.shared.clone(), step.engine.clone(), outcome.clone());
-    step.shared.probes.submit(move || {
+    step.shared.probes.submit(record.group(), move || {
         sender.put(match run(&engine, &shared.shim, &container, &check) {
             Ok(outcome) => outcome,
             // As in Docker, a paused container is not checked.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::engine::{Engine, EngineError, text};
-use super::pool::{Pool, lock};
+use super::pool::{Limits, Pool, lock};
 use super::task::Step;
 use crate::http::{Query, Request};
 use crate::sys::time::{Instant, monotonic};
@@ -38,8 +38,8 @@ pub enum Progress {
 }
 
 impl Pulls {
-    pub fn new(max_pulls: usize) -> Self {
-        Self { pool: Pool::new("pull", max_pulls), pulls: Mutex::default() }
+    pub fn new(limits: Limits) -> Self {
+        Self { pool: Pool::new("pull", limits), pulls: Mutex::default() }
     }
 
     /// Joins a pull of the spec's image that is under way, or begins one.
@@ -59,7 +59,7 @@ impl Pulls {
         });
         pulls.push(Arc::downgrade(&pull));
         let (shared, engine, weak) = (step.shared.clone(), step.engine.clone(), Arc::downgrade(&pull));
-        self.pool.submit(move || {
+        self.pool.submit(&spec.image, move || {
             let result = run(&engine, &weak);
             let Some(pull) = weak.upgrade() else { return };
             let failed = |error: EngineError| Progress::Failed(redact(error.to_string(), &pull.credentials));

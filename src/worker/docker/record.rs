@@ -23,6 +23,8 @@ use crate::types::{NodeId, ObjectId};
 pub struct Record {
     pub status: Status,
     pub node: NodeId,
+    /// The name of its service; empty if it is not known.
+    pub service: String,
     /// The boot that the container runs in. Empty in a record of version 0.1.0, until its container is seen alive.
     pub boot_id: String,
     /// The socket of the engine that has the container.
@@ -70,6 +72,11 @@ pub struct Records {
 impl Record {
     pub fn new(task: ObjectId) -> Self {
         Self { member: Member { task, ..Member::default() }, ..Self::default() }
+    }
+
+    /// Its group in the pools. A container whose service is not known has a group of its own.
+    pub fn group(&self) -> &str {
+        if self.service.is_empty() { &self.container } else { &self.service }
     }
 
     /// Changes the state, with a new timestamp. Returns whether anything has changed.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::boot::Boot;
 use super::engine::Engine;
 use super::networks::Networks;
-use super::pool::{Pool, lock};
+use super::pool::{Limits, Pool, lock};
 use super::pull::Pulls;
 use super::record::{Record, Records};
 use super::task::{Next, Order, Step, Task};
@@ -72,10 +72,10 @@ impl Shared {
             shim,
             reporter,
             records: Records::of(&node.data_dir),
-            pulls: Pulls::new(MAX_PULLS),
-            probes: Pool::new("health-check", MAX_PROBES),
-            starts: Pool::new("container-start", MAX_STARTS),
-            steps: Pool::new("container", MAX_STEPS),
+            pulls: Pulls::new(PULLS),
+            probes: Pool::new("health-check", PROBES),
+            starts: Pool::new("container-start", STARTS),
+            steps: Pool::new("container", STEPS),
             table: Mutex::default(),
             changed: Condvar::new(),
         }
@@ -118,8 +118,10 @@ impl Shared {
     pub fn dispatch(self: &Arc<Self>) {
         let mut table = self.table();
         while !table.is_detached {
-            let timeout = self.submit_due(&mut table).since(monotonic());
-            [&self.starts, &self.steps, &self.probes, &self.pulls.pool].into_iter().for_each(Pool::resume);
+            let mut timeout = self.submit_due(&mut table).since(monotonic());
+            if [&self.starts, &self.steps, &self.probes, &self.pulls.pool].map(Pool::resume).contains(&true) {
+                timeout = timeout.min(RESUME_PAUSE);
+            }
             table = self.changed.wait_timeout(table, timeout).expect("no code panics while it holds this lock").0;
         }
     }
@@ -138,8 +140,11 @@ impl Shared {
             if due > now {
                 next = next.min(due);
             } else if let Some(task) = entry.task.take() {
-                let (shared, pool) = (self.clone(), if is_new { &self.starts } else { &self.steps });
-                pool.submit(move || shared.run_step(task));
+                let status = &entry.record.status;
+                let is_start =
+                    entry.order == Order::Run && status.state <= TaskState::Starting && status.process.is_none();
+                let (shared, pool) = (self.clone(), if is_start { &self.starts } else { &self.steps });
+                pool.submit(entry.record.group(), move || shared.run_step(task));
             }
         }
         next
@@ -206,10 +211,12 @@ impl Entry {
     }
 }
 
-/// More at a time do not make an engine faster.
-const MAX_STARTS: usize = 8;
-const MAX_STEPS: usize = 8;
-const MAX_PROBES: usize = 16;
-const MAX_PULLS: usize = 4;
+// More recent calls do not make an engine faster. A job has one descriptor, and a health check two, so all pools together have
+// at most 200.
+const STARTS: Limits = Limits { recent: 8, threads: 32 };
+const STEPS: Limits = Limits { recent: 8, threads: 32 };
+const PROBES: Limits = Limits { recent: 16, threads: 64 };
+const PULLS: Limits = Limits { recent: 4, threads: 8 };
+const RESUME_PAUSE: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);

@@ -79,6 +79,7 @@ impl Task {
     pub fn new(launch: Launch) -> Self {
         let id = launch.task.id;
         let mut record = Record::new(id);
+        record.service.clone_from(&launch.task.service_annotations.name);
         record.set_state(TaskState::Accepted, "accepted", "");
         Self { launch: Some(Arc::new(launch)), was_unobserved: false, ..Self::recover(id, record) }
     }
@@ -337,7 +338,7 @@ impl Task {
             if now < health.next_probe {
                 return Ok(Next::At(health.next_probe));
             }
-            self.probe = Some(probe::submit(step, self.id, self.record.container.clone(), check));
+            self.probe = Some(probe::submit(step, self.id, &self.record, check));
             return Ok(Next::OnChange);
         };
         let Some(outcome) = probe.take() else { return Ok(Next::OnChange) };

@@ -205,6 +205,10 @@ impl Shared {
 
     /// Removes the networks that nothing needs. One that somebody else's container runs on is tried again later.
     fn sweep(&self, engine: &Engine) -> Result<(), EngineError> {
+        // Most tasks that end need not wait for a start whose call hangs.
+        if lock(&self.state).unused().next().is_none() {
+            return Ok(());
+        }
         let _turn = lock(&self.engine_turn);
         let mut tried = BTreeSet::new();
         loop {

@@ -29,6 +29,8 @@ pub struct State {
     pub pull: Vec<Value>,
     /// Calls with this name wait.
     pub hanging: Option<&'static str>,
+    /// Only calls for the containers whose names begin with this hang.
+    pub hanging_prefix: &'static str,
     /// The next call with this name has its effect, and gets no answer.
     pub unanswered: Option<&'static str>,
     /// Containers end as soon as they have started.
@@ -200,7 +202,9 @@ fn serve((state, changed): &(Mutex<State>, Condvar), mut stream: UnixStream) -> 
     let name = if path == ["images", "create"] { "pull" } else { path[path.len() - 1] };
     let mut state = state.lock().unwrap();
     state.calls.push(name.to_owned());
-    state = changed.wait_while(state, |state| state.hanging == Some(name)).unwrap();
+    let container = path.get(1).copied().unwrap_or_default();
+    let hangs = |state: &mut State| state.hanging == Some(name) && container.starts_with(state.hanging_prefix);
+    state = changed.wait_while(state, hangs).unwrap();
     if state.is_down {
         return Ok(());
     }

@@ -184,9 +184,29 @@ fn starts_that_hang_take_few_connections_and_do_not_hide_an_exit() {
     it.until(|it| it.engine.count("start") >= 8);
     it.engine.change(|state| state.exit(&name(1), 3));
     assert_eq!(it.reach(1, TaskState::Failed), "non-zero exit (3)");
-    assert_eq!(it.engine.count("start"), 8);
+    assert!(it.engine.count("start") <= 16);
     it.engine.change(|state| state.hanging = None);
     (2..=100).for_each(|number| drop(it.reach(number, TaskState::Running)));
+}
+
+#[test]
+fn calls_that_hang_for_one_service_hold_up_no_start_or_stop_of_another() {
+    for (call, hung_state) in [("start", TaskState::Starting), ("kill", TaskState::Running)] {
+        let mut it = Fixture::start_with(|state| (state.hanging, state.hanging_prefix) = (Some(call), "app."));
+        (1..=40).for_each(|number| it.launch(number));
+        if call == "kill" {
+            (1..=40).for_each(|number| drop(it.reach(number, TaskState::Running)));
+            (1..=40).for_each(|number| it.executor.stop(ObjectId(number)));
+        }
+        it.until(|it| it.engine.count(call) >= 8);
+        let mut other = launch(99, ContainerSpec { stop_grace_period_ms: Some(10), ..ContainerSpec::default() });
+        other.task.service_annotations.name = "other".to_owned();
+        it.executor.start(other);
+        it.reach(99, TaskState::Running);
+        it.executor.stop(ObjectId(99));
+        it.reach(99, TaskState::Shutdown);
+        assert!(it.statuses.range(..ObjectId(99)).all(|(_, status)| status.state <= hung_state));
+    }
 }
 
 #[test]
