@@ -89,7 +89,7 @@ impl StartupHandler for Joiner {
     }
 
     fn answer(&self, request: &Incoming) -> Result<Bytes, Status> {
-        if !routes::route(request.call).before_joining {
+        if !routes::route(request.call).before_joining || envelope::is_v2(&request.body) {
             return Err(self.refusal());
         }
         if request.call == Call::Health {

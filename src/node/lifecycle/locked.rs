@@ -146,7 +146,7 @@ impl StartupHandler for Arc<Waiting> {
     fn answer(&self, request: &Incoming) -> Result<Bytes, Status> {
         match request.call {
             Call::Unlock => self.unlock(request),
-            Call::Query => match decode(request)? {
+            Call::Query if !envelope::is_v2(&request.body) => match decode(request)? {
                 Query { what: QueryKind::Status, .. } => {
                     let status = control::locked_status(self.node_id, self.cluster_id, &self.hostname);
                     Ok(control::encode(&Answer::Status(Box::new(status))))
