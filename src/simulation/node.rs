@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::spec::Program;
 use crate::codec::envelope;
 use crate::executor::Reports;
+use crate::sys::time::Instant;
 use crate::tasks::{Effect, Machine};
 use crate::template::NodeFields;
 use crate::types::object::{PortConfig, Task, TaskState, TaskStatus};
@@ -106,7 +107,7 @@ impl SimNode {
         self.report(&changed, None);
         self.processes.retain(|_, process| !(process.is_removed && process.status.state.is_terminal()));
         let mut started = Vec::new();
-        for effect in self.machine.decide(now_ms) {
+        for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), now_ms) {
             match effect {
                 Effect::Start(_, launch) => {
                     for attachment in crate::allocator::networks::overlays_of(&launch.task) {

@@ -19,6 +19,7 @@ use crate::orchestrator::{controllers, progress};
 use crate::store::{State, Store};
 use crate::sys::entropy::{Entropy as _, SeededEntropy};
 use crate::sys::time::Instant;
+use crate::tasks::LeaseRequest;
 use crate::term::Ended;
 use crate::types::log::Command;
 use crate::types::object::*;
@@ -414,6 +415,7 @@ impl World {
         }
         self.checker.routed(&self.nodes[index]);
         let now = Instant::from_nanos(self.now_ms * 1_000_000);
+        is_busy |= has_leader && self.serve_lease(index, now);
         while self.nodes[index].stream.is_some()
             && let Some(report) = self.nodes[index].machine.take_report(now)
         {
@@ -423,6 +425,25 @@ impl World {
             }
         }
         is_busy
+    }
+
+    /// Returns whether the node asked for anything.
+    fn serve_lease(&mut self, index: usize, now: Instant) -> bool {
+        let (id, Some((key, _))) = (self.nodes[index].id, &self.nodes[index].stream) else { return false };
+        let key = *key;
+        match self.nodes[index].machine.take_lease_request(now) {
+            Some(LeaseRequest::Grant(request)) => {
+                let is_up = self.state().node(id).is_some_and(|node| node.status.state != NodeState::Down);
+                self.nodes[index].machine.lease_answered(request, is_up);
+            }
+            Some(LeaseRequest::Confirm(request)) => {
+                // The linearizable read.
+                self.catch_follower_up();
+                self.assignments.confirm(id, |stream| stream == key, request, self.follower.store());
+            }
+            None => return false,
+        }
+        true
     }
 
     /// A stream is pulled only after the dispatcher has said that it has something.

@@ -49,6 +49,8 @@ struct Stream {
     dirty_overlays: BTreeSet<ObjectId>,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
+    /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
+    to_confirm: Option<u64>,
     /// Records that wait for credit.
     outbox: BytesMut,
 }
@@ -96,10 +98,20 @@ impl<K: Copy + Ord> Assignments<K> {
             dirty_overlays: BTreeSet::new(),
             heartbeat_ms: None,
             is_synced: false,
+            to_confirm: None,
             outbox: BytesMut::new(),
         };
         self.streams.insert(key, stream);
         self.by_node.entry(node).or_default().push(key);
+    }
+
+    /// After a linearizable read: marks the place in the caller's stream up to which it has all that the store has now.
+    pub fn confirm(&mut self, node: NodeId, is_callers: impl Fn(K) -> bool, request: u64, store: &Store) {
+        self.route_events(store);
+        for key in self.by_node.get(&node).into_iter().flatten().filter(|key| is_callers(**key)) {
+            self.streams.entry(*key).and_modify(|stream| stream.to_confirm = Some(request));
+            self.woken.insert(*key);
+        }
     }
 
     pub fn close(&mut self, key: K) {
@@ -250,6 +262,9 @@ impl Stream {
             } else {
                 if !std::mem::replace(&mut self.is_synced, true) {
                     self.push(&Assignment::Synced { lineage: state.lineage(), revision: state.revision() });
+                }
+                if let Some(request) = self.to_confirm.take() {
+                    self.push(&Assignment::Confirmed { request });
                 }
                 return;
             }

@@ -39,6 +39,7 @@ use crate::types::object::{IssuanceState, MembershipState, Node, NodeState};
 use crate::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
 
 pub(crate) mod assignments;
+pub(crate) mod attendance;
 mod overlays;
 pub mod presence;
 mod routes;

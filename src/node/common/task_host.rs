@@ -1,11 +1,12 @@
 //! The node's task manager, its way to a manager in either role, and what the node says of itself.
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::description::describe;
+use super::description::{describe, hello_without_place};
 use super::{Config, Options};
 use crate::agent::{Link, Own};
 use crate::client::{Client, ClientError};
@@ -16,7 +17,7 @@ use crate::tasks::{Connector, TaskManager};
 use crate::template::NodeFields;
 use crate::types::api::Hello;
 use crate::types::object::NodeDescription;
-use crate::types::{Code, Status};
+use crate::types::{Code, NodeId, Status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -43,13 +44,15 @@ pub enum Source {
 struct Uplink {
     own: Own,
     source: Arc<Mutex<Option<Source>>>,
+    /// The managers to ask in place of [`Source::Local`], the next one first.
+    fallback: Arc<Mutex<VecDeque<(NodeId, String)>>>,
 }
 
 impl TaskHost {
     pub fn start(config: &Config, options: Options, own: &Own, metrics: &Metrics) -> std::io::Result<Self> {
         let description =
             NodeDescription { generic_resources: options.generic_resources, ..describe(config.name.as_deref()) };
-        let uplink = Uplink { own: own.clone(), source: Arc::default() };
+        let uplink = Uplink { own: own.clone(), source: Arc::default(), fallback: Arc::default() };
         let (id, hostname) = (own.identity().node_id, description.hostname.clone());
         let (architecture, os) = (description.architecture.clone(), description.os.clone());
         let fields = NodeFields { id, hostname: hostname.clone(), architecture, os };
@@ -79,6 +82,19 @@ impl TaskHost {
         *self.uplink.lock() = Some(source);
     }
 
+    /// The role ends. Its control socket stays open without answering, so a new connection would wait there.
+    pub fn unfollow(&self) {
+        *self.uplink.lock() = None;
+    }
+
+    /// The peers of a manager that has no leader; none while it has one. They may still reach the leader.
+    pub fn set_fallback(&self, peers: Vec<(NodeId, String)>) {
+        let mut fallback = self.uplink.fallback();
+        if fallback.len() != peers.len() || !peers.iter().all(|peer| fallback.contains(peer)) {
+            *fallback = peers.into();
+        }
+    }
+
     pub fn stop(&self, detach: Detach) {
         self.manager.iter().for_each(|manager| manager.stop(detach));
     }
@@ -88,12 +104,25 @@ impl Uplink {
     fn lock(&self) -> MutexGuard<'_, Option<Source>> {
         self.source.lock().expect("no code panics while it holds this lock")
     }
+
+    fn fallback(&self) -> MutexGuard<'_, VecDeque<(NodeId, String)>> {
+        self.fallback.lock().expect("no code panics while it holds this lock")
+    }
+
+    /// Each in turn: a peer that has no leader either ends the stream.
+    fn next_fallback(&self) -> Option<(NodeId, String)> {
+        let mut fallback = self.fallback();
+        let peer = fallback.pop_front()?;
+        fallback.push_back(peer.clone());
+        Some(peer)
+    }
 }
 
 impl Connector for Uplink {
     fn target(&self) -> Option<String> {
         match self.lock().as_ref()? {
-            Source::Local(_) => Some(String::new()),
+            Source::Local(_) if self.fallback().is_empty() => Some(String::new()),
+            Source::Local(_) => Some(format!("a peer {}", self.own.identity().not_after_ms)),
             Source::Session { link, .. } => {
                 Some(format!("{} {}", link.state().manager?.1, self.own.identity().not_after_ms))
             }
@@ -103,17 +132,17 @@ impl Connector for Uplink {
     fn connect(&self) -> Result<Client, Status> {
         let none = || Status::new(Code::Unavailable, "the node has no manager");
         let source = self.lock().clone().ok_or_else(none)?;
-        let connected = match source {
-            Source::Local(socket) => Client::local(&socket, CONNECT_TIMEOUT),
-            Source::Session { link, hello } => {
-                let (manager, addr) = link.state().manager.ok_or_else(none)?;
-                let mut target = self.own.target(&addr, wall_ms(), || *hello)?;
-                // The session has judged whether this manager belongs to the node's history.
-                target.expected = Some(manager);
-                Client::tls(target, CONNECT_TIMEOUT)
-            }
+        let ((manager, addr), hello) = match source {
+            Source::Local(socket) => match self.next_fallback() {
+                Some(peer) => (peer, hello_without_place(&self.own.identity(), 0, 0, "")),
+                None => return Client::local(&socket, CONNECT_TIMEOUT).map_err(ClientError::into_status),
+            },
+            Source::Session { link, hello } => (link.state().manager.ok_or_else(none)?, *hello),
         };
-        connected.map_err(ClientError::into_status)
+        let mut target = self.own.target(&addr, wall_ms(), || hello)?;
+        // The session, or the link to the peer, has judged whether this manager belongs to the node's history.
+        target.expected = Some(manager);
+        Client::tls(target, CONNECT_TIMEOUT).map_err(ClientError::into_status)
     }
 
     fn set_heartbeat(&self, period: Duration) {

@@ -193,6 +193,7 @@ impl RoleLoop {
     /// group and may be a worker now.
     fn manage(&mut self, manager: &Arc<Manager>) -> Option<Stopped> {
         let reason = manager.stop.wait();
+        self.context.tasks.unfollow();
         if reason != Stopped::Asked {
             // Before anything is written, which may take as long as a disk likes: it must not vote meanwhile.
             manager.raft.stop();

@@ -18,7 +18,8 @@ use super::{controllers, key_manager, leader, queries, snapshots, space};
 use crate::agent::run::{self as agent_run, Agent, Follow};
 use crate::ca::rotation::Rotation;
 use crate::ca::{Janitor, Skew};
-use crate::dispatcher::presence::{Attendance, Presence};
+use crate::dispatcher::attendance::VouchSchedule;
+use crate::dispatcher::presence::{Attendance, MonotonicPresence, Presence};
 use crate::dispatcher::status::StatusInbox;
 use crate::net::{self, NetHandle, NetInbox};
 use crate::node::common::description::{describe, hello_without_place};
@@ -226,7 +227,7 @@ impl<'a> Starter<'a> {
         let shown = levels.clone();
         let services: leader::LoopFactory = Box::new(move |term| {
             vec![
-                Box::new(Presence::new(attended.clone())) as Box<dyn Service>,
+                Box::new(MonotonicPresence::new(Presence::new(attended.clone()), monotonic)) as Box<dyn Service>,
                 Box::new(Janitor::new(Box::new(OsEntropy), signing.clone())) as Box<dyn Service>,
                 Box::new(Rotation::default()) as Box<dyn Service>,
                 Box::new(Roles::new(term)) as Box<dyn Service>,
@@ -411,7 +412,8 @@ impl<'a> Starter<'a> {
             keys: self.opened.keys.store.clone(),
             wanted: false,
             attendance,
-            vouched_at: None,
+            vouching: VouchSchedule::default(),
+            tasks: self.context.tasks.clone(),
         };
         let thread = agent_run::spawn(Agent {
             own: self.context.own.clone(),

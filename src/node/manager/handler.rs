@@ -407,6 +407,12 @@ impl Handler for NodeHandler {
         same_history(hello, member.lineage, member.store.revision())
     }
 
+    fn worker_connected(&mut self, worker: NodeId) {
+        if let Some(member) = &self.member {
+            member.requests.service().attendance.connected(&member.store, worker);
+        }
+    }
+
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, _out: &mut Outbox) {
         self.peer_refused_us(peer, status);
     }

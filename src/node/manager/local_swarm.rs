@@ -15,8 +15,10 @@ use crate::agent::run::{News, Swarm};
 use crate::client::{Client, ClientError};
 use crate::codec::envelope;
 use crate::dispatcher;
+use crate::dispatcher::attendance::VouchSchedule;
 use crate::dispatcher::presence::{Attendance, heartbeat};
 use crate::net::NetHandle;
+use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::keys::KeyStore;
 use crate::node::datadir::managers::managers_of;
 use crate::raft::run::Handle;
@@ -38,6 +40,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const ATTEMPT: Duration = Duration::from_secs(3);
 /// Other managers asked in one attempt.
 const ATTEMPTS: usize = 3;
+/// An older leader takes a manager that two others vouch for to be two machines.
+const VOUCH_FOR_PEERS_LEVEL: u32 = 4;
 
 /// What it is made of.
 pub struct LocalSwarm {
@@ -70,8 +74,10 @@ pub struct LocalSwarm {
     pub wanted: bool,
     /// Who keeps a session with this manager.
     pub attendance: Attendance,
-    /// When the leader was last told of them.
-    pub vouched_at: Option<Instant>,
+    /// When the leader is told of them.
+    pub vouching: VouchSchedule,
+    /// Hears which managers can serve the node's tasks while this one has no leader.
+    pub tasks: TaskHost,
 }
 
 /// The managers, and the time with them, are written down so often at least.
@@ -137,16 +143,21 @@ impl LocalSwarm {
     /// Returns when to call again.
     fn vouch(&mut self) -> Instant {
         let (now, period) = (monotonic(), self.store.view(heartbeat));
-        if let Some(due) = self.vouched_at.map(|at| at + period).filter(|due| now < *due) {
-            return due;
+        let reachable = self.raft.report().reachable;
+        let mut peers = managers_of(&self.store, self.node_id);
+        peers.retain(|(peer, _)| reachable.contains(peer));
+        let mut here = self.attendance.responsive(now, period);
+        if self.store.view(State::feature_level) >= VOUCH_FOR_PEERS_LEVEL {
+            here.extend(peers.iter().map(|(peer, _)| *peer));
         }
-        self.vouched_at = Some(now);
+        self.tasks.set_fallback(if self.attendance.refusal(now).is_some() { peers } else { Vec::new() });
         // That nobody is here says something as well.
-        let here = envelope::encode(&self.attendance.responsive(now, period));
-        if let Err(status) = self.ask(Call::Vouch, &here.into()) {
+        if let Some(here) = self.vouching.check(now, period, here)
+            && let Err(status) = self.ask(Call::Vouch, &envelope::encode(&here).into())
+        {
             log::debug!(target: LOG_TARGET, "the leader did not hear who keeps a session here: {status}");
         }
-        now + period
+        self.vouching.next_check(period)
     }
 
     /// Asks this manager's own services, as the node that it is.

@@ -86,6 +86,12 @@ impl Workloads {
                 WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => Step::Elsewhere,
             },
             Call::Report => match (node()?, decode(request)?) {
+                // A leader that was deposed cannot promise anything.
+                (_, NodeReport::Statuses(statuses)) if statuses.0.is_empty() && !confirmed => Step::Barrier,
+                (node, NodeReport::Statuses(statuses)) if statuses.0.is_empty() => {
+                    attendance.grant_lease(store, node)?;
+                    Step::Answer(Bytes::new())
+                }
                 (node, NodeReport::Statuses(statuses)) => {
                     store.view(|state| self.statuses.accept(state, here, node, statuses))?;
                     self.controllers.iter().for_each(LeaderHandle::wake);
@@ -102,7 +108,12 @@ impl Workloads {
                     NodeCall::Heartbeat => Step::Answer(Bytes::new()),
                     NodeCall::Logs { .. } => Step::Elsewhere,
                     // A manager that lags would leave out a fresh task, and the node would stop it.
-                    NodeCall::Assignments if !confirmed => Step::Barrier,
+                    NodeCall::Assignments | NodeCall::Confirm { .. } if !confirmed => Step::Barrier,
+                    NodeCall::Confirm { request: number } => {
+                        let is_callers = |stream: StreamId| stream.connection == request.stream.connection;
+                        self.assignments().confirm(node()?, is_callers, number, store);
+                        Step::Answer(Bytes::new())
+                    }
                     NodeCall::Assignments => {
                         self.assignments().open(request.stream, node()?, store);
                         Step::Stream(AssignmentFeed { assignments: self.assignments.clone(), stream: request.stream })

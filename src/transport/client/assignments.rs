@@ -26,6 +26,12 @@ pub struct AssignmentStream {
     reports: BTreeSet<u32>,
     /// When the manager last sent anything.
     heard: Instant,
+    /// The manager knows [`NodeCall::Confirm`].
+    can_confirm: bool,
+    /// The newest request for a lease: its stream, and the caller's number for it.
+    lease_request: Option<(u32, u64)>,
+    /// That number, and whether the lease was granted.
+    lease_answer: Option<(u64, bool)>,
 }
 
 impl AssignmentStream {
@@ -42,6 +48,9 @@ impl AssignmentStream {
             ungranted: 0,
             reports: BTreeSet::new(),
             heard: monotonic(),
+            can_confirm: client.hello().feature_level >= CONFIRM_LEVEL,
+            lease_request: None,
+            lease_answer: None,
         })
     }
 
@@ -59,6 +68,11 @@ impl AssignmentStream {
         self.connection.read_available()?;
         self.heard = monotonic();
         while let Some((header, body)) = self.connection.try_receive()? {
+            if matches!(header.kind, FrameKind::Answer | FrameKind::Error)
+                && let Some((_, request)) = self.lease_request.take_if(|(stream, _)| *stream == header.stream)
+            {
+                self.lease_answer = Some((request, header.kind == FrameKind::Answer));
+            }
             match header.kind {
                 FrameKind::Error if header.stream == self.stream => return Err(ClientError::refusal(&body)),
                 FrameKind::Answer if header.stream == self.stream && header.flags & END != 0 => {
@@ -77,6 +91,26 @@ impl AssignmentStream {
 
     pub fn call(&mut self, call: &NodeCall) -> Result<(), ClientError> {
         self.send(Call::Session, &envelope::encode_v2(call)).map(drop)
+    }
+
+    /// Asks the leader for a lease to start tasks.
+    pub fn request_lease(&mut self, request: u64) -> Result<(), ClientError> {
+        let stream = self.send(Call::Report, &envelope::encode_v2(&NodeReport::Statuses(StatusBatch(Vec::new()))))?;
+        self.lease_request = Some((stream, request));
+        Ok(())
+    }
+
+    /// The number of the request that [`Self::receive`] has found an answer to, and whether the lease was granted.
+    pub const fn take_lease_answer(&mut self) -> Option<(u64, bool)> {
+        self.lease_answer.take()
+    }
+
+    /// Asks for [`Assignment::Confirmed`]. An older manager confirms only a new stream, so with one this stream ends.
+    pub fn confirm(&mut self, request: u64) -> Result<(), ClientError> {
+        if !self.can_confirm {
+            return Err(ClientError::Lost(Status::new(Code::Unavailable, "this manager confirms only a new stream")));
+        }
+        self.call(&NodeCall::Confirm { request })
     }
 
     /// Whether another report may be sent. Without a leader they are not answered for a while.
@@ -125,6 +159,7 @@ impl AssignmentStream {
 /// A manager that takes nothing for so long is given up.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_DEADLINE_MS: u32 = 2000;
+const CONFIRM_LEVEL: u32 = 4;
 const MAX_OPEN_REPORTS: usize = 8;
 /// The routes of a service with the most ports and backends fit.
 const MAX_RECORD_BYTES: usize = 64 << 20;

@@ -127,6 +127,8 @@ pub trait Handler: Send {
         let _ = hello;
         Ok(())
     }
+    /// A worker has completed its handshake.
+    fn worker_connected(&mut self, _worker: NodeId) {}
     /// A peer refused this node's hello, or ended the connection with a reason.
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, out: &mut Outbox);
     /// A request.

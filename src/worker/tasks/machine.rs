@@ -1,10 +1,13 @@
 //! Decides what the executors must do and what the leader must hear. No clock, no I/O.
+//!
+//! Every `now` comes from one clock, which must count the time that the machine is suspended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::launch::{self, File};
+use super::lease::{Lease, LeaseRequest};
 use crate::allocator::networks::overlays_of;
 use crate::codec::envelope;
 use crate::dispatcher::status::bounded;
@@ -30,6 +33,9 @@ pub struct Machine {
     overlays_changed: bool,
     /// Tasks that cannot start before their networks list them.
     awaiting_overlays: BTreeSet<ObjectId>,
+    /// Tasks that can start once the assignments are confirmed.
+    awaiting_lease: BTreeSet<ObjectId>,
+    lease: Lease,
     /// The records of a new stream, until it says that they are complete.
     incoming: Option<Vec<Assignment>>,
     /// The last complete set; `None` before the first.
@@ -104,6 +110,8 @@ impl Machine {
             overlays: BTreeMap::new(),
             overlays_changed: false,
             awaiting_overlays: BTreeSet::new(),
+            awaiting_lease: BTreeSet::new(),
+            lease: Lease::default(),
             incoming: None,
             synced: None,
             dirty: BTreeSet::new(),
@@ -114,6 +122,7 @@ impl Machine {
     /// A new stream of assignments begins.
     pub fn connected(&mut self) {
         self.incoming = Some(Vec::new());
+        self.lease.connected();
     }
 
     pub fn assignment(&mut self, record: Assignment) -> Result<(), OutdatedSet> {
@@ -155,7 +164,7 @@ impl Machine {
     }
 
     /// The requests that the events so far call for. `now_ms` is the wall clock.
-    pub fn decide(&mut self, now_ms: u64) -> Vec<Effect> {
+    pub fn decide(&mut self, now: Instant, now_ms: u64) -> Vec<Effect> {
         let mut effects = Vec::new();
         if self.synced.is_none() {
             return effects;
@@ -167,11 +176,31 @@ impl Machine {
             effects.push(Effect::Networks(self.overlays.values().cloned().collect()));
             self.dirty.append(&mut self.awaiting_overlays);
         }
+        let may_start = self.lease.take_confirmation(now);
+        if may_start {
+            self.dirty.append(&mut self.awaiting_lease);
+        }
         while let Some(id) = self.dirty.pop_first() {
-            effects.extend(self.reconcile(id, now_ms));
+            self.awaiting_lease.remove(&id);
+            effects.extend(self.reconcile(id, now_ms, may_start));
             self.update_report(id);
         }
         effects
+    }
+
+    /// What to ask of the managers now, so that tasks can start.
+    pub fn take_lease_request(&mut self, now: Instant) -> Option<LeaseRequest> {
+        self.next_lease_request().and_then(|_| self.lease.take_request(now))
+    }
+
+    /// When [`Self::take_lease_request`] has something.
+    pub fn next_lease_request(&self) -> Option<Instant> {
+        (!self.awaiting_lease.is_empty() && self.incoming.is_none()).then(|| self.lease.next_request())
+    }
+
+    /// The leader has answered [`LeaseRequest::Grant`].
+    pub fn lease_answered(&mut self, request: u64, is_granted: bool) {
+        self.lease.answered(request, is_granted);
     }
 
     /// The statuses to send now, as many as fit into one call.
@@ -211,6 +240,7 @@ impl Machine {
             return Err(OutdatedSet);
         }
         self.synced = Some((lineage, revision));
+        self.lease.synced();
         self.files.clear();
         self.routes.clear();
         self.overlays.clear();
@@ -254,11 +284,12 @@ impl Machine {
                 self.overlays.insert(overlay.id, *overlay);
             }
             Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(&id).is_some(),
+            Assignment::Confirmed { request } => self.lease.confirmed(request),
             Assignment::Synced { .. } | Assignment::HeartbeatPeriod { .. } | Assignment::ReadLogs { .. } => {}
         }
     }
 
-    fn reconcile(&mut self, id: ObjectId, now_ms: u64) -> Option<Effect> {
+    fn reconcile(&mut self, id: ObjectId, now_ms: u64, may_start: bool) -> Option<Effect> {
         let entry = self.tasks.get_mut(&id)?;
         let executor = entry.holder.or_else(|| {
             let wanted = &entry.assigned.as_ref()?.executor;
@@ -292,6 +323,10 @@ impl Machine {
             (Some(executor), Some(task)) if assigned.desired_state >= TaskState::Running => {
                 let prepared = match &self.executors[executor].readiness {
                     Some(Err(why)) => Err(format!("the node's {} executor is unavailable: {why}", assigned.executor)),
+                    _ if !may_start => {
+                        self.awaiting_lease.insert(id);
+                        return None;
+                    }
                     _ => launch::prepare((**task).clone(), &self.node, &self.files),
                 };
                 match prepared {

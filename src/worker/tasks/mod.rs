@@ -8,16 +8,20 @@
 //! - No task is stopped for lack of news. Only a complete set of assignments, or the node's removal, stops one.
 //! - A task that the store shows as starting or later, and that its executor has no record of, is reported failed and is never
 //!   started again.
+//! - A task is given to its executor only after the managers have confirmed the assignments, and while the node cannot be declared
+//!   down; see `lease`.
 //! - A status is repeated until the assignments show it.
 //! - Secrets are in memory only, and only until their tasks have started.
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
 mod launch;
+mod lease;
 mod machine;
 mod meters;
 mod run;
 
+pub use lease::LeaseRequest;
 pub use machine::{Effect, Machine};
 pub use meters::METRIC_PREFIXES;
 pub use run::{Connector, TaskManager};

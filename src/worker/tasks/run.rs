@@ -6,7 +6,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rustix::event::PollFlags;
+use rustix::time::{ClockId, clock_gettime};
 
+use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
 use super::meters::Meters;
 use crate::client::{AssignmentStream, Client, ClientError};
@@ -115,8 +117,8 @@ impl TaskManager {
         self.shared.lock().stop.get_or_insert(detach);
         self.shared.wake.wake();
         let thread = self.thread.lock().expect("no code panics while it holds this lock").take();
-        // Tasks that must stop are worth the wait for a connection attempt that is under way.
-        let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 10 } else { 1 });
+        // A connection attempt that is under way takes up to two seconds.
+        let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 10 } else { 3 });
         if thread.is_some_and(|thread| !thread.join(patience)) {
             log::warn!("thread tasks did not stop in time");
         }
@@ -179,28 +181,28 @@ impl Runner {
             }
             self.take_reports();
             let received = if is_readable { self.receive() } else { Ok(()) };
-            self.machine.decide(wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
+            self.machine.decide(uptime(), wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
             if let Err(status) = received.and_then(|()| self.send()) {
                 self.disconnect(&status);
             }
             self.connect_if_due();
             self.meters.count_tasks(monotonic(), self.machine.states());
             let deadline = self.meters.deadline().into_iter().fold(self.next_deadline(), Instant::min);
-            let timeout = deadline.since(monotonic());
+            let timeout = self.machine_timeout().into_iter().fold(deadline.since(monotonic()), Duration::min);
             is_readable =
                 self.shared.wake.wait(self.link.as_ref().map(|link| (link.stream.socket(), PollFlags::IN)), timeout);
         }
     }
 
     fn next_deadline(&self) -> Instant {
-        match &self.link {
-            Some(link) => self
-                .machine
-                .next_report()
-                .filter(|_| link.stream.can_report())
-                .map_or(link.heartbeat_at, |at| at.min(link.heartbeat_at)),
-            None => self.connect_at,
-        }
+        self.link.as_ref().map_or(self.connect_at, |link| link.heartbeat_at)
+    }
+
+    /// How long until the machine has something to send.
+    fn machine_timeout(&self) -> Option<Duration> {
+        let link = self.link.as_ref()?;
+        let report_at = self.machine.next_report().filter(|_| link.stream.can_report());
+        report_at.into_iter().chain(self.machine.next_lease_request()).min().map(|at| at.since(uptime()))
     }
 
     fn take_reports(&mut self) {
@@ -249,7 +251,11 @@ impl Runner {
 
     fn receive(&mut self) -> Result<(), Status> {
         let Some(link) = &mut self.link else { return Ok(()) };
-        for record in link.stream.receive().map_err(ClientError::into_status)? {
+        let records = link.stream.receive().map_err(ClientError::into_status)?;
+        if let Some((request, is_granted)) = link.stream.take_lease_answer() {
+            self.machine.lease_answered(request, is_granted);
+        }
+        for record in records {
             match record {
                 Assignment::HeartbeatPeriod { period_ms } => {
                     self.period = Duration::from_millis(period_ms).min(DEFAULT_PERIOD);
@@ -290,8 +296,14 @@ impl Runner {
             link.heartbeat_at = now + self.period / 2;
             link.stream.call(&NodeCall::Heartbeat).map_err(ClientError::into_status)?;
         }
+        match self.machine.take_lease_request(uptime()) {
+            Some(LeaseRequest::Grant(request)) => link.stream.request_lease(request),
+            Some(LeaseRequest::Confirm(request)) => link.stream.confirm(request),
+            None => Ok(()),
+        }
+        .map_err(ClientError::into_status)?;
         while link.stream.can_report()
-            && let Some(statuses) = self.machine.take_report(now)
+            && let Some(statuses) = self.machine.take_report(uptime())
         {
             link.stream.report(statuses).map_err(ClientError::into_status)?;
         }
@@ -363,6 +375,12 @@ fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
         }
     }
     Ok(pages)
+}
+
+/// The machine's clock. Unlike [`monotonic`] it goes on during a suspend, as the leader's count of a lease does.
+fn uptime() -> Instant {
+    let time = clock_gettime(ClockId::Boottime);
+    Instant::default() + Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 fn unavailable(why: &str) -> Status {

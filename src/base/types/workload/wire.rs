@@ -150,11 +150,14 @@ pub(crate) enum NodeCall {
     Heartbeat,
     /// The answer to [`Assignment::ReadLogs`].
     Logs { request: u64, result: Result<LogPages, Status> },
+    /// Asks for [`Assignment::Confirmed`] on this connection's stream. Needs a manager of feature level 4.
+    Confirm { request: u64 },
 }
 
 /// What a node asks of the leader. It concerns that node alone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum NodeReport {
+    /// An empty batch asks for a lease to start tasks. A leader below feature level 4 answers it and promises nothing.
     Statuses(StatusBatch),
     Attachment(AttachmentRequest),
 }
@@ -227,6 +230,10 @@ pub(crate) enum Assignment {
     Overlay(Box<Overlay>),
     /// The node has no container on this network any more.
     OverlayReleased(ObjectId),
+    /// The records so far hold everything that was committed before the [`NodeCall::Confirm`] with this number.
+    Confirmed {
+        request: u64,
+    },
 }
 
 /// What the store says of a task.

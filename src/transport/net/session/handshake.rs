@@ -92,6 +92,7 @@ impl<H: Handler> Net<H> {
                 self.authenticated(id, Class::Worker);
                 self.send_hello(id);
                 self.keep_to_share(identity.node_id);
+                self.handler.worker_connected(identity.node_id);
             }
             (pki::Class::Expired(identity), None) => {
                 self.set_caller(id, &identity, true, Stage::Open);

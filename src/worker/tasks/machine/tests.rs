@@ -1,4 +1,5 @@
 use super::*;
+use crate::dispatcher::presence::LEASE;
 use crate::types::object::Task;
 
 const TASK: ObjectId = ObjectId(1);
@@ -36,8 +37,102 @@ fn set_unavailable(machine: &mut Machine, inventory: Option<&[ObjectId]>) {
 
 /// The state that the machine reports by itself. It must ask nothing of its executor.
 fn reported(machine: &mut Machine) -> Option<TaskState> {
-    assert!(machine.decide(1).iter().all(|effect| matches!(effect, Effect::Publish(_) | Effect::Networks(_))));
+    assert!(machine.decide(at(0), 1).iter().all(|effect| matches!(effect, Effect::Publish(_) | Effect::Networks(_))));
     machine.take_report(Instant::default()).map(|batch| batch.0[0].1.state)
+}
+
+fn at(ms: u64) -> Instant {
+    Instant::from_nanos(ms * 1_000_000)
+}
+
+fn starts(machine: &mut Machine, ms: u64) -> bool {
+    machine.decide(at(ms), 1).iter().any(|effect| matches!(effect, Effect::Start(..)))
+}
+
+/// Has the machine ask for a lease, and returns the request's number.
+#[track_caller]
+fn ask(machine: &mut Machine, ms: u64) -> u64 {
+    assert!(!starts(machine, ms));
+    let Some(LeaseRequest::Grant(request)) = machine.take_lease_request(at(ms)) else { panic!("it does not ask") };
+    request
+}
+
+/// Grants a lease. The machine then waits for the confirmation with the returned number.
+#[track_caller]
+fn lease(machine: &mut Machine, ms: u64) -> u64 {
+    let request = ask(machine, ms);
+    machine.lease_answered(request, true);
+    assert!(!starts(machine, ms));
+    assert_eq!(machine.take_lease_request(at(ms)), Some(LeaseRequest::Confirm(request)));
+    request
+}
+
+/// Returns whether the task starts.
+fn confirm(machine: &mut Machine, request: u64, ms: u64) -> bool {
+    assert_eq!(machine.assignment(Assignment::Confirmed { request }), Ok(()));
+    starts(machine, ms)
+}
+
+fn ready_machine() -> Machine {
+    let mut machine = machine();
+    set_ready(&mut machine);
+    machine
+}
+
+#[test]
+fn a_task_that_was_withdrawn_before_the_confirmation_never_starts() {
+    let mut machine = ready_machine();
+    let request = lease(&mut machine, 0);
+    assign(&mut machine, TaskState::Shutdown);
+    assert!(!confirm(&mut machine, request, 1));
+    assert_eq!(reported(&mut machine), Some(TaskState::Shutdown));
+    assert_eq!(machine.next_lease_request(), None);
+}
+
+#[test]
+fn a_confirmation_that_waited_through_a_freeze_starts_nothing() {
+    let (mut machine, thaw_ms) = (ready_machine(), LEASE.as_millis() as u64);
+    let before = lease(&mut machine, 0);
+    assert!(!confirm(&mut machine, before, thaw_ms));
+    let after = lease(&mut machine, thaw_ms);
+    assert!(!confirm(&mut machine, before, thaw_ms));
+    assert!(confirm(&mut machine, after, thaw_ms + 1));
+}
+
+#[test]
+fn a_grant_that_waited_through_a_freeze_is_asked_for_again() {
+    let mut machine = ready_machine();
+    let before = ask(&mut machine, 0);
+    machine.lease_answered(before, true);
+    ask(&mut machine, 60_000);
+    machine.lease_answered(before, true);
+    assert_eq!(machine.take_lease_request(at(60_001)), None);
+}
+
+#[test]
+fn a_node_that_is_refused_a_lease_starts_nothing_and_asks_again_after_a_pause() {
+    let mut machine = ready_machine();
+    let refused = ask(&mut machine, 0);
+    machine.lease_answered(refused, false);
+    assert!(!confirm(&mut machine, refused, 1));
+    assert_eq!(machine.take_lease_request(at(1)), None);
+    let request = lease(&mut machine, 1000);
+    assert!(confirm(&mut machine, request, 1000));
+}
+
+#[test]
+fn a_new_stream_confirms_only_if_it_was_opened_after_the_grant() {
+    for is_granted in [false, true] {
+        let mut machine = ready_machine();
+        let request = ask(&mut machine, 0);
+        machine.lease_answered(request, is_granted);
+        machine.connected();
+        assign(&mut machine, TaskState::Running);
+        assert!(!starts(&mut machine, 1));
+        let synced = Assignment::Synced { lineage: Lineage::default(), revision: Revision(2) };
+        assert_eq!(machine.assignment(synced), Ok(()));
+        assert_eq!(starts(&mut machine, 2), is_granted);
+    }
 }
 
 #[test]
@@ -62,7 +157,8 @@ fn a_task_that_may_be_running_ends_only_when_an_inventory_lacks_it() {
         let mut machine = machine();
         if has_asked {
             set_ready(&mut machine);
-            assert!(machine.decide(1).iter().any(|effect| matches!(effect, Effect::Start(..))));
+            let request = lease(&mut machine, 0);
+            assert!(confirm(&mut machine, request, 0));
         }
         assign(&mut machine, TaskState::Shutdown);
         for (inventory, expected) in [(None, None), (Some(&[TASK][..]), None), (Some(&[]), Some(TaskState::Shutdown))] {

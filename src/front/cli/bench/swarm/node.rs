@@ -8,7 +8,7 @@ use super::fleet::Counts;
 use crate::client::ClientError;
 use crate::executor::Reports;
 use crate::sys::time::{Instant, wall_ms};
-use crate::tasks::{Effect, Machine};
+use crate::tasks::{Effect, LeaseRequest, Machine};
 use crate::template::NodeFields;
 use crate::types::object::{TaskState, TaskStatus};
 use crate::types::workload::wire::{Assignment, NodeCall};
@@ -79,10 +79,13 @@ impl SimulatedNode {
             for record in link.assignments.receive()? {
                 self.take(record, counts)?;
             }
+            if let Some((request, is_granted)) = link.assignments.take_lease_answer() {
+                self.machine.lease_answered(request, is_granted);
+            }
         }
         // The first round starts and stops tasks, and the second takes note of that.
         for _ in 0..2 {
-            self.machine.decide(wall_ms()).into_iter().for_each(|effect| self.carry_out(effect, counts));
+            self.machine.decide(now, wall_ms()).into_iter().for_each(|effect| self.carry_out(effect, counts));
         }
         if readable == Readable::Session || now >= self.heartbeat_at {
             link.session.set_heartbeat(self.period);
@@ -92,13 +95,18 @@ impl SimulatedNode {
             link.assignments.call(&NodeCall::Heartbeat)?;
             self.heartbeat_at = now + self.period / 2;
         }
+        match self.machine.take_lease_request(now) {
+            Some(LeaseRequest::Grant(request)) => link.assignments.request_lease(request)?,
+            Some(LeaseRequest::Confirm(request)) => link.assignments.confirm(request)?,
+            None => {}
+        }
         while link.assignments.can_report()
             && let Some(statuses) = self.machine.take_report(now)
         {
             link.assignments.report(statuses)?;
         }
         let report_at = self.machine.next_report().filter(|_| link.assignments.can_report());
-        Ok(report_at.map_or(self.heartbeat_at, |at| at.min(self.heartbeat_at)))
+        Ok(report_at.into_iter().chain(self.machine.next_lease_request()).fold(self.heartbeat_at, Instant::min))
     }
 
     fn take(&mut self, record: Assignment, counts: &mut Counts) -> Result<(), ClientError> {

@@ -1,0 +1,179 @@
+//! What a manager knows first-hand of who is there, and what the leader has been told. [`super::presence`] draws the conclusions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use crate::store::Store;
+use crate::sys::time::Instant;
+use crate::types::object::NodeState;
+use crate::types::{Code, NodeId, Status};
+
+/// After so long without a leader a manager keeps no sessions.
+const CUT_OFF: Duration = Duration::from_secs(5);
+
+/// Who keeps a session here, and who was vouched for since the last round. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Attendance(Arc<Mutex<Lists>>);
+
+#[derive(Debug, Default)]
+pub(super) struct Lists {
+    /// Sessions of each node: while it moves to a new connection it has two.
+    here: BTreeMap<NodeId, u32>,
+    /// When the task manager of each node was last heard. It speaks twice in a heartbeat period, so it shows a cut much sooner
+    /// than the end of the session does.
+    heard: BTreeMap<NodeId, Instant>,
+    /// Since when this manager has had no leader who could hear of anybody.
+    leaderless: Option<Instant>,
+    /// How many presence services use these lists: one while this manager leads.
+    pub services: u32,
+    pub vouched: BTreeSet<NodeId>,
+    /// The last word of each manager that has said whom it vouches for.
+    pub spoken: BTreeMap<NodeId, Vec<NodeId>>,
+    /// Nodes that have asked for a lease since the presence service last looked.
+    pub leased: BTreeSet<NodeId>,
+    /// Workers that have connected since then, and have had no session since a recovery.
+    pub returning: BTreeSet<NodeId>,
+    /// Nodes for which a change to `Down` is in flight.
+    pub going_down: BTreeSet<NodeId>,
+}
+
+/// A node's place among those that are here, until this is dropped.
+#[derive(Debug)]
+pub struct Place {
+    attendance: Attendance,
+    node_id: NodeId,
+}
+
+impl Attendance {
+    pub(super) fn lists(&self) -> MutexGuard<'_, Lists> {
+        self.0.lock().expect("no code panics while it holds this lock")
+    }
+
+    /// A node begins a session.
+    pub fn enter(&self, node_id: NodeId) -> Place {
+        let mut lists = self.lists();
+        *lists.here.entry(node_id).or_default() += 1;
+        // It may have started again, without a task manager.
+        lists.heard.remove(&node_id);
+        Place { attendance: self.clone(), node_id }
+    }
+
+    /// Whom this manager can vouch for; twice for a node with several sessions.
+    pub fn here(&self) -> Vec<NodeId> {
+        let twice = |(id, sessions): (&NodeId, &u32)| std::iter::repeat_n(*id, (*sessions).min(2) as usize);
+        self.lists().here.iter().flat_map(twice).collect()
+    }
+
+    /// A node's task manager has spoken.
+    pub(crate) fn heard(&self, node_id: NodeId, now: Instant) {
+        let mut lists = self.lists();
+        if lists.here.contains_key(&node_id) {
+            lists.heard.insert(node_id, now);
+        }
+    }
+
+    /// [`Self::here`] without the nodes whose task manager has been silent for a heartbeat period.
+    pub(crate) fn responsive(&self, now: Instant, period: Duration) -> Vec<NodeId> {
+        let mut nodes = self.here();
+        let lists = self.lists();
+        nodes.retain(|node| lists.heard.get(node).is_none_or(|at| now.since(*at) <= period));
+        nodes
+    }
+
+    /// A worker has completed a handshake. After a recovery it does so for a while without opening a session.
+    pub(crate) fn connected(&self, store: &Store, node_id: NodeId) {
+        if store.view(|state| state.node(node_id).is_some_and(super::presence::is_awaited)) {
+            self.lists().returning.insert(node_id);
+        }
+    }
+
+    /// On the leader, after a linearizable read: promises not to declare the node down for [`super::presence::LEASE`].
+    pub(crate) fn grant_lease(&self, store: &Store, node_id: NodeId) -> Result<(), Status> {
+        let is_open = {
+            let mut lists = self.lists();
+            lists.vouched.insert(node_id);
+            lists.leased.insert(node_id);
+            lists.services > 0 && !lists.going_down.contains(&node_id)
+        };
+        // The store is read second: a node leaves `going_down` only after the store shows the change.
+        let is_up = store.view(|state| state.node(node_id).is_some_and(|node| node.status.state != NodeState::Down));
+        match is_open && is_up {
+            true => Ok(()),
+            false => Err(Status::new(Code::Aborted, "the node is down, or the leader has just changed")),
+        }
+    }
+
+    /// Whether this manager knows a leader now. After a while without one its sessions end, so that their nodes look for
+    /// another manager.
+    pub fn led(&self, now: Instant, is_led: bool) {
+        let leaderless = &mut self.lists().leaderless;
+        *leaderless = if is_led { None } else { leaderless.or(Some(now)) };
+    }
+
+    /// What a node hears that would have a session here.
+    pub fn refusal(&self, now: Instant) -> Option<Status> {
+        let status = || Status::new(Code::Unavailable, "this manager has no leader").with_hint("ask another manager");
+        self.lists().leaderless.is_some_and(|since| now.since(since) >= CUT_OFF).then(status)
+    }
+
+    /// A manager vouches for these nodes and no others; for the leader.
+    pub fn vouch(&self, manager: NodeId, nodes: Vec<NodeId>) {
+        let mut lists = self.lists();
+        lists.vouched.extend(&nodes);
+        lists.spoken.insert(manager, nodes);
+    }
+}
+
+impl Place {
+    /// Why it cannot stay, if it cannot.
+    pub fn refusal(&self, now: Instant) -> Option<Status> {
+        self.attendance.refusal(now)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut lists = self.attendance.lists();
+        if let Some(sessions) = lists.here.get_mut(&self.node_id) {
+            *sessions -= 1;
+            if *sessions == 0 {
+                lists.here.remove(&self.node_id);
+                lists.heard.remove(&self.node_id);
+            }
+        }
+    }
+}
+
+/// Decides when a manager vouches: once in a heartbeat period, and as soon as a node has come or gone. The leader thus counts
+/// a node's silence from its real start, and hears of its return in time.
+#[derive(Debug, Default)]
+pub(crate) struct VouchSchedule {
+    sent_at: Option<Instant>,
+    /// The last check, and who was here then.
+    checked: (Instant, Vec<NodeId>),
+}
+
+impl VouchSchedule {
+    /// The nodes to vouch for now, if it is time. Those that have left since the last check are named once more.
+    pub fn check(&mut self, now: Instant, period: Duration, mut here: Vec<NodeId>) -> Option<Vec<NodeId>> {
+        here.sort_unstable();
+        let (checked_at, mut before) = std::mem::replace(&mut self.checked, (now, here.clone()));
+        if before == here && self.sent_at.is_some_and(|at| now < at + period) {
+            return None;
+        }
+        self.sent_at = Some(now);
+        before.dedup();
+        // After a freeze of this manager they may have left long ago.
+        before.retain(|node| now.since(checked_at) <= period && here.binary_search(node).is_err());
+        here.append(&mut before);
+        Some(here)
+    }
+
+    /// When to call [`Self::check`] again.
+    pub fn next_check(&self, period: Duration) -> Instant {
+        self.sent_at.map_or(Instant::default(), |at| (at + period).min(self.checked.0 + period / CHECKS_PER_PERIOD))
+    }
+}
+
+const CHECKS_PER_PERIOD: u32 = 5;
