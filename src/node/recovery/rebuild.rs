@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::dispatcher::presence::AWAITED;
 use crate::node::datadir::replace::{LOG, exists};
 pub use crate::node::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
 use crate::pki::Keyring;
@@ -64,7 +65,8 @@ pub struct Heir {
 }
 
 /// The first state of the history `lineage`: all of `state`, the heir as the only member, and the former members' nodes
-/// marked as down, which is what they are to the new swarm. Also the heir's place in it.
+/// marked as down, which is what they are to the new swarm. Workers are marked as awaited, so that leaders give them time to
+/// reconnect. Also the heir's place in it.
 pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy: &mut dyn Entropy) -> (State, RaftId) {
     let Heir { node_id, addr, node: heir_node, lock, voted, known } = heir;
     let dropped: Vec<Member> = state.members().values().filter(|member| member.node_id != node_id).cloned().collect();
@@ -88,6 +90,11 @@ pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy:
     for mut node in dropped.iter().filter_map(|member| stored(&state, member.node_id)) {
         node.status.state = NodeState::Down;
         node.status.message = format!("it was a manager before the swarm began anew from {node_id}");
+        operations.push(Operation::Update(Object::Node(Box::new(node))));
+    }
+    let is_worker = |node: &&Node| node.id != node_id && dropped.iter().all(|member| member.node_id != node.id);
+    for mut node in state.nodes().filter(is_worker).filter(|node| node.status.state == NodeState::Ready).cloned() {
+        AWAITED.clone_into(&mut node.status.message);
         operations.push(Operation::Update(Object::Node(Box::new(node))));
     }
     if let (Some(key), Some(cluster)) = (lock, state.cluster()) {
@@ -305,6 +312,22 @@ mod tests {
         // Everything else is as it was.
         let config = state.get(Kind::Config, ObjectId(5)).unwrap();
         assert_eq!(config.object.meta().version, Revision(1));
+    }
+
+    #[test]
+    fn workers_that_were_ready_are_awaited() {
+        let mut state = state();
+        let worker = |id, is| {
+            let mut node = Node::new(NodeId(id), Role::Worker);
+            node.status.state = is;
+            Operation::Create(node.into())
+        };
+        let operations = vec![worker(20, NodeState::Ready), worker(21, NodeState::Down)];
+        let change = Change { id: ChangeId(2), after: Revision(0), time: Timestamp(2), term: None, operations };
+        assert!(matches!(state.apply_change(change, Term(1)).0, Outcome::Committed(_)));
+        let (state, _) = succeed(state, Lineage(2), heir(), 9, random().as_mut());
+        let awaited = state.nodes().filter(|node| crate::dispatcher::presence::is_awaited(node));
+        assert_eq!(awaited.map(|node| node.id).collect::<Vec<_>>(), [NodeId(20)]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::own::Own;
 use super::remotes::Remotes;
 use super::run::{News, Swarm};
 use crate::client::{Client, ClientError, Session};
-use crate::dispatcher::presence::VOUCH;
+use crate::dispatcher::presence::{MISSED, VOUCH};
 use crate::pki;
 use crate::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
 use crate::sys::queue::{Received, Receiver};
@@ -125,6 +125,8 @@ pub struct Outside {
     /// The session has just said its first word.
     connected: bool,
     retry_at: Instant,
+    /// The last moment to reconnect before the node is marked down. No pause goes past it.
+    last_chance: Instant,
     pause: Duration,
     revision: Revision,
     jitter: SeededEntropy,
@@ -169,6 +171,7 @@ impl Outside {
             session: None,
             connected: false,
             retry_at: monotonic(),
+            last_chance: Instant::default(),
             pause: Duration::ZERO,
             revision: Revision(0),
             jitter: SeededEntropy::new(seed ^ 1),
@@ -191,7 +194,9 @@ impl Outside {
         if self.lineage == Some(lineage) {
             self.own_seen = Some(now);
         }
-        if !self.is_foreign(lineage) || self.remotes.is_last_resort(addr) && !self.is_loyal(now) {
+        // A swarm's only manager was restored or recovered in place: there is no other to wait for.
+        let is_replaced = self.remotes.len() == 1 && self.own_served.1 == addr;
+        if !self.is_foreign(lineage) || is_replaced || self.remotes.is_last_resort(addr) && !self.is_loyal(now) {
             return Ok(());
         }
         let message = format!("the manager at {addr} belongs to another history of this swarm");
@@ -268,6 +273,9 @@ impl Outside {
             self.remotes.failed(addr);
         }
         let was_served = self.session.take().is_some_and(|current| current.heard);
+        if was_served {
+            self.last_chance = now + MISSED * self.link.heartbeat();
+        }
         if was_served || self.link.state().trouble.is_empty() {
             log::warn!("no session with a manager: {status}");
         } else {
@@ -282,6 +290,9 @@ impl Outside {
             (self.pause * 2 + MORE_PAUSE).min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().div_duration_f64(VOUCH)));
         let millis = u64::try_from(self.pause.as_millis()).unwrap_or(u64::MAX);
         self.retry_at = now + Duration::from_millis(self.jitter.below(millis));
+        if now < self.last_chance {
+            self.retry_at = self.retry_at.min(self.last_chance);
+        }
     }
 
     /// Waits on the session there is.
@@ -581,6 +592,28 @@ mod tests {
         // Those that answer and never serve are waited for some minutes.
         assert!(check(&mut bench.outside, 580, 1) && !check(&mut bench.outside, 590, 2));
         assert!(check(&mut bench.outside, 610, 2));
+    }
+
+    #[test]
+    fn an_only_manager_that_was_restored_in_place_is_taken_at_once() {
+        let mut bench = Bench::new();
+        assert!(matches!(bench.listen(), News::Told(_)));
+        assert!(bench.outside.check_history(monotonic(), ADDR, Lineage(2)).is_ok());
+        bench.outside.remotes.replace([ADDR, "other:1"].map(str::to_owned));
+        assert!(bench.outside.check_history(monotonic(), ADDR, Lineage(2)).is_err());
+    }
+
+    #[test]
+    fn a_worker_tries_again_when_its_last_heartbeat_period_ends() {
+        let mut bench = Bench::new();
+        assert!(matches!(bench.listen(), News::Told(_)));
+        let (lost, mut attempts) = (monotonic(), Vec::new());
+        bench.outside.retry_at = lost;
+        for _ in 0..100 {
+            attempts.push(bench.outside.retry_at);
+            bench.outside.fail(bench.outside.retry_at, Some(ADDR), Status::new(Code::Unavailable, "refused"));
+        }
+        assert!(attempts.contains(&(lost + MISSED * VOUCH)), "{attempts:?}");
     }
 
     #[test]
