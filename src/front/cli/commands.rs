@@ -291,9 +291,7 @@ fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Result<Va
     if let Object::Node(node) = &mut *object {
         let members = member_reports(context)?;
         phase = Some(objects::phase(node, &members));
-        if let Some(member) = members.iter().find(|member| member.node_id == node.id) {
-            node.status.state = objects::manager_state(member);
-        }
+        node.status.state = objects::shown_state(node, &members);
     }
     let mut document =
         if context.out.json { objects::document(&object) } else { objects::document_for_people(&object) };

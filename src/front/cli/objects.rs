@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::dispatcher::presence::is_awaited;
 use crate::roles;
 use crate::types::api::MemberReport;
 use crate::types::object::{Kind, Node, NodeState, TokenEnd};
@@ -123,8 +124,8 @@ pub fn add_token_state(row: &mut Value, object: &Object, now: Timestamp) {
     .into();
 }
 
-/// Adds to a node's row what the Raft group says of it: `manager` is `leader`, `reachable`, `unreachable`, or null, and
-/// `state` as in [`manager_state`]; and its `phase`.
+/// Adds to a node's row what the Raft group says of it: `manager` is `leader`, `reachable`, `unreachable`, or null; its
+/// `phase`; and its `state` as in [`shown_state`].
 pub fn add_manager_state(row: &mut Value, object: &Object, members: &[MemberReport]) {
     let member = members.iter().find(|member| object.id() == member.node_id.into());
     row["manager"] = match member {
@@ -135,9 +136,7 @@ pub fn add_manager_state(row: &mut Value, object: &Object, members: &[MemberRepo
     };
     if let Object::Node(node) = object {
         row["phase"] = phase(node, members).into();
-    }
-    if let Some(state) = member.map(manager_state) {
-        row["state"] = json!(state);
+        row["state"] = json!(shown_state(node, members));
     }
     if let Some(member) = member.filter(|_| row["addr"] == "") {
         row["addr"] = member.addr.as_str().into();
@@ -150,10 +149,16 @@ pub fn phase(node: &Node, members: &[MemberReport]) -> &'static str {
     roles::phase(node, member.map(|member| (member.role, member.leader)))
 }
 
-/// A manager's state is what the manager that answers sees of it: `ready` while the two are connected, else `down`. The
-/// state that the store keeps is that of workers: whether any manager hears of them.
-pub const fn manager_state(member: &MemberReport) -> NodeState {
-    if member.reachable { NodeState::Ready } else { NodeState::Down }
+/// The stored state, which is the same on every manager, unless it cannot be confirmed. Without a leader nobody updates it, so a
+/// manager that cannot be reached is `disconnected`. A worker that has not returned since a recovery is `unknown`.
+pub fn shown_state(node: &Node, members: &[MemberReport]) -> NodeState {
+    let is_led = members.iter().any(|member| member.leader && member.reachable);
+    let is_unreachable = members.iter().any(|member| member.node_id == node.id && !member.reachable);
+    match node.status.state {
+        NodeState::Ready | NodeState::Unknown if is_unreachable && !is_led => NodeState::Disconnected,
+        NodeState::Ready if is_awaited(node) => NodeState::Unknown,
+        stored => stored,
+    }
 }
 
 /// The whole object, without secrets; bytes as base64.
