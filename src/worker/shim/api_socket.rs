@@ -4,7 +4,7 @@
 //! passes to the new binary in an upgrade.
 
 use std::fs::{self, Permissions};
-use std::io;
+use std::io::{self, Write as _};
 use std::net::Shutdown;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -16,10 +16,11 @@ use std::time::Duration;
 use socket2::SockRef;
 
 use super::Layout;
+use super::budget::{Budget, Shares};
 use super::calls::ApiTarget;
 use crate::client::connect_unix;
 use crate::sys::thread;
-use crate::sys::time::monotonic;
+use crate::sys::time::{Instant, monotonic};
 
 #[derive(Debug)]
 pub struct ApiSocket {
@@ -37,7 +38,9 @@ impl ApiSocket {
             None => bind(&path, target.group)?,
         });
         let (accepting, daemon) = (listener.clone(), Arc::new(target.socket.clone()));
-        thread::spawn("docker-socket", move || accept(&accepting, &daemon))?;
+        thread::spawn("docker-socket", move || {
+            accept(&accepting, &daemon, &Shares::new(Budget::current().api_connections))
+        })?;
         Ok(Self { listener })
     }
 
@@ -63,20 +66,32 @@ fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Each connection holds a clone of `daemon`, which counts them. Clients beyond the limit wait in the backlog.
-fn accept(listener: &UnixListener, daemon: &Arc<PathBuf>) {
+/// Each container has a share of the connections. Its cgroups name it.
+fn accept(listener: &UnixListener, daemon: &Arc<PathBuf>, shares: &Shares<String>) {
+    let mut log_at = Instant::default();
     loop {
-        while Arc::strong_count(daemon) > MAX_CONNECTIONS {
-            std::thread::sleep(RETRY_PAUSE);
-        }
-        let daemon = daemon.clone();
-        let served = listener.accept().and_then(|(client, _)| {
-            thread::spawn("docker-request", move || {
+        let served = listener.accept().and_then(|(mut client, _)| {
+            // A container that the shim cannot see has the pid 0.
+            let pid = rustix::net::sockopt::socket_peercred(&client).map_or(0, |peer| peer.pid.as_raw_nonzero().get());
+            let Some(permit) = shares.take(fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default())
+            else {
+                if monotonic() >= log_at {
+                    log_at = monotonic() + LOG_INTERVAL;
+                    log::warn!("docker.sock refuses process {pid}: its container has its share of the connections");
+                }
+                // The reply fits into the buffer of a new socket, and the client may be gone.
+                let _ = client.write_all(REFUSAL.as_bytes());
+                return Ok(());
+            };
+            let daemon = daemon.clone();
+            let serve = move || {
                 forward(client, &daemon).unwrap_or_else(|error| log::debug!("docker.sock lost a client: {error}"));
-            })
+                drop(permit);
+            };
+            thread::spawn("docker-request", serve).map(drop)
         });
         match served {
-            Ok(_) => {}
+            Ok(()) => {}
             // The listener was shut down.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
             Err(_) => std::thread::sleep(RETRY_PAUSE),
@@ -110,6 +125,34 @@ fn connect(daemon: &Path) -> io::Result<UnixStream> {
     }
 }
 
-const MAX_CONNECTIONS: usize = 256;
+const REFUSAL: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n\
+                       {\"message\":\"this container has its share of the connections to the Docker socket\"}\n";
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::Read as _;
+
+    use super::*;
+
+    #[test]
+    fn a_container_over_its_share_is_told_so_and_leaves_room_for_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mounted, target) = (dir.path().join("mounted"), Arc::new(dir.path().join("daemon")));
+        let (listener, _daemon) = (UnixListener::bind(&mounted).unwrap(), UnixListener::bind(&*target).unwrap());
+        let shares = Shares::new(3);
+        let (refusal, has_room) = std::thread::scope(|scope| {
+            scope.spawn(|| accept(&listener, &target, &shares));
+            let [_first, _second, mut third] = [(); 3].map(|()| UnixStream::connect(&mounted).unwrap());
+            third.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+            let mut refusal = String::new();
+            let _ = third.read_to_string(&mut refusal);
+            SockRef::from(&listener).shutdown(Shutdown::Both).unwrap();
+            (refusal, shares.take("another".to_owned()).is_some())
+        });
+        assert!(refusal.starts_with("HTTP/1.1 503") && has_room, "{refusal}");
+    }
+}

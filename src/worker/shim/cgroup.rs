@@ -174,16 +174,38 @@ fn enable(parent: &Path, controller: &str) -> Result<(), String> {
     }
     let failed = |error: io::Error| format!("cannot change the cgroup {}: {}", parent.display(), describe(&error));
     let is_root = !parent.join("cgroup.type").exists();
-    let members = if is_root { Vec::new() } else { processes(parent) };
-    if members.iter().any(|pid| !procfs::is_in_own_tree(*pid) && procfs::stat(*pid).is_some()) {
-        return Err("the shim shares its cgroup with other processes; skep-shim.service gives it its own".to_owned());
+    let move_members = || {
+        let members = if is_root { Vec::new() } else { processes(parent) };
+        if members.iter().any(|pid| !procfs::is_in_own_tree(*pid) && procfs::stat(*pid).is_some()) {
+            return Err(
+                "the shim shares its cgroup with other processes; skep-shim.service gives it its own".to_owned()
+            );
+        }
+        for pid in members {
+            fs::create_dir_all(parent.join(LEAF)).map_err(failed)?;
+            // The process may have ended. Any other failure shows when the controller is enabled.
+            let _ = write(&parent.join(LEAF).join("cgroup.procs"), &pid.to_string());
+        }
+        Ok(())
+    };
+    let enable = || write(&parent.join("cgroup.subtree_control"), &format!("+{controller}"));
+    enable_when_empty(move_members, enable)?.map_err(failed)
+}
+
+/// A task may fork between the listing and its own move. The child stays behind, and the kernel answers `EBUSY`.
+fn enable_when_empty(
+    mut move_members: impl FnMut() -> Result<(), String>,
+    mut enable: impl FnMut() -> io::Result<()>,
+) -> Result<io::Result<()>, String> {
+    let mut passes = 0;
+    loop {
+        move_members()?;
+        passes += 1;
+        match enable() {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && passes < MOVE_PASSES => {}
+            result => return Ok(result),
+        }
     }
-    for pid in members {
-        fs::create_dir_all(parent.join(LEAF)).map_err(failed)?;
-        // The process may have ended. Any other failure shows below.
-        let _ = write(&parent.join(LEAF).join("cgroup.procs"), &pid.to_string());
-    }
-    write(&parent.join("cgroup.subtree_control"), &format!("+{controller}")).map_err(failed)
 }
 
 fn processes(dir: &Path) -> Vec<i32> {
@@ -197,6 +219,7 @@ fn write(path: &Path, value: &str) -> io::Result<()> {
 
 /// In version 2, the cgroup of the shim and of the tasks without limits.
 const LEAF: &str = "skep-shim";
+const MOVE_PASSES: usize = 100;
 
 #[cfg(test)]
 mod tests {
@@ -212,6 +235,20 @@ mod tests {
         assert_eq!(check("memory", hybrid), Some((Version::V2, "/cg/all/b".into())));
         assert_eq!(check("pids", "0::/b/skep-shim"), Some((Version::V2, "/cg/all/b".into())));
         assert_eq!(check("cpu", "1:cpu:/elsewhere"), None);
+    }
+
+    #[test]
+    fn processes_that_appear_during_the_move_are_moved_too() {
+        let is_enabled = |generations: usize| {
+            let left = std::cell::Cell::new(generations);
+            let move_members = || {
+                left.set(left.get() - 1);
+                Ok(())
+            };
+            let enable = || if left.get() == 0 { Ok(()) } else { Err(io::ErrorKind::ResourceBusy.into()) };
+            matches!(enable_when_empty(move_members, enable), Ok(Ok(())))
+        };
+        assert_eq!([1, 3, usize::MAX].map(is_enabled), [true, true, false]);
     }
 
     #[test]

@@ -99,6 +99,11 @@ impl Containers {
         &self.excluded
     }
 
+    /// The directories of secrets and configs.
+    pub fn directories(&self) -> impl Iterator<Item = &Path> {
+        self.reservations.values().filter_map(|reservation| reservation.files.as_deref())
+    }
+
     pub fn is_idle(&self) -> bool {
         self.reservations.is_empty()
     }

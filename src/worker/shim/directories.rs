@@ -22,6 +22,8 @@ pub struct Directories {
     pub files: Option<PathBuf>,
 }
 
+/// For a shim that cannot write to `/run`.
+pub const SHARED_MEMORY: &str = "/dev/shm";
 pub const SECRETS: &str = "secrets";
 pub const CONFIGS: &str = "configs";
 
@@ -34,10 +36,13 @@ impl Directories {
         Ok(Self { scratch: Some(random_name(scratch)), files: has_files.then(choose_on_tmpfs).transpose()? })
     }
 
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.scratch.iter().chain(&self.files).map(PathBuf::as_path)
+    }
+
     pub fn create(&self, spec: &ProcessSpec, owner: &Credentials, accounts: &Accounts) -> Result<(), String> {
         let failed = |dir: &Path, error| format!("cannot create {}: {}", dir.display(), describe(&error));
-        let dirs = || self.scratch.iter().chain(&self.files);
-        for dir in dirs() {
+        for dir in self.paths() {
             DirBuilder::new().mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
         }
         if let Some(root) = &self.files {
@@ -53,7 +58,8 @@ impl Directories {
             }
         }
         // Last, so that the task's user cannot put links in the way of the writes above.
-        dirs().try_for_each(|dir| chown(dir, Some(owner.uid), Some(owner.gid)).map_err(|error| failed(dir, error)))
+        self.paths()
+            .try_for_each(|dir| chown(dir, Some(owner.uid), Some(owner.gid)).map_err(|error| failed(dir, error)))
     }
 
     /// Deletes the secrets and configs, and an empty scratch directory. Returns a scratch directory that has contents,
@@ -69,7 +75,7 @@ impl Directories {
 /// A path for a new directory of secrets and configs.
 pub fn choose_on_tmpfs() -> Result<PathBuf, String> {
     let is_tmpfs = |dir: &str| rustix::fs::statfs(dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
-    let tmpfs = ["/run", "/dev/shm"].into_iter().find(|dir| is_writable(dir) && is_tmpfs(dir));
+    let tmpfs = ["/run", SHARED_MEMORY].into_iter().find(|dir| is_writable(dir) && is_tmpfs(dir));
     Ok(random_name(tmpfs.ok_or("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?))
 }
 

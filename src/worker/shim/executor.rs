@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use rustix::event::PollFlags;
 
-use super::calls::Calls;
+use super::calls::{Call, Calls};
+use super::liveness::{Liveness, Verdict};
+use super::lock::Lock;
 use super::ports::DEFAULT_TASK_PORTS;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
 use super::record::Status;
@@ -108,7 +110,7 @@ impl ShimHandle {
     }
 
     pub(super) fn unavailable_reason(&self) -> Option<String> {
-        fs::read_to_string(self.0.get()?.layout.unavailable()).ok()
+        self.0.get()?.layout.unavailable_reason()
     }
 }
 
@@ -300,7 +302,9 @@ impl Link {
         // The data directory itself is not made anew if somebody has deleted it.
         fs::metadata(&self.node.data_dir)?;
         self.layout.create()?;
-        let log = File::options().create(true).append(true).open(self.layout.log())?;
+        let log = File::options().create(true).append(true).open(self.layout.log());
+        // On a full disk the shim must still stop tasks.
+        let log = log.map_or_else(|_| Stdio::null(), Stdio::from);
         let (ours, theirs) = UnixStream::pair()?;
         let mut command = Command::new(program);
         command.args(["shim", "--connected", "--data-dir"]).arg(&self.node.data_dir).env_clear();
@@ -313,10 +317,16 @@ impl Link {
     fn converse(&mut self, mut connection: Connection) -> Result<(), String> {
         let log = self.layout.log();
         let lost = |error: io::Error| format!("lost the shim: {}; see {}", describe(&error), log.display());
-        let greeting_deadline = monotonic() + GREETING_PATIENCE;
-        let mut is_ready = false;
+        let mut liveness = Liveness::new(monotonic());
+        let (mut is_ready, mut is_stopping) = (false, false);
         loop {
             while let Some(event) = connection.receive().map_err(lost)? {
+                if liveness.on_message(monotonic()) && is_ready && !is_stopping {
+                    // A new connection begins with the shim's tasks, and voids the requests that it has not read.
+                    log::info!("the shim answers again");
+                    return Err("the shim has hung".to_owned());
+                }
+                is_stopping |= matches!(event, Event::Stopping);
                 if matches!(event, Event::Tasks(_)) {
                     (is_ready, self.is_shim_absent) = (true, false);
                     self.mailbox.lock().are_routes_sent = false;
@@ -337,11 +347,14 @@ impl Link {
             if self.mailbox.lock().detach == Some(Detach::KeepTasks) {
                 return Ok(());
             }
-            if !is_ready && monotonic() >= greeting_deadline {
-                self.set_unavailable("the shim does not answer".to_owned());
+            // A shim that is stopping answers no call. Calls are numbered from 1, so nobody waits for this answer.
+            match liveness.on_time(monotonic()).filter(|_| !is_stopping) {
+                Some(Verdict::Ping) if is_ready => connection.queue(&Request::Call(0, Call::Ping)),
+                Some(Verdict::Hung) => self.set_unavailable(hung(Lock::pid(&self.layout.lock()))),
+                _ => {}
             }
             let interest = if connection.is_flushed() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
-            self.mailbox.wake.wait(Some((connection.as_fd(), interest)), if is_ready { IDLE } else { LONGEST_PAUSE });
+            self.mailbox.wake.wait(Some((connection.as_fd(), interest)), liveness.check_at.since(monotonic()));
         }
     }
 
@@ -432,13 +445,21 @@ impl Link {
     }
 }
 
+fn hung(pid: Option<i32>) -> String {
+    let pid = pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
+    format!(
+        "{HUNG}; check the node's disk, resume the shim with `kill -CONT {pid}`, or replace it with `kill -KILL {pid}`"
+    )
+}
+
 /// A shim that has exited is no error here, so that its last statuses are still read.
 fn flush(connection: &mut Connection) -> io::Result<()> {
     connection.flush().or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }
 
+/// Begins the reason of an executor whose shim hangs.
+pub(crate) const HUNG: &str = "the shim does not answer";
 const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
-const GREETING_PATIENCE: Duration = Duration::from_secs(10);
 const DETACH_PATIENCE: Duration = Duration::from_secs(1);
 /// A shim that is being replaced fails a few attempts, and that is not worth a report.
 const QUIET_FAILURES: u32 = 4;

@@ -11,7 +11,10 @@ use rustix::fs::{FlockOperation, flock};
 use super::procfs;
 
 #[derive(Debug)]
-pub struct Lock(File);
+pub struct Lock {
+    file: File,
+    has_pid: bool,
+}
 
 impl Lock {
     /// `None` if another process has the lock. A shim that has executed a new binary finds its lock among `inherited`.
@@ -24,36 +27,78 @@ impl Lock {
             Err(rustix::io::Errno::WOULDBLOCK) => return Ok(None),
             locked => locked?,
         }
-        let pid = format!("{}\n", procfs::own_pid());
-        file.write_all_at(pid.as_bytes(), 0)?;
-        file.set_len(pid.len() as u64)?;
-        Ok(Some(Self(file)))
+        let mut lock = Self { file, has_pid: false };
+        lock.write_pid();
+        Ok(Some(lock))
     }
 
-    /// The process that the file names, if it has the file open. A pid that a killed shim left may have been reused.
+    /// Does nothing once it has succeeded. On a full disk the file stays empty, and the shim runs all the same.
+    pub fn write_pid(&mut self) {
+        if !self.has_pid {
+            let pid = format!("{}\n", procfs::own_pid());
+            let length = self.file.write_all_at(pid.as_bytes(), 0).map_or(0, |()| pid.len());
+            self.has_pid = self.file.set_len(length as u64).is_ok() && length > 0;
+        }
+    }
+
+    /// The pid in the file, or else the one that the kernel lists for the lock. It may be out of date.
+    pub fn pid(path: &Path) -> Option<i32> {
+        std::fs::read_to_string(path).ok()?.trim().parse().ok().or_else(|| {
+            let inode = format!(":{}", std::fs::metadata(path).ok()?.ino());
+            let locks = std::fs::read_to_string("/proc/locks").ok()?;
+            let mut pids =
+                locks.lines().filter_map(|line| match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+                    [_, "FLOCK", _, _, pid, file, ..] if file.ends_with(&inode) => pid.parse().ok(),
+                    _ => None,
+                });
+            // Another file system may have the same inode, and btrfs lists another device than it reports.
+            pids.find(|pid| has_open(*pid, path))
+        })
+    }
+
+    /// The process that has the lock. A pid that a killed shim left may have been reused.
     pub fn holder(path: &Path) -> Option<procfs::ProcessId> {
-        let process = procfs::stat(std::fs::read_to_string(path).ok()?.trim().parse().ok()?)?.id;
-        let identity = |path: &Path| std::fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
-        let lock = identity(path)?;
-        let mut descriptors = std::fs::read_dir(format!("/proc/{}/fd", process.pid)).ok()?.flatten();
-        descriptors.any(|entry| identity(&entry.path()) == Some(lock)).then_some(process)
+        Some(procfs::stat(Self::pid(path)?)?.id).filter(|process| has_open(process.pid, path))
     }
 
     /// Whether the file was deleted, as it is with the data directory.
     pub fn is_deleted(&self) -> bool {
-        self.0.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+        self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
     }
 }
 
 impl Drop for Lock {
     fn drop(&mut self) {
         // Scripts must not find the pid of a shim that has exited.
-        let _ = self.0.set_len(0);
+        let _ = self.file.set_len(0);
     }
 }
 
 impl AsFd for Lock {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.file.as_fd()
+    }
+}
+
+fn has_open(pid: i32, path: &Path) -> bool {
+    let identity = |path: &Path| std::fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    let mut descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    identity(path).is_some_and(|file| descriptors.any(|entry| identity(&entry.path()) == Some(file)))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_that_could_not_write_its_pid_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let lock = Lock::acquire(&path, &mut Vec::new()).unwrap().unwrap();
+        lock.file.set_len(0).unwrap();
+        // The kernel's list skips lines when other locks end during the read.
+        let holder = (0..100).find_map(|_| Lock::holder(&path));
+        assert_eq!(holder.unwrap().pid, procfs::own_pid());
     }
 }

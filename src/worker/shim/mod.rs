@@ -9,11 +9,11 @@
 //! ```text
 //! <data-dir>/shim/  lock          locked by the shim, and holds its pid
 //!                   socket        length-prefixed JSON (`protocol`)
-//!                   log           the shim's own messages, if a daemon started it
+//!                   log           the shim's own messages, if a daemon started it; log.1 has older ones
 //!                   networks      the overlay networks; the daemon sends them to networks.socket
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
-//!                   tasks/ID/     record, the FIFOs stdout and stderr, log.OFFSET
+//!                   tasks/ID/     record, pids, the FIFOs stdout and stderr, log.OFFSET
 //!                   containers/ID the ports and files of a container (`calls`)
 //!                   docker.sock   what containers mount as the Docker socket
 //! ```
@@ -23,10 +23,11 @@
 //!
 //! Not here: when a task starts or stops (`tasks`), and which tasks a port leads to (the managers).
 //!
-//! Invariants: a task's record is written before its process starts, so no task starts twice. Each task and each probe is
-//! a child subreaper, so a child that the shim does not know is left over from one that has ended, and is killed. A task's
+//! Invariants: a task's record is written before its process starts, so no task starts twice. A process writes its own
+//! pid before it executes its program, so the next shim finds it. Each task and each probe is a child subreaper,
+//! so a child that the shim does not know is left over from one that has ended, and is killed. A task's
 //! status is terminal only after those children are gone and its last output is in the log. Secret data is written only to
-//! a tmpfs.
+//! a tmpfs. Each kind of work has its own part of the descriptors (`budget`).
 
 use std::fs::DirBuilder;
 use std::io;
@@ -36,6 +37,7 @@ use std::path::{Path, PathBuf};
 use crate::types::ObjectId;
 
 mod api_socket;
+mod budget;
 mod calls;
 mod cgroup;
 mod connections;
@@ -43,13 +45,17 @@ mod containers;
 mod directories;
 mod dns;
 mod executor;
+mod guard;
 mod health;
+mod liveness;
 mod lock;
 mod logs;
 pub(crate) mod networks;
 mod output;
+mod pid_file;
 mod ports;
 mod prepare;
+mod probe;
 mod procfs;
 mod protocol;
 mod proxy;
@@ -63,7 +69,7 @@ mod user;
 
 pub(crate) use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 pub use executor::ProcessExecutor;
-pub(crate) use executor::ShimHandle;
+pub(crate) use executor::{HUNG, ShimHandle};
 pub(crate) use health::{Health, HealthCheck, WAITING_FOR_HEALTH};
 pub(crate) use ports::DEFAULT_TASK_PORTS;
 pub(crate) use procfs::{boot_id, own_program};
@@ -118,6 +124,11 @@ impl Layout {
 
     fn unavailable(&self) -> PathBuf {
         self.root.join("unavailable")
+    }
+
+    fn unavailable_reason(&self) -> Option<String> {
+        let reason = std::fs::read_to_string(self.unavailable()).ok()?;
+        Some(if reason.is_empty() { "the disk is full, and the node's log has the reason".to_owned() } else { reason })
     }
 
     fn tasks(&self) -> PathBuf {
@@ -190,13 +201,20 @@ pub(crate) fn api_socket(data_dir: &Path) -> PathBuf {
 
 /// Why the daemon of this data directory last found that it cannot start processes.
 pub(crate) fn unavailable_reason(data_dir: &Path) -> Option<String> {
-    std::fs::read_to_string(Layout::of(data_dir).unavailable()).ok()
+    Layout::of(data_dir).unavailable_reason()
 }
 
 /// For a daemon that starts without the process executor.
 pub(crate) fn forget_unavailable_reason(data_dir: &Path) {
     // Usually there is none.
     let _ = std::fs::remove_file(Layout::of(data_dir).unavailable());
+}
+
+/// Why a task is rejected whose file in the data directory cannot be written. `attempt` follows "cannot".
+fn cannot_write(attempt: &str, error: &io::Error) -> String {
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    let hint = if is_full { "; free space on the disk of the node's data directory" } else { "" };
+    format!("cannot {attempt}: {}{hint}", describe(error))
 }
 
 /// The text of a system error without its number, such as `No such file or directory`.

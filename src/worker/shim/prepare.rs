@@ -5,10 +5,11 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use super::cannot_write;
 use super::cgroup::Cgroup;
-use super::describe;
 use super::directories::{CONFIGS, Directories, SECRETS};
 use super::output::Output;
+use super::pid_file::{Role, Slot};
 use super::ports::TaskPorts;
 use super::protocol::Settings;
 use super::record::Record;
@@ -34,12 +35,16 @@ pub fn start(
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
     let environment = environment(spec, record, credentials, &accounts);
     record.health_check = spec.health_check.clone().map(|check| (check, environment.clone()));
-    record.save(dir).map_err(|error| format!("cannot write the task's record: {}", describe(&error)))?;
+    record
+        .save(dir)
+        .and_then(|()| record.reserve_space(dir))
+        .map_err(|error| cannot_write("write the task's record", &error))?;
+    let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 
     record.directories.create(spec, &environment.credentials, &accounts)?;
     let (output, streams) = streams(spec, dir, &environment.credentials)
-        .map_err(|error| format!("cannot create the task's output: {}", describe(&error)))?;
-    Ok((spawn(&spec.argv, &environment, &record.cgroup, streams)?, output))
+        .map_err(|error| cannot_write("create the task's output", &error))?;
+    Ok((spawn(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))
 }
 
 fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, accounts: &Accounts) -> Environment {

@@ -43,7 +43,7 @@ pub fn stat(pid: i32) -> Option<Stat> {
     parse_stat(pid, &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
 }
 
-fn parse_stat(pid: i32, text: &str) -> Option<Stat> {
+pub fn parse_stat(pid: i32, text: &str) -> Option<Stat> {
     // The name may contain anything. The numbers are those of proc_pid_stat(5).
     let fields: Vec<&str> = text.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).copied();
@@ -63,6 +63,12 @@ pub fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
+/// Milliseconds since the boot, on a clock that all processes share and that never steps.
+pub fn uptime_ms() -> u64 {
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    now.tv_sec.unsigned_abs() * 1000 + now.tv_nsec.unsigned_abs() / 1_000_000
+}
+
 fn processes() -> impl Iterator<Item = Stat> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| stat(entry.file_name().to_str()?.parse().ok()?))
@@ -76,6 +82,24 @@ pub fn children() -> Vec<i32> {
         // A kernel without CONFIG_PROC_CHILDREN.
         Err(_) => processes().filter(|stat| stat.parent == own).map(|stat| stat.id.pid).collect(),
     }
+}
+
+/// The live processes that descend from `pid`.
+pub fn descendants(pid: i32) -> Vec<ProcessId> {
+    let has_lists = Path::new("/proc/thread-self/children").exists();
+    let all = if has_lists { Vec::new() } else { processes().collect() };
+    let children = |parent: i32| -> Vec<Stat> {
+        let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
+        let lists: String = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok()).collect();
+        let listed = lists.split_ascii_whitespace().filter_map(|child| stat(child.parse().ok()?));
+        listed.chain(all.iter().copied()).filter(|stat| stat.parent == parent && !stat.is_zombie).collect()
+    };
+    let (mut found, mut unvisited) = (Vec::new(), children(pid));
+    while let Some(stat) = unvisited.pop() {
+        found.push(stat.id);
+        unvisited.extend(children(stat.id.pid));
+    }
+    found
 }
 
 /// Whether `pid` is this process or descends from it.

@@ -1,13 +1,17 @@
 //! What the shim keeps of a task on disk.
 //!
 //! A record file has one line of JSON for each save, and the last valid line counts. A task is saved a few times in its
-//! life. Nothing is synced: a record matters while its processes live, and a loss of power ends them.
+//! life. Nothing is synced: a record matters while its processes live, and a loss of power ends them. The space for
+//! all saves is allocated before the task starts, so a disk that fills up later loses no exit code.
 
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
@@ -19,6 +23,7 @@ use crate::sys::time::wall_ms;
 use crate::types::Timestamp;
 use crate::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
 use crate::types::workload::process::{Rotation, signal_name};
+use crate::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -39,6 +44,8 @@ pub struct Record {
     pub stop_cause: Option<StopCause>,
     /// When the stop signal was sent, in milliseconds since 1970.
     pub signalled_ms: Option<u64>,
+    /// The same in milliseconds since the boot. The grace period counts from this time, which no clock step changes.
+    pub signalled_uptime_ms: Option<u64>,
     pub exit: Option<Exit>,
     /// The task is deleted once it has ended.
     pub is_removed: bool,
@@ -70,6 +77,8 @@ pub enum StopCause {
     Requested,
     /// With the last probe's output.
     Unhealthy(String),
+    /// The shim itself was told to stop, as when the machine shuts down.
+    ShimStopped,
 }
 
 /// How a process ended.
@@ -103,7 +112,38 @@ impl Record {
         File::options().create(true).append(true).open(dir.join(FILE))?.write_all(&line)
     }
 
-    /// Changes the state, with a timestamp that is later than the one before.
+    /// Allocates the space for all later saves, where the file system can.
+    pub fn reserve_space(&self, dir: &Path) -> io::Result<()> {
+        let file = File::options().write(true).open(dir.join(FILE))?;
+        let bytes = SAVES * (serde_json::to_vec(self)?.len() + GROWTH_BYTES);
+        match fallocate(&file, FallocateFlags::KEEP_SIZE, file.metadata()?.len(), bytes as u64) {
+            Err(errno @ (Errno::NOSPC | Errno::DQUOT)) => Err(errno.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Frees what [`Self::reserve_space`] has allocated and no save has used.
+    pub fn release_space(dir: &Path) -> io::Result<()> {
+        let file = File::options().write(true).open(dir.join(FILE))?;
+        file.set_len(file.metadata()?.len())
+    }
+
+    /// Notes that the task has its stop signal, and returns the rest of its grace period. If an older shim sent the signal,
+    /// the period begins again.
+    pub fn on_signalled(&mut self, uptime_ms: u64) -> Duration {
+        self.signalled_ms.get_or_insert_with(wall_ms);
+        let waited_ms = uptime_ms.saturating_sub(*self.signalled_uptime_ms.get_or_insert(uptime_ms));
+        Duration::from_millis(self.stop_grace_ms.saturating_sub(waited_ms))
+    }
+
+    /// The message as it was given to [`Self::set_state`].
+    pub fn message(&self) -> &str {
+        let message = self.status.message.as_str();
+        let without_warning = message.strip_suffix(self.limits_warning.as_str()).and_then(|it| it.strip_suffix("; "));
+        without_warning.unwrap_or(message)
+    }
+
+    /// Changes the state and the timestamp.
     pub fn set_state(&mut self, state: TaskState, message: &str, error: String) {
         let message = match self.limits_warning.as_str() {
             "" => message.to_owned(),
@@ -111,7 +151,7 @@ impl Record {
         };
         let status = &mut self.status;
         (status.state, status.message, status.error) = (state, message, error);
-        status.time_ms = wall_ms().max(status.time_ms + 1);
+        status.time_ms = next_timestamp(status.time_ms, wall_ms());
     }
 
     /// Sets the terminal status of a task that ran.
@@ -123,7 +163,7 @@ impl Record {
                 None => return self.set_state(TaskState::Shutdown, "shutdown", String::new()),
             },
             (None, Exit::Code(0)) => return self.set_state(TaskState::Complete, "finished", String::new()),
-            (None, _) if was_out_of_memory => format!("killed: out of memory (exit code {})", exit.code()),
+            (None, _) if was_out_of_memory => format!("{OUT_OF_MEMORY} (exit code {})", exit.code()),
             (None, _) => exit.to_string(),
         };
         self.set_state(TaskState::Failed, "failed", error);
@@ -136,6 +176,7 @@ impl StopCause {
         match self {
             Self::Requested => None,
             Self::Unhealthy(output) => Some(format!("unhealthy: {output}")),
+            Self::ShimStopped => Some(format!("{ENDED_BY_REBOOT}, or its shim was stopped")),
         }
     }
 }
@@ -183,12 +224,21 @@ impl std::fmt::Display for Exit {
             Self::Code(code) => write!(f, "non-zero exit ({code})"),
             Self::Signal(signal) => write!(f, "killed by {} (exit code {})", signal_name(signal), self.code()),
             Self::Unknown => f.write_str("ended with an unknown exit code: the shim that started it is gone"),
-            Self::Reboot => f.write_str("ended when the node was restarted"),
+            Self::Reboot => f.write_str(ENDED_BY_REBOOT),
         }
     }
 }
 
+/// A timestamp that differs from the recent ones. After a step back it follows the clock, and does not stay ahead of it.
+const fn next_timestamp(last_ms: u64, now_ms: u64) -> u64 {
+    if now_ms <= last_ms && last_ms - now_ms < 1000 { last_ms + 1 } else { now_ms }
+}
+
 const VERSION: u32 = 1;
+/// The most saves after the first: started, healthy, draining, signalled, removed, exited, ended.
+const SAVES: usize = 7;
+/// A later save has a status, and may have a probe's output twice.
+const GROWTH_BYTES: usize = 1536;
 const FILE: &str = "record";
 
 #[cfg(test)]
@@ -226,5 +276,28 @@ mod tests {
         check(None, Exit::Signal(9), true, (TaskState::Failed, 137, "killed: out of memory (exit code 137)"));
         check(Some(StopCause::Requested), Exit::Signal(15), false, (TaskState::Shutdown, 143, ""));
         check(Some(StopCause::Unhealthy("no".into())), Exit::Code(0), false, (TaskState::Failed, 0, "unhealthy: no"));
+    }
+
+    #[test]
+    fn a_task_that_ends_with_its_machine_is_lost_whatever_its_exit_code() {
+        for (stop_cause, exit) in [(None, Exit::Reboot), (Some(StopCause::ShimStopped), Exit::Code(0))] {
+            let mut record = Record { stop_cause, ..Record::default() };
+            record.set_ended(exit, false);
+            assert!(TaskStatus::from(record.status).was_lost_with_node());
+        }
+    }
+
+    #[test]
+    fn a_timestamp_changes_and_follows_a_clock_that_steps_back() {
+        let next = |now_ms| next_timestamp(7_200_000, now_ms);
+        assert_eq!([7_200_005, 7_200_000, 7_199_998, 5].map(next), [7_200_005, 7_200_001, 7_200_001, 5]);
+    }
+
+    #[test]
+    fn the_grace_period_does_not_depend_on_the_wall_clock() {
+        for signalled_ms in [None, Some(1), Some(u64::MAX)] {
+            let mut record = Record { signalled_ms, stop_grace_ms: 10_000, ..Record::default() };
+            assert_eq!([500, 4500, 20_000].map(|uptime_ms| record.on_signalled(uptime_ms).as_secs()), [10, 6, 0]);
+        }
     }
 }

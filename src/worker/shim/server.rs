@@ -14,13 +14,18 @@ use std::time::Duration;
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
+use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
+use super::budget::{Budget, Claim, Pool};
+use super::calls::Call;
 use super::containers::Containers;
+use super::guard::Guard;
 use super::lock::Lock;
 use super::networks::Networks;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
 use super::proxy::Proxy;
+use super::record::StopCause;
 use super::supervisor::Supervisor;
 use super::{Layout, procfs, spawn, user};
 use crate::sys::limits::{allow_open_files, forbid_core_dumps};
@@ -115,6 +120,9 @@ struct Server {
     daemon: Option<Daemon>,
     supervisor: Supervisor,
     containers: Containers,
+    /// For the directories of containers.
+    guards: BTreeMap<PathBuf, (Guard, Claim)>,
+    descriptors: Pool,
     proxy: Proxy,
     networks: Networks,
     /// The path that this shim was started from.
@@ -122,6 +130,8 @@ struct Server {
     stays: bool,
     is_stopping: bool,
     next_tick: Instant,
+    /// When the loop last looked for a request.
+    last_exchange: Instant,
     /// Last, so that it is released after the sockets are closed.
     lock: Lock,
 }
@@ -130,6 +140,10 @@ struct Daemon {
     connection: Connection,
     settings: Option<Settings>,
     is_readable: bool,
+    /// The shim has hung, and has not yet read all requests that came meanwhile.
+    is_backlog_stale: bool,
+    /// One of those was a start.
+    has_skipped_start: bool,
     /// What it was last sent.
     port_errors: Option<BTreeMap<String, String>>,
     proxy_counts: Option<ProxyCounts>,
@@ -150,11 +164,15 @@ impl Server {
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
         let networks = Networks::start(layout.clone())?;
         let waker = Waker::new(poll.registry(), PROXY)?;
-        let mut supervisor = Supervisor::recover(layout.clone(), poll.registry().try_clone()?)?;
-        Ok(Self {
+        let budget = Budget::current();
+        let descriptors = budget.descriptors.clone();
+        let mut supervisor = Supervisor::recover(layout.clone(), poll.registry().try_clone()?, descriptors.clone())?;
+        let mut server = Self {
             // If waking fails, the next tick does the work.
-            proxy: Proxy::new(layout.routes(), move || drop(waker.wake())),
+            proxy: Proxy::new(layout.routes(), budget, move || drop(waker.wake())),
             containers: Containers::recover(layout.clone(), supervisor.ports())?,
+            guards: BTreeMap::new(),
+            descriptors,
             supervisor,
             layout,
             poll,
@@ -167,8 +185,11 @@ impl Server {
             stays,
             is_stopping: false,
             next_tick: monotonic(),
+            last_exchange: monotonic(),
             lock,
-        })
+        };
+        server.guard_containers();
+        Ok(server)
     }
 
     fn listen(&mut self) -> io::Result<()> {
@@ -187,7 +208,7 @@ impl Server {
             self.supervisor.on_time();
             self.tick();
             if let Err(error) = self.exchange() {
-                log::info!("the daemon is gone: {error}");
+                log::info!("the connection to the daemon has ended: {error}");
                 self.daemon = None;
                 self.supervisor.set_has_daemon(false);
             }
@@ -211,7 +232,11 @@ impl Server {
         }
         self.supervisor.is_idle()
             && (self.is_stopping
-                || !(self.stays || self.daemon.is_some() || self.proxy.has_routes() || !self.containers.is_idle()))
+                || !(self.stays
+                    || self.daemon.is_some()
+                    || self.proxy.has_routes()
+                    || !self.containers.is_idle()
+                    || self.supervisor.has_unsaved_exits()))
     }
 
     fn timeout(&self) -> Duration {
@@ -225,10 +250,11 @@ impl Server {
         match token {
             SIGNALS => {
                 while self.signals.read(&mut [0; 256]).is_ok_and(|count| count > 0) {}
-                self.supervisor.reap();
+                // First, because a machine that shuts down may signal the tasks too. Their exit completes no job.
                 if self.is_terminated.load(Ordering::Relaxed) {
                     self.shut_down();
                 }
+                self.supervisor.reap();
             }
             PROXY => self.proxy.maintain(),
             LISTENER => self.accept(),
@@ -250,12 +276,23 @@ impl Server {
             }
         }
         self.proxy.maintain();
+        self.supervisor.maintain();
+        self.guard_containers();
+        self.guards.values_mut().for_each(|(guard, _)| guard.maintain());
+        self.lock.write_pid();
         if self.lock.is_deleted() {
             self.shut_down();
         }
-        if fs::metadata(self.layout.log()).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
-            // Truncates it. A failure has no other place to be logged.
-            let _ = File::create(self.layout.log());
+        rotate_log(&self.layout.log());
+    }
+
+    /// A container that runs keeps the files that it has mounted, so one that finds no descriptor goes without a guard.
+    fn guard_containers(&mut self) {
+        let mut before = std::mem::take(&mut self.guards);
+        for dir in self.containers.directories() {
+            let new = || self.descriptors.claim(1).map(|claim| (dir.to_owned(), (Guard::new(dir), claim)));
+            let entry = before.remove_entry(dir).or_else(new);
+            self.guards.extend(entry);
         }
     }
 
@@ -284,24 +321,23 @@ impl Server {
         }
     }
 
-    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, and the FIFOs, which lose
-    /// their contents when nobody has them open.
+    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the locks of the tasks'
+    /// directories, and the FIFOs, which lose their contents when nobody has them open.
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
         log::info!("executing the new {}", self.program.display());
         self.proxy.pause();
         self.supervisor.checkpoint();
-        let kept = self
-            .supervisor
-            .fifos()
-            .chain(self.proxy.sockets())
-            .chain(self.containers.sockets())
-            .chain([self.lock.as_fd()]);
-        // Unlike the originals, these copies stay open across `exec`.
-        let _copies = kept.map(rustix::io::dup).collect::<Result<Vec<OwnedFd>, _>>()?;
         let mut command = Command::new(&self.program);
         command.args(["shim", "--connected", "--data-dir"]).arg(fs::canonicalize("..")?);
         command.args(self.stays.then_some("--stay")).stdin(OwnedFd::from(daemon.try_clone()?));
-        Err(command.exec())
+        let guards = self.guards.values().filter_map(|(guard, _)| guard.descriptor());
+        let kept = self.supervisor.kept_descriptors().chain(guards).chain(self.proxy.sockets());
+        let kept = Vec::from_iter(kept.chain(self.containers.sockets()).chain([self.lock.as_fd()]));
+        // Copies would need as many descriptors again.
+        let set = |flags| kept.iter().try_for_each(|descriptor| fcntl_setfd(descriptor, flags));
+        let error = set(FdFlags::empty()).map_or_else(io::Error::from, |()| command.exec());
+        set(FdFlags::CLOEXEC)?;
+        Err(error)
     }
 
     /// Only one daemon runs on a data directory, so a new connection replaces the old one.
@@ -316,16 +352,31 @@ impl Server {
         if self.is_stopping {
             connection.queue(&Event::Stopping);
         }
-        self.daemon =
-            Some(Daemon { connection, settings: None, is_readable: true, port_errors: None, proxy_counts: None });
+        self.daemon = Some(Daemon {
+            connection,
+            settings: None,
+            is_readable: true,
+            is_backlog_stale: false,
+            has_skipped_start: false,
+            port_errors: None,
+            proxy_counts: None,
+        });
     }
 
     /// Handles one request, and sends what has changed. One, so that statuses and output flow while many tasks start.
     fn exchange(&mut self) -> io::Result<()> {
+        let now = monotonic();
+        if now.since(std::mem::replace(&mut self.last_exchange, now)) > HANG
+            && let Some(daemon) = &mut self.daemon
+        {
+            (daemon.is_backlog_stale, daemon.is_readable) = (true, true);
+        }
         if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.is_readable) {
             match daemon.connection.receive()? {
                 Some(request) => self.on_request(request)?,
-                None => daemon.is_readable = false,
+                // On its next connection the daemon repeats the starts that are still due.
+                None if daemon.has_skipped_start => return Err(io::Error::other("its requests are out of date")),
+                None => (daemon.is_readable, daemon.is_backlog_stale) = (false, false),
             }
         }
         let Some(Daemon { connection, port_errors, .. }) = &mut self.daemon else { return Ok(()) };
@@ -355,14 +406,20 @@ impl Server {
             // The daemon repeats the request to the next shim.
             (Request::Publish(_) | Request::Call(..), _) if self.is_stopping => {}
             // The task ends without having started.
-            (Request::Start(spec), _) if self.is_stopping => self.supervisor.stop(spec.id),
+            (Request::Start(spec), _) if self.is_stopping => self.supervisor.stop(spec.id, StopCause::ShimStopped),
+            // The task may have run on another node meanwhile.
+            (Request::Start(_), _) if daemon.is_backlog_stale => daemon.has_skipped_start = true,
             (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
-            (Request::Stop(id), _) => self.supervisor.stop(id),
+            (Request::Stop(id), _) => self.supervisor.stop(id, StopCause::Requested),
             (Request::Remove(id), _) => self.supervisor.remove(id),
             (Request::Publish(routes), Some(settings)) => self.proxy.publish(settings.listen_ip, routes),
             (Request::Call(number, call), Some(settings)) => {
+                let is_reservation = matches!(call, Call::Reserve(..));
                 let answer = self.containers.answer(call, settings, self.supervisor.ports());
                 daemon.connection.queue(&Event::Answer(number, answer));
+                if is_reservation {
+                    self.guard_containers();
+                }
             }
             (Request::Clear, _) => {
                 self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
@@ -372,6 +429,13 @@ impl Server {
             }
         }
         Ok(())
+    }
+}
+
+/// The log is this process's standard error, so it is copied and truncated. A failure has no other place to be logged.
+fn rotate_log(log: &Path) {
+    if fs::metadata(log).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
+        let _ = (fs::copy(log, log.with_extension("1")), File::create(log));
     }
 }
 
@@ -385,8 +449,10 @@ const DAEMON: Token = Token(2);
 const PROXY: Token = Token(3);
 /// How often the shim checks that its directory exists, and retries ports.
 const TICK: Duration = Duration::from_secs(1);
+/// The loop turns at least once in a tick. After a pause this long, the shim takes itself to have hung.
+const HANG: Duration = Duration::from_millis(2500);
 const MAX_LOG_BYTES: u64 = 1 << 20;
-/// Three for each task, and two for each connection through the proxy.
+/// Enough for the largest [`Budget`].
 const OPEN_FILES: u64 = 1 << 18;
 /// A shim writes its pid just after it has taken the lock.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);

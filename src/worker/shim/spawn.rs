@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
 use super::describe;
+use super::pid_file::Slot;
 use super::user::Credentials;
 use crate::types::object::Ulimit;
 use crate::types::workload::process::{LAST_SIGNAL, ULIMITS, check_ulimits};
@@ -34,9 +35,16 @@ pub struct Environment {
 }
 
 /// Starts a process in a session of its own, as a child subreaper, and returns its pid. The caller reaps it.
-pub fn spawn(argv: &[String], environment: &Environment, cgroup: &Cgroup, output: [OwnedFd; 2]) -> Result<i32, String> {
+/// The process names itself in `slot` before it executes its program.
+pub fn spawn(
+    argv: &[String],
+    environment: &Environment,
+    cgroup: &Cgroup,
+    output: [OwnedFd; 2],
+    slot: Option<Slot>,
+) -> Result<i32, String> {
     let (program, args) = argv.split_first().ok_or("the command is empty")?;
-    let setup = Setup::new(environment, cgroup)?;
+    let setup = Setup::new(environment, cgroup, slot)?;
     let [stdout, stderr] = output;
     let mut command = Command::new(program);
     command.args(args).env_clear().envs(&environment.variables).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
@@ -112,6 +120,7 @@ pub fn unblock_signals() {
 
 /// What the child does between `fork` and `exec`.
 struct Setup {
+    slot: Option<Slot>,
     cgroup_files: Vec<File>,
     limits: Vec<(Resource, Rlimit)>,
     oom_score_adj: String,
@@ -126,6 +135,7 @@ struct Setup {
 #[derive(Clone, Copy)]
 enum Step {
     Session = 1,
+    Record,
     Cgroup,
     OomScore,
     Limits,
@@ -136,10 +146,11 @@ enum Step {
 const STEP_SHIFT: u32 = 16;
 
 impl Setup {
-    fn new(environment: &Environment, cgroup: &Cgroup) -> Result<Self, String> {
+    fn new(environment: &Environment, cgroup: &Cgroup, slot: Option<Slot>) -> Result<Self, String> {
         let Credentials { uid, gid, groups } = &environment.credentials;
         let groups = groups.as_ref().map(|groups| groups.iter().copied().map(Gid::from_raw).collect());
         Ok(Self {
+            slot,
             cgroup_files: cgroup.open().map_err(|error| format!("cannot open the cgroup: {}", describe(&error)))?,
             limits: limits(&environment.ulimits)?,
             oom_score_adj: environment.oom_score_adj.to_string(),
@@ -166,6 +177,7 @@ impl Setup {
         }
         rustix::process::setsid().map_err(failed(Step::Session))?;
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(failed(Step::Session))?;
+        self.slot.iter().try_for_each(Slot::fill).map_err(failed(Step::Record))?;
         rustix::process::umask(Mode::from_raw_mode(0o022));
         for file in &self.cgroup_files {
             rustix::io::write(file, b"0").map_err(failed(Step::Cgroup))?;
@@ -199,6 +211,7 @@ fn explain(error: &io::Error, program: &str, environment: &Environment) -> Strin
     let uid = environment.credentials.uid;
     let steps = [
         (Step::Session, "start a session".to_owned()),
+        (Step::Record, "write its pid to the data directory".to_owned()),
         (Step::Cgroup, "enter the cgroup".to_owned()),
         (Step::OomScore, format!("set oom_score_adj to {}", environment.oom_score_adj)),
         (Step::Limits, "set the ulimits".to_owned()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mio::{Registry, Token};
 use rustix::process::{Pid, Signal, WaitOptions};
 
+use super::budget::Pool;
 use super::connections::ConnectionScanner;
 use super::ports::TaskPorts;
 use super::protocol::Settings;
@@ -49,13 +50,14 @@ struct Entry {
 
 impl Supervisor {
     /// Takes over the tasks that have a record.
-    pub fn recover(layout: Layout, registry: Registry) -> io::Result<Self> {
+    pub fn recover(layout: Layout, registry: Registry, descriptors: Pool) -> io::Result<Self> {
         let ids = layout.task_ids()?;
         let context = Context {
             origin: Origin::of(&layout.root)?,
             layout,
             registry,
             ports: TaskPorts::default(),
+            descriptors,
             children: BTreeMap::new(),
             has_daemon: false,
             connections: ConnectionScanner::default(),
@@ -87,9 +89,9 @@ impl Supervisor {
         self.insert(spec.id, |token, context| Task::start(spec, token, settings, context));
     }
 
-    pub fn stop(&mut self, id: ObjectId) {
-        self.insert(id, |token, context| Task::never_started(id, token, context));
-        self.update(id, |task, now, context| task.stop(StopCause::Requested, now, context));
+    pub fn stop(&mut self, id: ObjectId, cause: StopCause) {
+        self.insert(id, |token, context| Task::never_started(id, &cause, token, context));
+        self.update(id, |task, now, context| task.stop(cause, now, context));
     }
 
     pub fn remove(&mut self, id: ObjectId) {
@@ -102,7 +104,7 @@ impl Supervisor {
     }
 
     pub fn stop_all(&mut self) {
-        self.live.clone().into_iter().for_each(|id| self.stop(id));
+        self.live.clone().into_iter().for_each(|id| self.stop(id, StopCause::ShimStopped));
     }
 
     pub fn remove_all(&mut self) {
@@ -158,6 +160,16 @@ impl Supervisor {
         self.live.is_empty()
     }
 
+    /// Whether an exit code would be lost with this shim.
+    pub fn has_unsaved_exits(&self) -> bool {
+        self.tasks.values().any(|entry| entry.task.has_unsaved_exit())
+    }
+
+    /// To be called about once a second.
+    pub fn maintain(&mut self) {
+        self.tasks.values_mut().for_each(|entry| entry.task.maintain());
+    }
+
     pub const fn excluded(&self) -> &BTreeSet<ObjectId> {
         &self.excluded
     }
@@ -181,8 +193,8 @@ impl Supervisor {
         }
     }
 
-    pub fn fifos(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.tasks.values().flat_map(|entry| entry.task.fifos())
+    pub fn kept_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.tasks.values().flat_map(|entry| entry.task.kept_descriptors())
     }
 
     /// Adds a task unless it is known.
@@ -253,6 +265,7 @@ impl Supervisor {
         }
         let mut orphans = procfs::orphans(&adopted.iter().map(|(task, session)| (task.id, *session)).collect());
         orphans.extend(adopted.iter().flat_map(|(task, _)| task.record.cgroup.processes()));
+        orphans.extend(adopted.iter().flat_map(|(task, _)| task.adopted_descendants()));
         orphans
     }
 }

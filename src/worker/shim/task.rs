@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, PipeReader, Read as _};
+use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,16 +11,20 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::process::{Pid, PidfdFlags};
 
+use super::budget::{self, Claim, Pool};
 use super::connections::ConnectionScanner;
-use super::health::Health;
+use super::guard::Guard;
+use super::health::{Health, WAITING_FOR_HEALTH};
 use super::output::Output;
+use super::pid_file::{self, Role};
 use super::ports::TaskPorts;
+use super::probe::{self, Probe};
 use super::protocol::Settings;
 use super::record::{Exit, Origin, Record, StopCause};
 use super::spec::ProcessSpec;
-use super::{Layout, describe, directories, prepare, procfs, spawn};
+use super::{Layout, cannot_write, directories, prepare, procfs, spawn};
 use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::sys::time::{Instant, monotonic};
 use crate::types::ObjectId;
 use crate::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
 
@@ -31,6 +35,7 @@ pub struct Context {
     pub origin: Origin,
     pub registry: Registry,
     pub ports: TaskPorts,
+    pub descriptors: Pool,
     /// The main processes and probes that are children of the shim.
     pub children: BTreeMap<i32, ObjectId>,
     /// Without a daemon nothing would replace an unhealthy task, so it is not stopped.
@@ -54,6 +59,11 @@ pub struct Task {
     probe: Option<Probe>,
     /// What the last failed probe printed.
     probe_error: String,
+    guards: Vec<Guard>,
+    /// The descriptors that the task may hold.
+    claim: Option<Claim>,
+    /// The last save has failed.
+    is_unsaved: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,15 +90,8 @@ struct Adoption {
     pidfd: Option<OwnedFd>,
     /// Set if this shim has seen the process alive. Else the number may belong to another session by now.
     session: Option<i32>,
-}
-
-#[derive(Debug)]
-struct Probe {
-    pid: i32,
-    deadline: Instant,
-    pipe: PipeReader,
-    /// The end of its output.
-    output: Vec<u8>,
+    /// Its descendants at the last signal. Once it has ended, nothing else may lead to them.
+    descendants: Vec<procfs::ProcessId>,
 }
 
 impl Task {
@@ -104,25 +107,26 @@ impl Task {
             health: None,
             probe: None,
             probe_error: String::new(),
+            guards: Vec::new(),
+            claim: None,
+            is_unsaved: false,
         }
     }
 
     pub fn start(spec: &ProcessSpec, token: Token, settings: &Settings, context: &mut Context) -> Self {
         let mut task = Self::new(spec.id, token, context);
+        let has_files = !spec.secrets.is_empty() || !spec.configs.is_empty();
+        task.claim =
+            context.descriptors.claim(descriptors(spec.rotation.is_some(), has_files, spec.health_check.is_some()));
         let started = fs::create_dir(&task.dir)
-            .map_err(|error| format!("cannot create the task's directory: {}", describe(&error)))
-            .and_then(|()| prepare::start(spec, &task.dir, &mut task.record, settings, &mut context.ports));
+            .map_err(|error| cannot_write("create the task's directory", &error))
+            .and_then(|()| task.claim.as_ref().ok_or_else(budget::exhausted))
+            .and_then(|_| prepare::start(spec, &task.dir, &mut task.record, settings, &mut context.ports));
         match started {
             Ok((pid, output)) => {
                 context.children.insert(pid, task.id);
                 task.record.process = procfs::stat(pid).map(|stat| stat.id);
-                task.record.status.process = Some(ContainerStatus { pid, ..ContainerStatus::default() });
-                match task.record.health_check {
-                    Some(_) => {
-                        task.record.set_state(TaskState::Starting, "waiting for the health check", String::new())
-                    }
-                    None => task.record.set_state(TaskState::Running, "started", String::new()),
-                }
+                task.set_started(pid);
                 task.output = output;
                 task.activate(context);
             }
@@ -136,10 +140,21 @@ impl Task {
         task
     }
 
+    fn set_started(&mut self, pid: i32) {
+        self.record.status.process = Some(ContainerStatus { pid, ..ContainerStatus::default() });
+        match self.record.health_check {
+            Some(_) => self.record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, String::new()),
+            None => self.record.set_state(TaskState::Running, "started", String::new()),
+        }
+    }
+
     /// A task that was stopped before it was started. Its record keeps a late request from starting it.
-    pub fn never_started(id: ObjectId, token: Token, context: &Context) -> Self {
+    pub fn never_started(id: ObjectId, cause: &StopCause, token: Token, context: &Context) -> Self {
         let mut task = Self::new(id, token, context);
-        task.record.set_state(TaskState::Shutdown, "shutdown", String::new());
+        match cause.error() {
+            Some(error) => task.record.set_state(TaskState::Failed, "failed", error),
+            None => task.record.set_state(TaskState::Shutdown, "shutdown", String::new()),
+        }
         // A failure shows in `save`.
         let _ = fs::create_dir(&task.dir);
         task.save();
@@ -165,6 +180,17 @@ impl Task {
             return task;
         }
         context.ports.hold(&task.record.status.ports);
+        // A record of an older shim has no space yet. Without it, a save that fails is repeated.
+        let _ = task.record.reserve_space(&task.dir);
+        probe::kill_leftover(&task.dir);
+        if task.record.process.is_none()
+            && let Some(process) = pid_file::read(&task.dir, Role::Main)
+        {
+            // The last shim was killed before it could save the start.
+            task.record.process = Some(process);
+            task.set_started(process.pid);
+            task.save();
+        }
         task.output = task.record.rotation.and_then(|rotation| {
             Output::open(&task.dir, rotation).inspect_err(|error| log::warn!("task {id} has no output: {error}")).ok()
         });
@@ -174,14 +200,17 @@ impl Task {
                 // If the pid is reused right now, `advance` finds that the process is gone.
                 let pidfd = Pid::from_raw(stat.id.pid)
                     .and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
-                task.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid) });
+                task.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid), descendants: Vec::new() });
                 log::debug!("adopted task {id}, pid {}", stat.id.pid);
             }
             None => {
-                task.adoption = Some(Adoption { pidfd: None, session: None });
+                task.adoption = Some(Adoption { pidfd: None, session: None, descendants: Vec::new() });
                 return task;
             }
         }
+        let Record { rotation, directories, health_check, .. } = &task.record;
+        let count = descriptors(rotation.is_some(), directories.files.is_some(), health_check.is_some());
+        task.claim = Some(context.descriptors.force(count + usize::from(task.adoption.is_some())));
         task.activate(context);
         if task.record.stop_cause.is_some() {
             task.send_stop_signal(monotonic());
@@ -191,6 +220,7 @@ impl Task {
 
     fn activate(&mut self, context: &Context) {
         self.phase = Phase::Active;
+        self.guards = self.record.directories.paths().map(Guard::new).collect();
         let is_running = self.record.status.state == TaskState::Running;
         self.health = self.record.health_check.as_ref().map(|(check, _)| Health::new(check, monotonic(), is_running));
         let pidfd = self.adoption.as_ref().and_then(|adoption| adoption.pidfd.as_ref());
@@ -205,8 +235,26 @@ impl Task {
         context.registry.register(&mut SourceFd(&descriptor.as_raw_fd()), self.token, Interest::READABLE)
     }
 
-    pub fn fifos(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+    fn fifos(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.output.iter().flat_map(Output::fifos)
+    }
+
+    /// What must stay open while the shim executes a new binary.
+    pub fn kept_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.fifos().chain(self.guards.iter().filter_map(Guard::descriptor))
+    }
+
+    /// Whether only this shim knows how the task's process ended.
+    pub const fn has_unsaved_exit(&self) -> bool {
+        self.is_unsaved && self.record.exit.is_some()
+    }
+
+    /// Repeats what has failed. To be called about once a second.
+    pub fn maintain(&mut self) {
+        self.guards.iter_mut().for_each(Guard::maintain);
+        if self.is_unsaved {
+            self.save();
+        }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -221,6 +269,12 @@ impl Task {
     /// For a task that another shim started: its session, if that is known.
     pub fn adopted_session(&self) -> Option<Option<i32>> {
         self.adoption.as_ref().map(|adoption| adoption.session)
+    }
+
+    /// For a task that another shim started: the descendants that it is known to have left.
+    pub fn adopted_descendants(&self) -> impl Iterator<Item = i32> {
+        let descendants = self.adoption.iter().flat_map(|adoption| &adoption.descendants);
+        descendants.filter(|process| process.is_alive()).map(|process| process.pid)
     }
 
     /// Whether the local proxy may send connections to the task.
@@ -307,20 +361,20 @@ impl Task {
 
     /// Sends the signal unless an earlier shim did, and waits for the rest of the grace period.
     fn send_stop_signal(&mut self, now: Instant) {
-        let waited_ms = self.record.signalled_ms.map_or(0, |signalled_ms| wall_ms().saturating_sub(signalled_ms));
-        if self.record.signalled_ms.is_none() {
+        let is_signalled = self.record.signalled_ms.is_some();
+        let grace = self.record.on_signalled(procfs::uptime_ms());
+        if !is_signalled {
             self.signal(self.record.stop_signal);
-            self.record.signalled_ms = Some(wall_ms());
             self.save();
         }
-        let grace = Duration::from_millis(self.record.stop_grace_ms.saturating_sub(waited_ms));
         self.phase = Phase::Stopping { kill_at: Some(now + grace) };
     }
 
-    fn signal(&self, signal: i32) {
+    fn signal(&mut self, signal: i32) {
         // The pid of a child cannot be reused before the shim reaps it.
         let is_same_process = self.adoption.is_none() || self.record.process.is_some_and(procfs::ProcessId::is_alive);
         if let Some(process) = self.record.status.process.as_ref().filter(|_| is_same_process) {
+            self.adoption.iter_mut().for_each(|adoption| adoption.descendants = procfs::descendants(process.pid));
             spawn::kill(process.pid, signal);
         }
     }
@@ -350,7 +404,8 @@ impl Task {
 
     fn release(&mut self, context: &mut Context) {
         context.ports.release(&self.record.status.ports, monotonic());
-        self.record.health_check = None;
+        (self.record.health_check, self.claim) = (None, None);
+        self.guards.clear();
         std::mem::take(&mut self.record.cgroup).remove();
         if let Some(scratch) = std::mem::take(&mut self.record.directories).remove() {
             context.cleanups.retain(|thread| !thread.is_finished());
@@ -365,14 +420,18 @@ impl Task {
     /// Writes what is only in memory, before the shim executes a new binary.
     pub fn checkpoint(&mut self) {
         self.output.iter_mut().for_each(Output::drain);
-        if self.has_exited() {
+        if self.has_exited() || self.is_unsaved {
             self.save();
         }
     }
 
-    pub fn save(&self) {
-        if let Err(error) = self.record.save(&self.dir) {
-            log::warn!("cannot write the record of task {}: {error}", self.id);
+    pub fn save(&mut self) {
+        let saved = self.record.save(&self.dir);
+        match (std::mem::replace(&mut self.is_unsaved, saved.is_err()), saved) {
+            (false, Err(error)) => log::warn!("cannot write the record of task {}, and will retry: {error}", self.id),
+            // Space that stays is freed with the task's directory.
+            (_, Ok(())) if self.has_ended() => drop(Record::release_space(&self.dir)),
+            _ => {}
         }
     }
 
@@ -395,18 +454,10 @@ impl Task {
     }
 
     fn start_probe(&mut self, now: Instant, context: &mut Context) -> Result<(), String> {
-        let Some((check, environment)) = &self.record.health_check else { return Ok(()) };
-        let open = || -> io::Result<(PipeReader, [OwnedFd; 2])> {
-            let (reader, writer) = io::pipe()?;
-            rustix::io::ioctl_fionbio(&reader, true)?;
-            std::os::unix::fs::fchown(&writer, Some(environment.credentials.uid), None)?;
-            self.register(reader.as_fd(), context)?;
-            Ok((reader, [writer.try_clone()?.into(), writer.into()]))
-        };
-        let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
-        let pid = spawn::spawn(&check.argv, environment, &self.record.cgroup, output)?;
-        context.children.insert(pid, self.id);
-        self.probe = Some(Probe { pid, deadline: now + check.timeout, pipe, output: Vec::new() });
+        let Some(check) = &self.record.health_check else { return Ok(()) };
+        let probe = Probe::start(check, &self.record.cgroup, &self.dir, now, |pipe| self.register(pipe, context))?;
+        context.children.insert(probe.pid, self.id);
+        self.probe = Some(probe);
         Ok(())
     }
 
@@ -421,8 +472,13 @@ impl Task {
     fn on_probe_result(&mut self, result: Result<(), String>, now: Instant) {
         let (Some(health), Some((check, _))) = (&mut self.health, &self.record.health_check) else { return };
         if let Err(error) = result {
+            health.on_failure(check, now);
+            // Not saved: the next shim probes again.
+            if let Some(message) = health.starting_message(now, self.record.message(), &error) {
+                self.record.set_state(TaskState::Starting, &message, String::new());
+            }
             self.probe_error = error;
-            return health.on_failure(check, now);
+            return;
         }
         health.on_success(check, now);
         if self.record.status.state == TaskState::Starting {
@@ -432,21 +488,9 @@ impl Task {
     }
 }
 
-impl Probe {
-    fn read(&mut self) {
-        // The limit keeps a probe that prints without pause from holding the shim. An empty pipe is the usual end.
-        let _ = (&self.pipe).take(PROBE_READ_BYTES).read_to_end(&mut self.output);
-        self.output = self.output.split_off(self.output.len().saturating_sub(PROBE_OUTPUT_BYTES));
-    }
-
-    /// The end of the output on one line, or `otherwise` if there is none.
-    fn error(&mut self, otherwise: &str) -> String {
-        self.read();
-        let text = String::from_utf8_lossy(&self.output);
-        let words: Vec<&str> =
-            text.split(|c: char| c.is_control() || c == ' ').filter(|word| !word.is_empty()).collect();
-        if words.is_empty() { otherwise.to_owned() } else { words.join(" ") }
-    }
+/// The most descriptors that a task holds: two FIFOs and a log file, a lock for each directory, and a probe's pipe.
+fn descriptors(has_log: bool, has_files: bool, has_health_check: bool) -> usize {
+    3 * usize::from(has_log) + 1 + usize::from(has_files) + usize::from(has_health_check)
 }
 
 /// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
@@ -454,5 +498,3 @@ const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
 const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 const ADOPTION_POLL: Duration = Duration::from_millis(250);
-const PROBE_READ_BYTES: u64 = 1 << 20;
-const PROBE_OUTPUT_BYTES: usize = 512;

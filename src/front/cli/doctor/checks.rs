@@ -202,10 +202,15 @@ fn stopped(facts: &Facts) -> Vec<Found> {
 fn executor(facts: &Facts) -> Vec<Found> {
     let runs = told(facts).is_some() || facts.worker.is_some();
     let Some(reason) = facts.dir.executor_error.as_ref().filter(|_| runs) else { return Vec::new() };
-    warn(
-        format!("this node cannot start processes, and gets no new tasks: {reason}"),
-        "under systemd, install and start skep-shim.service; for a node without tasks, use `skep run --executor none`",
-    )
+    let hint = match reason.starts_with(crate::shim::HUNG) {
+        true => {
+            "until it answers, its tasks cannot be stopped and their states may be out of date; the node then recovers by itself"
+        }
+        false => {
+            "under systemd, install and start skep-shim.service; for a node without tasks, use `skep run --executor none`"
+        }
+    };
+    warn(format!("this node cannot start processes, and gets no new tasks: {reason}"), hint)
 }
 
 fn engine(facts: &Facts) -> Vec<Found> {

@@ -1,6 +1,5 @@
 //! The `dns` thread, and the threads of forwarded queries and TCP connections.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +12,10 @@ use simple_dns::RCODE;
 use super::forward::{forward, read_message, write_message};
 use super::message::{Decision, Transport, decide, failure};
 use super::{Listener, Place, Zone};
+use crate::shim::budget::{Budget, Shares};
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::thread;
+use crate::sys::time::{Instant, monotonic};
 use crate::sys::wake::Wake;
 
 /// The handle of the thread, which ends when this is dropped.
@@ -26,8 +27,10 @@ struct Shared {
     table: Mutex<Arc<Table>>,
     wake: Wake,
     is_stopped: AtomicBool,
-    /// How many threads work for each client.
-    workers: Mutex<BTreeMap<Client, usize>>,
+    /// The threads that work for clients.
+    workers: Shares<Client>,
+    /// No refusal is logged before this time.
+    log_at: Mutex<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -38,19 +41,14 @@ struct Table {
 
 type Client = (Place, IpAddr);
 
-/// A client's claim on one thread.
-struct Permit {
-    shared: Arc<Shared>,
-    client: Client,
-}
-
 impl Server {
     pub fn start() -> io::Result<Self> {
         let shared = Arc::new(Shared {
             table: Mutex::default(),
             wake: Wake::new()?,
             is_stopped: AtomicBool::new(false),
-            workers: Mutex::default(),
+            workers: Shares::new(Budget::current().lookups),
+            log_at: Mutex::default(),
         });
         let server = Self(shared.clone());
         thread::spawn("dns", move || shared.run())?;
@@ -135,16 +133,17 @@ impl Shared {
         decide(&table.zone, table.zone.view(place, client), query, transport, OsEntropy.next_u64() as usize)
     }
 
-    /// False if the client, or all clients together, have too many threads.
-    fn spawn(self: &Arc<Self>, client: Client, work: impl FnOnce() + Send + 'static) -> bool {
-        let mut workers = lock(&self.workers);
-        let is_full = workers.values().sum::<usize>() >= MAX_WORKERS;
-        if is_full || workers.get(&client).is_some_and(|count| *count >= MAX_WORKERS_PER_CLIENT) {
+    /// False if the client has its share of the threads.
+    fn spawn(&self, client: Client, work: impl FnOnce() + Send + 'static) -> bool {
+        let address = client.1;
+        let Some(permit) = self.workers.take(client) else {
+            let mut log_at = lock(&self.log_at);
+            if monotonic() >= *log_at {
+                *log_at = monotonic() + LOG_INTERVAL;
+                log::warn!("DNS look-ups of {address} fail: it has its share of unanswered look-ups");
+            }
             return false;
-        }
-        *workers.entry(client.clone()).or_default() += 1;
-        drop(workers);
-        let permit = Permit { shared: self.clone(), client };
+        };
         let body = move || {
             work();
             drop(permit);
@@ -153,20 +152,10 @@ impl Shared {
     }
 }
 
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let mut workers = lock(&self.shared.workers);
-        if let Some(count) = workers.remove(&self.client).filter(|count| *count > 1) {
-            workers.insert(self.client.clone(), count - 1);
-        }
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no code panics while it holds this lock")
 }
 
 const MAX_QUERY_BYTES: usize = 4096;
-const MAX_WORKERS: usize = 1024;
-const MAX_WORKERS_PER_CLIENT: usize = 128;
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const TCP_IDLE: Duration = Duration::from_secs(10);

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::sys::time::Instant;
+use crate::types::ObjectId;
 
 /// Round robin over the backends of one port.
 #[derive(Debug, Default)]
 pub struct Balancer {
+    pub service: ObjectId,
     /// The version of the PROXY protocol that the backends expect.
     pub proxy_protocol: Option<u8>,
     /// Sorted.

@@ -3,6 +3,8 @@
 //! [`Proxy`] belongs to the shim's main thread. It keeps the routes, binds the ports and resolves host names, and gives
 //! the `proxy` thread a table of sockets and addresses. That thread moves the data and never blocks.
 //!
+//! Each service has a share of the connections and of the flows, so a service that hangs holds up no other.
+//!
 //! Not here: which tasks a route has (the managers), and the wait before a task is stopped (`task`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +19,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
+use super::budget::{self, Budget, Claim};
 use super::describe;
+use crate::sys::time::monotonic;
 use crate::types::ObjectId;
 use crate::types::object::Protocol;
 use crate::types::workload::{ProxyCounts, Route};
 
 mod balancer;
 mod header;
+mod overload;
 mod relay;
 mod resolver;
 mod run;
@@ -32,6 +37,7 @@ mod tcp;
 mod tests;
 mod udp;
 
+use overload::Overloads;
 use resolver::Resolver;
 use run::{Handle, Meters, Target};
 
@@ -43,6 +49,14 @@ pub struct Proxy {
     path: PathBuf,
     state: State,
     is_saved: bool,
+    /// The last save has failed, and the log says so.
+    has_save_failed: bool,
+    budget: Budget,
+    /// For the sockets.
+    claims: Vec<Claim>,
+    /// How long a client waits for a service that has its share of connections.
+    patience: Duration,
+    overloads: Overloads,
     sockets: BTreeMap<Port, Arc<Socket>>,
     errors: BTreeMap<String, String>,
     excluded: BTreeSet<ObjectId>,
@@ -63,11 +77,16 @@ struct State {
 impl Proxy {
     /// A proxy without ports that keeps its routes at `path`. It calls `wake` from another thread when it wants
     /// [`Self::maintain`] to be called.
-    pub fn new(path: PathBuf, wake: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn new(path: PathBuf, budget: Budget, wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             path,
             state: State { version: VERSION, listen_ip: Ipv4Addr::UNSPECIFIED.into(), routes: Vec::new() },
             is_saved: true,
+            has_save_failed: false,
+            budget,
+            claims: Vec::new(),
+            patience: SHARE_PATIENCE,
+            overloads: Overloads::default(),
             sockets: BTreeMap::new(),
             errors: BTreeMap::new(),
             excluded: BTreeSet::new(),
@@ -125,7 +144,12 @@ impl Proxy {
 
     /// Retries ports, refreshes host names and saves the routes. To be called about once a second.
     pub fn maintain(&mut self) {
-        if self.resolver.refresh(&self.state.routes) || !self.errors.is_empty() || self.thread.is_none() {
+        let refusals = self.overloads.update(self.meters.take_refused(), monotonic());
+        for (port, count) in &refusals {
+            log::warn!("port {} has turned away {count} clients: {OVERLOADED}", name(*port));
+        }
+        let has_errors = !self.errors.is_empty() || !refusals.is_empty();
+        if self.resolver.refresh(&self.state.routes) || has_errors || self.thread.is_none() {
             self.apply();
         }
         if !self.is_saved {
@@ -154,7 +178,7 @@ impl Proxy {
     }
 
     pub fn counts(&self) -> ProxyCounts {
-        let Meters { connections, flows, accepted, failed } = &self.meters;
+        let Meters { connections, flows, accepted, failed, .. } = &self.meters;
         ProxyCounts {
             connections: connections.get(),
             flows: flows.get(),
@@ -171,24 +195,33 @@ impl Proxy {
     fn apply(&mut self) {
         let mut before = std::mem::take(&mut self.sockets);
         self.errors.clear();
-        for port in self.state.routes.iter().map(port).collect::<BTreeSet<Port>>() {
+        let ports: BTreeSet<Port> = self.state.routes.iter().map(port).collect();
+        before.retain(|port, _| ports.contains(port));
+        self.claims = vec![self.budget.descriptors.force(before.len())];
+        for port in ports {
             let address = SocketAddr::new(self.state.listen_ip, port.1);
-            let socket =
-                self.start_thread().and_then(|()| before.remove(&port).map_or_else(|| bind(port.0, address), Ok));
-            match socket {
+            match self.start_thread().and_then(|()| before.remove(&port).map_or_else(|| self.bind(port.0, address), Ok))
+            {
                 Ok(socket) => drop(self.sockets.insert(port, socket)),
                 Err(error) => {
                     drop(self.errors.insert(name(port), format!("cannot listen on {address}: {}", describe(&error))))
                 }
             }
         }
+        let overloaded = self.overloads.ports().filter(|port| self.sockets.contains_key(port));
+        self.errors.extend(overloaded.map(|port| (name(port), format!("clients are turned away: {OVERLOADED}"))));
         self.resolver.refresh(&self.state.routes);
         self.send_table();
     }
 
+    fn bind(&mut self, protocol: Protocol, address: SocketAddr) -> io::Result<Arc<Socket>> {
+        let claim = self.budget.descriptors.claim(1).ok_or_else(|| io::Error::other(budget::exhausted()))?;
+        bind(protocol, address).inspect(|_| self.claims.push(claim))
+    }
+
     fn start_thread(&mut self) -> io::Result<()> {
         if self.thread.is_none() {
-            self.thread = Some(Handle::start(self.meters.clone())?);
+            self.thread = Some(Handle::start(self.meters.clone(), &self.budget, self.patience)?);
         }
         Ok(())
     }
@@ -200,7 +233,15 @@ impl Proxy {
             let backends =
                 backends.filter_map(|backend| Some(SocketAddr::new(self.resolver.get(&backend.host)?, backend.port)));
             let socket = self.sockets.get(&port(route))?.clone();
-            Some((port(route), Target { socket, proxy_protocol: route.proxy_protocol, backends: backends.collect() }))
+            Some((
+                port(route),
+                Target {
+                    socket,
+                    service: route.service,
+                    proxy_protocol: route.proxy_protocol,
+                    backends: backends.collect(),
+                },
+            ))
         };
         thread.send(self.state.routes.iter().filter_map(target).collect());
     }
@@ -212,8 +253,12 @@ impl Proxy {
             fs::rename(&temporary, &self.path)
         };
         match if self.has_routes() { write() } else { fs::remove_file(&self.path) } {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => log::warn!("cannot save the routes: {error}"),
-            _ => self.is_saved = true,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                if !std::mem::replace(&mut self.has_save_failed, true) {
+                    log::warn!("cannot save the routes, and will retry: {error}");
+                }
+            }
+            _ => (self.is_saved, self.has_save_failed) = (true, false),
         }
     }
 }
@@ -253,4 +298,7 @@ fn bind(protocol: Protocol, address: SocketAddr) -> io::Result<Arc<Socket>> {
 }
 
 const VERSION: u32 = 1;
+const OVERLOADED: &str =
+    "the service has its share of the node's connections; check that its tasks answer and close them";
+const SHARE_PATIENCE: Duration = Duration::from_secs(5);
 const FINISH_PATIENCE: Duration = Duration::from_secs(1);

@@ -12,6 +12,8 @@ use mio::net::TcpStream;
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
+use crate::shim::budget::{Claim, Pool};
+
 #[derive(Debug, Default)]
 pub struct Relay {
     /// The source may have data, or have closed.
@@ -30,12 +32,15 @@ pub struct Relay {
 pub struct Buffers {
     block: Vec<u8>,
     pipes: Vec<Pipe>,
+    /// All pipes, spare or in use. Without a pipe, data is copied.
+    pool: Pool,
 }
 
 #[derive(Debug)]
 struct Pipe {
     reader: OwnedFd,
     writer: OwnedFd,
+    _claim: Claim,
 }
 
 impl Relay {
@@ -114,16 +119,17 @@ impl Relay {
 }
 
 impl Buffers {
-    pub fn new() -> Self {
-        Self { block: vec![0; BLOCK_BYTES], pipes: Vec::new() }
+    pub fn new(most_pipes: usize) -> Self {
+        Self { block: vec![0; BLOCK_BYTES], pipes: Vec::new(), pool: Pool::new(most_pipes) }
     }
 
     fn take_pipe(&mut self) -> Option<Pipe> {
         self.pipes.pop().or_else(|| {
+            let claim = self.pool.claim(1)?;
             let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
             // A smaller pipe works too.
             let _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
-            Some(Pipe { reader, writer })
+            Some(Pipe { reader, writer, _claim: claim })
         })
     }
 

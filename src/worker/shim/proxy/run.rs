@@ -4,28 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mio::event::Event;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
-use rustix::process::{Resource, getrlimit};
 use socket2::Socket;
 
 use super::Port;
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
+use crate::shim::budget::Budget;
 use crate::sys::metrics::{Counter, Gauge};
 use crate::sys::queue::Latest;
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic};
+use crate::types::ObjectId;
 use crate::types::object::Protocol;
 
 /// A port to serve.
 #[derive(Debug)]
 pub struct Target {
     pub socket: Arc<Socket>,
+    pub service: ObjectId,
     pub proxy_protocol: Option<u8>,
     pub backends: Vec<SocketAddr>,
 }
@@ -37,6 +39,22 @@ pub struct Meters {
     pub flows: Gauge,
     pub accepted: Counter,
     pub failed: Counter,
+    /// Clients that were turned away for lack of room, since [`Self::take_refused`].
+    refused: Arc<Mutex<BTreeMap<Port, u64>>>,
+}
+
+impl Meters {
+    pub fn refuse(&self, port: Port) {
+        *self.refused().entry(port).or_default() += 1;
+    }
+
+    pub fn take_refused(&self) -> BTreeMap<Port, u64> {
+        std::mem::take(&mut self.refused())
+    }
+
+    fn refused(&self) -> MutexGuard<'_, BTreeMap<Port, u64>> {
+        self.refused.lock().expect("no code panics while it holds this lock")
+    }
 }
 
 pub struct Handle {
@@ -62,19 +80,16 @@ pub enum Source {
 }
 
 impl Handle {
-    pub fn start(meters: Meters) -> io::Result<Self> {
+    pub fn start(meters: Meters, budget: &Budget, patience: Duration) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
-        // Two descriptors for a connection and one for a flow leave more than half to the tasks and to pipes.
-        let share = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| (limit / 6) as usize).max(1);
         let inbox = Latest::default();
         let server = Server {
             inbox: inbox.clone(),
             listeners: BTreeMap::new(),
             balancers: Balancers::new(),
-            connections: Connections::new(poll.registry().try_clone()?, meters.clone()),
-            max_connections: share.min(MAX_CONNECTIONS),
-            flows: Flows::new(poll.registry().try_clone()?, (share / 2).clamp(1, MAX_FLOWS)),
+            connections: Connections::new(poll.registry().try_clone()?, meters.clone(), budget, patience),
+            flows: Flows::new(poll.registry().try_clone()?, meters.clone(), budget.flows),
             ready: BTreeSet::new(),
             stalled: BTreeSet::new(),
             resume_at: Instant::default(),
@@ -151,7 +166,6 @@ struct Server {
     listeners: BTreeMap<Port, Arc<Socket>>,
     balancers: Balancers,
     connections: Connections,
-    max_connections: usize,
     flows: Flows,
     /// Listeners and flows that may have more to read.
     ready: BTreeSet<Source>,
@@ -201,7 +215,7 @@ impl Server {
                 }
                 None => {}
             },
-            Source::Client(id) => self.connections.on_client(id, event),
+            Source::Client(id) => self.connections.on_client(id, event, now),
             Source::Backend(id) => self.connections.on_backend(id, event, &mut self.balancers, now),
             source => drop(self.ready.insert(source)),
         }
@@ -211,9 +225,9 @@ impl Server {
     fn serve(&mut self, table: BTreeMap<Port, Target>) {
         self.retain_listeners(|port, socket| table.get(port).is_some_and(|target| Arc::ptr_eq(&target.socket, socket)));
         self.balancers.retain(|port, _| table.contains_key(port));
-        for (port, Target { socket, proxy_protocol, backends }) in table {
+        for (port, Target { socket, service, proxy_protocol, backends }) in table {
             let balancer = self.balancers.entry(port).or_default();
-            balancer.proxy_protocol = proxy_protocol;
+            (balancer.service, balancer.proxy_protocol) = (service, proxy_protocol);
             balancer.set_backends(backends);
             if !self.listeners.contains_key(&port) {
                 let token = Source::Listener(port).token();
@@ -262,14 +276,11 @@ impl Server {
         match source {
             Source::Flow(id) => self.flows.reply(id, listener, balancer, now),
             _ if port.0 == Protocol::Udp => self.flows.forward(listener, port, balancer, now),
-            _ if self.connections.count() >= self.max_connections => Err(io::ErrorKind::QuotaExceeded.into()),
             _ => self.connections.accept(listener, port, &mut self.balancers, now),
         }
     }
 }
 
 const KIND_BITS: usize = 3;
-const MAX_CONNECTIONS: usize = 16_384;
-const MAX_FLOWS: usize = 8192;
 const READS_PER_TURN: usize = 32;
 const STALL_PAUSE: Duration = Duration::from_millis(10);

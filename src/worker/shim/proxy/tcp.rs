@@ -9,13 +9,16 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry};
 use rustc_hash::FxHashMap;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, Socket, TcpKeepalive};
 
 use super::balancer::Balancer;
 use super::relay::{Buffers, Relay};
 use super::run::{Meters, Source};
 use super::{Port, header};
+use crate::shim::budget::{Budget, Permit, Shares};
 use crate::sys::time::Instant;
+use crate::types::ObjectId;
 use crate::types::object::Protocol;
 
 pub type Balancers = BTreeMap<Port, Balancer>;
@@ -29,6 +32,12 @@ pub struct Connections {
     timers: BTreeSet<(Instant, usize)>,
     /// Connections that have used up their turn.
     unfinished: BTreeSet<usize>,
+    shares: Shares<ObjectId>,
+    /// The connections that one side has closed, by service and by the time of their last event.
+    half_closed: BTreeSet<(ObjectId, Instant, usize)>,
+    /// Since when clients wait at a port whose service has its share.
+    waiting: BTreeMap<Port, Instant>,
+    patience: Duration,
     buffers: Buffers,
     meters: Meters,
 }
@@ -41,6 +50,10 @@ struct Connection {
     search: Option<Search>,
     upstream: Relay,
     downstream: Relay,
+    /// Names the service.
+    permit: Permit<ObjectId>,
+    /// Its time in `half_closed`.
+    half_closed_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -55,14 +68,18 @@ struct Search {
 }
 
 impl Connections {
-    pub fn new(registry: Registry, meters: Meters) -> Self {
+    pub fn new(registry: Registry, meters: Meters, budget: &Budget, patience: Duration) -> Self {
         Self {
             registry,
             connections: FxHashMap::default(),
             next_id: 0,
             timers: BTreeSet::new(),
             unfinished: BTreeSet::new(),
-            buffers: Buffers::new(),
+            shares: Shares::new(budget.connections),
+            half_closed: BTreeSet::new(),
+            waiting: BTreeMap::new(),
+            patience,
+            buffers: Buffers::new(budget.pipes),
             meters,
         }
     }
@@ -75,8 +92,11 @@ impl Connections {
         if self.unfinished.is_empty() { self.timers.first().map(|(time, _)| *time) } else { Some(Instant::default()) }
     }
 
-    /// Accepts one client.
+    /// Accepts one client, or makes room for one. With `QuotaExceeded` the client waits in the backlog.
     pub fn accept(&mut self, listener: &Socket, port: Port, balancers: &mut Balancers, now: Instant) -> io::Result<()> {
+        let service = balancers.get(&port).ok_or(io::ErrorKind::NotFound)?.service;
+        let Some(permit) = self.shares.take(service) else { return self.make_room(listener, port, service, now) };
+        self.waiting.remove(&port);
         let (socket, address) = listener.accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK)?;
         let address = address.as_socket().ok_or(io::ErrorKind::InvalidData)?;
         let mut client = TcpStream::from_std(socket.into());
@@ -92,12 +112,58 @@ impl Connections {
             give_up: now + SEARCH_TIMEOUT,
         };
         let (upstream, downstream) = Default::default();
-        self.connections.insert(id, Connection { client, backend: None, search: Some(search), upstream, downstream });
+        self.connections.insert(
+            id,
+            Connection {
+                client,
+                backend: None,
+                search: Some(search),
+                upstream,
+                downstream,
+                permit,
+                half_closed_at: None,
+            },
+        );
         self.try_next(id, balancers, now);
         Ok(())
     }
 
-    pub fn on_client(&mut self, id: usize, event: &Event) {
+    /// For a service that has its share. A half-closed connection may still get its answer, so it is given up only here, and
+    /// only after it has been idle. Clients that have waited for nothing are reset.
+    fn make_room(&mut self, listener: &Socket, port: Port, service: ObjectId, now: Instant) -> io::Result<()> {
+        if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&Timespec::default()))? == 0 {
+            self.waiting.remove(&port);
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let oldest = self.half_closed.range((service, Instant::default(), 0)..).next();
+        if let Some(&(_, _, id)) =
+            oldest.filter(|(owner, time, _)| *owner == service && now.since(*time) >= self.patience)
+        {
+            self.close(id, true);
+        } else if now.since(*self.waiting.entry(port).or_insert(now)) >= self.patience {
+            listener.accept()?.0.set_linger(Some(Duration::ZERO))?;
+            self.meters.accepted.add(1);
+        } else {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        self.meters.failed.add(1);
+        self.meters.refuse(port);
+        Ok(())
+    }
+
+    /// Keeps `half_closed` up to date.
+    fn note_event(&mut self, id: usize, has_closed: bool, now: Instant) {
+        let Some(Connection { permit, half_closed_at, .. }) = self.connections.get_mut(&id) else { return };
+        if has_closed || half_closed_at.is_some() {
+            if let Some(time) = half_closed_at.replace(now) {
+                self.half_closed.remove(&(*permit.client(), time, id));
+            }
+            self.half_closed.insert((*permit.client(), now, id));
+        }
+    }
+
+    pub fn on_client(&mut self, id: usize, event: &Event, now: Instant) {
+        self.note_event(id, event.is_read_closed(), now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.upstream.is_readable |= event.is_readable() || event.is_error();
         self.pump(id, event.is_error());
@@ -127,6 +193,7 @@ impl Connections {
             self.timers.remove(&(search.timer, id));
             connection.search = None;
         }
+        self.note_event(id, event.is_read_closed(), now);
         self.pump(id, false);
     }
 
@@ -182,7 +249,7 @@ impl Connections {
     }
 
     fn pump(&mut self, id: usize, has_client_failed: bool) {
-        let Some(Connection { client, backend: Some(backend), search: None, upstream, downstream }) =
+        let Some(Connection { client, backend: Some(backend), search: None, upstream, downstream, .. }) =
             self.connections.get_mut(&id)
         else {
             if has_client_failed {
@@ -204,6 +271,9 @@ impl Connections {
         let Some(connection) = self.connections.remove(&id) else { return };
         if let Some(search) = &connection.search {
             self.timers.remove(&(search.timer, id));
+        }
+        if let Some(time) = connection.half_closed_at {
+            self.half_closed.remove(&(*connection.permit.client(), time, id));
         }
         for stream in connection.backend.iter().chain([&connection.client]).filter(|_| is_reset) {
             // The socket is closed either way.

@@ -13,6 +13,7 @@ use crate::types::workload::Backend;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const PUBLISHED: u16 = 18_080;
+const OTHER: u16 = 18_081;
 
 /// A proxy on a loopback address of its own. The task of a backend is numbered by its port.
 struct Fixture {
@@ -27,19 +28,17 @@ impl Fixture {
         let [low, high, ..] = std::process::id().to_le_bytes();
         let ip = IpAddr::from([127, high | 0x80, low, COUNT.fetch_add(1, Ordering::Relaxed)]);
         let dir = tempfile::tempdir().unwrap();
-        Self { proxy: Proxy::new(dir.path().join("routes"), || {}), ip, dir }
+        Self { proxy: Proxy::new(dir.path().join("routes"), Budget::of(1024), || {}), ip, dir }
     }
 
     fn publish(&mut self, protocol: Protocol, proxy_protocol: Option<u8>, backends: &[SocketAddr]) {
-        let backend = |to: &SocketAddr| Backend {
-            task: ObjectId(to.port().into()),
-            node: NodeId(1),
-            host: to.ip().to_string(),
-            port: to.port(),
-        };
-        let backends = backends.iter().map(backend).collect();
-        let route = Route { service: ObjectId(1), protocol, published_port: PUBLISHED, proxy_protocol, backends };
-        self.proxy.publish(self.ip, vec![route]);
+        self.proxy.publish(self.ip, vec![Route { proxy_protocol, ..route(protocol, PUBLISHED, backends) }]);
+    }
+
+    /// Publishes two services. The first may hold two connections or flows, and nobody waits for room.
+    fn publish_two(&mut self, protocol: Protocol, [first, second]: [SocketAddr; 2]) {
+        (self.proxy.budget.connections, self.proxy.budget.flows, self.proxy.patience) = (3, 3, Duration::ZERO);
+        self.proxy.publish(self.ip, vec![route(protocol, PUBLISHED, &[first]), route(protocol, OTHER, &[second])]);
     }
 
     fn listen(&self) -> (TcpListener, SocketAddr) {
@@ -68,6 +67,18 @@ impl Drop for Fixture {
     fn drop(&mut self) {
         self.proxy.pause();
     }
+}
+
+/// The service is numbered by its port.
+fn route(protocol: Protocol, published_port: u16, backends: &[SocketAddr]) -> Route {
+    let backend = |to: &SocketAddr| Backend {
+        task: ObjectId(to.port().into()),
+        node: NodeId(1),
+        host: to.ip().to_string(),
+        port: to.port(),
+    };
+    let (service, backends) = (ObjectId(published_port.into()), backends.iter().map(backend).collect());
+    Route { service, protocol, published_port, proxy_protocol: None, backends }
 }
 
 fn read_all(stream: &mut TcpStream) -> Vec<u8> {
@@ -164,7 +175,7 @@ fn the_next_proxy_takes_over_the_routes_and_the_waiting_clients() {
     let mut client = fixture.connect();
     let inherited = fixture.proxy.sockets().map(|socket| socket.try_clone_to_owned().unwrap()).collect();
     let path = fixture.dir.path().join("routes");
-    fixture.proxy = Proxy::new(path.clone(), || {});
+    fixture.proxy = Proxy::new(path.clone(), Budget::of(1024), || {});
     fixture.proxy.recover(inherited);
     backend.accept().unwrap().0.write_all(b"hello").unwrap();
     assert_eq!(read_all(&mut client), b"hello");
@@ -193,6 +204,72 @@ fn udp_clients_are_balanced_and_each_keeps_its_backend() {
         let (length, from) = clients[index].recv_from(&mut buffer).unwrap();
         assert_eq!((&buffer[..length], from), (text, (ip, PUBLISHED).into()));
     }
+}
+
+#[test]
+fn a_service_over_its_share_is_refused_and_reported_and_holds_up_no_other() {
+    let mut fixture = Fixture::new();
+    let [(hung, hung_address), (good, good_address)] = [(); 2].map(|()| fixture.listen());
+    fixture.publish_two(Protocol::Tcp, [hung_address, good_address]);
+    let _held = [(); 2].map(|()| (fixture.connect(), hung.accept().unwrap()));
+    // The reset may overtake the end of `connect`.
+    let refused = TcpStream::connect((fixture.ip, PUBLISHED)).and_then(|mut client| {
+        client.set_read_timeout(Some(PATIENCE))?;
+        client.read(&mut [0])
+    });
+    assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    let _client = TcpStream::connect((fixture.ip, OTHER)).unwrap();
+    good.accept().unwrap();
+    fixture.proxy.maintain();
+    assert_eq!(Vec::from_iter(fixture.proxy.errors().keys()), ["18080/tcp"]);
+    assert_eq!(fixture.proxy.counts().failed, 1);
+}
+
+#[test]
+fn a_half_closed_connection_makes_room_for_a_new_client_and_an_open_one_stays() {
+    let mut fixture = Fixture::new();
+    let (backend, address) = fixture.listen();
+    fixture.publish_two(Protocol::Tcp, [address; 2]);
+    let [(mut open, mut open_server), (closed, mut closed_server)] =
+        [(); 2].map(|()| (fixture.connect(), backend.accept().unwrap().0));
+    drop(closed);
+    assert_eq!(read_all(&mut closed_server), b"");
+    fixture.check(&backend);
+    open_server.write_all(b"!").unwrap();
+    open.read_exact(&mut [0]).unwrap();
+}
+
+#[test]
+fn the_udp_clients_of_one_service_do_not_end_the_flows_of_another() {
+    let mut fixture = Fixture::new();
+    let ip = fixture.ip;
+    let bind = || {
+        let socket = UdpSocket::bind((ip, 0)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket
+    };
+    let (busy, quiet, client) = (bind(), bind(), bind());
+    fixture.publish_two(Protocol::Udp, [&busy, &quiet].map(|backend| backend.local_addr().unwrap()));
+    let flow = |client: &UdpSocket, port, backend: &UdpSocket| {
+        client.send_to(b"x", (ip, port)).unwrap();
+        backend.recv_from(&mut [0]).unwrap().1
+    };
+    let first = flow(&client, OTHER, &quiet);
+    for _ in 0..10 {
+        flow(&bind(), PUBLISHED, &busy);
+    }
+    assert_eq!(flow(&client, OTHER, &quiet), first);
+}
+
+#[test]
+fn a_port_that_finds_no_descriptor_says_which_limit_to_raise() {
+    let mut fixture = Fixture::new();
+    let all = fixture.proxy.budget.descriptors.force(1024);
+    fixture.publish(Protocol::Tcp, None, &[]);
+    assert!(fixture.proxy.errors()["18080/tcp"].contains("LimitNOFILE"));
+    drop(all);
+    fixture.proxy.maintain();
+    assert!(fixture.proxy.errors().is_empty());
 }
 
 #[test]

@@ -13,10 +13,12 @@ use rustix::net::RecvFlags;
 use socket2::{SockRef, Socket};
 
 use super::balancer::Balancer;
-use super::run::Source;
+use super::run::{Meters, Source};
 use super::tcp::AVOID_REFUSED;
 use super::{Port, header};
+use crate::shim::budget::{Permit, Shares};
 use crate::sys::time::Instant;
+use crate::types::ObjectId;
 use crate::types::object::Protocol;
 
 #[derive(Debug)]
@@ -25,7 +27,8 @@ pub struct Flows {
     flows: FxHashMap<usize, Flow>,
     by_client: BTreeMap<(Port, SocketAddr), usize>,
     next_id: usize,
-    capacity: usize,
+    shares: Shares<ObjectId>,
+    meters: Meters,
     next_expiry: Instant,
     datagram: Vec<u8>,
 }
@@ -40,16 +43,19 @@ struct Flow {
     /// Goes before each datagram to the backend.
     header: Vec<u8>,
     last_used: Instant,
+    /// Names the service.
+    permit: Permit<ObjectId>,
 }
 
 impl Flows {
-    pub fn new(registry: Registry, capacity: usize) -> Self {
+    pub fn new(registry: Registry, meters: Meters, capacity: usize) -> Self {
         Self {
             registry,
             flows: FxHashMap::default(),
             by_client: BTreeMap::new(),
             next_id: 0,
-            capacity,
+            shares: Shares::new(capacity),
+            meters,
             next_expiry: Instant::default(),
             datagram: vec![0; MAX_DATAGRAM_BYTES],
         }
@@ -115,9 +121,16 @@ impl Flows {
         now: Instant,
     ) -> Option<usize> {
         let ((port, client), backend) = (key, balancer.pick_any(now)?);
-        if self.flows.len() >= self.capacity {
-            self.evict();
-        }
+        let permit = loop {
+            match self.shares.take(balancer.service) {
+                Some(permit) => break permit,
+                None if self.evict(balancer.service) => {}
+                None => {
+                    self.meters.refuse(port);
+                    return None;
+                }
+            }
+        };
         let any: IpAddr = if backend.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let socket = UdpSocket::bind((any, 0)).ok()?;
         socket.connect(backend).and_then(|()| socket.set_nonblocking(true)).ok()?;
@@ -129,7 +142,7 @@ impl Flows {
             header::encode(balancer.proxy_protocol, Protocol::Udp, client, listener.local_addr().ok()?.as_socket()?);
         // An earlier flow of the client stays until it expires, for the answers that its backend still owes.
         self.by_client.insert(key, id);
-        self.flows.insert(id, Flow { port, client, backend, socket, header, last_used: now });
+        self.flows.insert(id, Flow { port, client, backend, socket, header, last_used: now, permit });
         Some(id)
     }
 
@@ -142,11 +155,15 @@ impl Flows {
         }
     }
 
-    /// Drops the quarter of the flows that has been idle longest. Clients such as DNS resolvers use each port once.
-    fn evict(&mut self) {
-        let mut times: Vec<Instant> = self.flows.values().map(|flow| flow.last_used).collect();
-        let (_, &mut newest_dropped, _) = times.select_nth_unstable(self.flows.len() / 4);
-        self.retain(|flow| flow.last_used > newest_dropped);
+    /// Drops the quarter of a service's flows that has been idle longest; false if it has none. Clients such as DNS resolvers
+    /// use each port once.
+    fn evict(&mut self, service: ObjectId) -> bool {
+        let own = self.flows.iter().filter(|(_, flow)| *flow.permit.client() == service);
+        let mut own: Vec<(Instant, usize)> = own.map(|(id, flow)| (flow.last_used, *id)).collect();
+        own.sort_unstable();
+        own.iter().take(own.len().div_ceil(4)).for_each(|(_, id)| drop(self.flows.remove(id)));
+        self.by_client.retain(|_, id| self.flows.contains_key(id));
+        !own.is_empty()
     }
 
     fn retain(&mut self, is_kept: impl Fn(&Flow) -> bool) {

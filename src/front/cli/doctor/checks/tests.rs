@@ -189,6 +189,8 @@ fn nothing_is_wrong_with_a_sound_manager() {
 fn an_unavailable_executor_is_a_warning_with_the_reason() {
     let spoil = |facts: &mut Facts| facts.dir.executor_error = Some("no shim answers".to_owned());
     check(spoil, "executor", Severity::Warn, &["cannot start processes", "no shim answers", "skep-shim.service"]);
+    let hang = |facts: &mut Facts| facts.dir.executor_error = Some(crate::shim::HUNG.to_owned());
+    check(hang, "executor", Severity::Warn, &["the shim does not answer", "recovers by itself"]);
 }
 
 #[test]

@@ -1,0 +1,80 @@
+//! One run of a task's health check.
+
+use std::io::{self, PipeReader, Read as _};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use super::cgroup::Cgroup;
+use super::health::HealthCheck;
+use super::pid_file::{self, Role, Slot};
+use super::spawn::{self, Environment};
+use super::{describe, procfs};
+use crate::sys::time::Instant;
+
+#[derive(Debug)]
+pub struct Probe {
+    pub pid: i32,
+    pub deadline: Instant,
+    pipe: PipeReader,
+    /// The end of its output.
+    output: Vec<u8>,
+}
+
+impl Probe {
+    /// Starts a probe of the task in `dir`. `register` gets the pipe of its output.
+    pub fn start(
+        (check, environment): &(HealthCheck, Environment),
+        cgroup: &Cgroup,
+        dir: &Path,
+        now: Instant,
+        register: impl FnOnce(BorrowedFd<'_>) -> io::Result<()>,
+    ) -> Result<Self, String> {
+        let open = || -> io::Result<(PipeReader, [OwnedFd; 2])> {
+            let (reader, writer) = io::pipe()?;
+            rustix::io::ioctl_fionbio(&reader, true)?;
+            std::os::unix::fs::fchown(&writer, Some(environment.credentials.uid), None)?;
+            register(reader.as_fd())?;
+            Ok((reader, [writer.try_clone()?.into(), writer.into()]))
+        };
+        let (pipe, output) = open().map_err(|error| format!("cannot start the health check: {}", describe(&error)))?;
+        let pid = spawn::spawn(&check.argv, environment, cgroup, output, Slot::open(dir, Role::Probe).ok())?;
+        Ok(Self { pid, deadline: now + check.timeout, pipe, output: Vec::new() })
+    }
+
+    pub fn read(&mut self) {
+        // The limit keeps a probe that prints without pause from holding the shim. An empty pipe is the usual end.
+        let _ = (&self.pipe).take(READ_BYTES).read_to_end(&mut self.output);
+        self.output = self.output.split_off(self.output.len().saturating_sub(OUTPUT_BYTES));
+    }
+
+    /// The end of the output on one line, or `otherwise` if there is none.
+    pub fn error(&mut self, otherwise: &str) -> String {
+        self.read();
+        let text = String::from_utf8_lossy(&self.output);
+        let words: Vec<&str> =
+            text.split(|c: char| c.is_control() || c == ' ').filter(|word| !word.is_empty()).collect();
+        if words.is_empty() { otherwise.to_owned() } else { words.join(" ") }
+    }
+}
+
+/// Kills the probe that an earlier shim left running for the task in `dir`, with its descendants.
+pub fn kill_leftover(dir: &Path) {
+    let Some(probe) = pid_file::read(dir, Role::Probe).filter(|probe| probe.is_alive()) else { return };
+    // The probe is a subreaper and goes last, so a process that forks meanwhile is found in the next pass.
+    spawn::kill(probe.pid, libc::SIGSTOP);
+    let mut killed = Vec::new();
+    for _ in 0..KILL_PASSES {
+        let mut found = procfs::descendants(probe.pid);
+        found.retain(|process| !killed.contains(process));
+        if found.is_empty() {
+            break;
+        }
+        found.iter().for_each(|process| spawn::kill(process.pid, libc::SIGKILL));
+        killed.append(&mut found);
+    }
+    spawn::kill(probe.pid, libc::SIGKILL);
+}
+
+const READ_BYTES: u64 = 1 << 20;
+const OUTPUT_BYTES: usize = 512;
+const KILL_PASSES: usize = 16;
