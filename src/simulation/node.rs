@@ -10,6 +10,7 @@ use crate::tasks::{Effect, Machine};
 use crate::template::NodeFields;
 use crate::types::object::{PortConfig, Task, TaskState, TaskStatus};
 use crate::types::workload::network::Overlay;
+use crate::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 use crate::types::workload::wire::Assignment;
 use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::types::{NodeId, ObjectId, Timestamp};
@@ -77,6 +78,24 @@ impl SimNode {
     /// Ends a process from outside.
     pub fn kill(&mut self, task: ObjectId) {
         self.processes.get_mut(&task).unwrap().next = Some((0, TaskState::Failed));
+    }
+
+    pub fn end_by_reboot(&mut self, now_ms: u64) {
+        self.fail_all(now_ms, ENDED_BY_REBOOT);
+    }
+
+    pub fn run_out_of_memory(&mut self, now_ms: u64) {
+        let failed = self.fail_all(now_ms, OUT_OF_MEMORY);
+        self.report(&failed, None);
+    }
+
+    fn fail_all(&mut self, now_ms: u64, error: &str) -> Vec<ObjectId> {
+        let live: Vec<ObjectId> = self.live().map(|process| process.task.id).collect();
+        for process in self.processes.values_mut().filter(|process| !process.status.state.is_terminal()) {
+            process.enter(now_ms, TaskState::Failed);
+            process.status.error = error.to_owned();
+        }
+        live
     }
 
     /// Takes bytes of its stream. Returns the whole records.

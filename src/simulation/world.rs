@@ -1,7 +1,7 @@
 //! The simulated swarm, and what a test can do to it.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use raft::eraftpb::Entry;
@@ -11,11 +11,11 @@ use super::node::{EXECUTORS, SimNode};
 use super::spec::{GIB, Spec};
 use crate::apply::{self, Applier};
 use crate::control::workload;
-use crate::controller::Machine;
+use crate::controller::{Machine, Now};
 use crate::dispatcher::assignments::Assignments;
 use crate::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::net::requests::Step;
-use crate::orchestrator::{controllers, progress};
+use crate::orchestrator::{EventLog, controllers, progress};
 use crate::store::{State, Store};
 use crate::sys::entropy::{Entropy as _, SeededEntropy};
 use crate::sys::time::Instant;
@@ -31,7 +31,12 @@ use crate::types::*;
 pub const DOWN_AFTER_MS: u64 = 30_000;
 
 pub struct World {
+    /// The true time, which is every monotonic clock.
     pub now_ms: u64,
+    /// How far the leader's wall clock is ahead of the true time.
+    pub clock_error_ms: i64,
+    /// What the leaders have logged about workloads.
+    pub log: Arc<Mutex<Vec<String>>>,
     pub random: SeededEntropy,
     /// How many proposals in a hundred are declined, and how many outcomes are lost.
     pub trouble: u64,
@@ -61,6 +66,8 @@ impl World {
         let applier = || Applier::new(Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), ring_bytes)));
         let mut world = Self {
             now_ms: 1_800_000_000_000,
+            clock_error_ms: 0,
+            log: Arc::default(),
             random: SeededEntropy::new(seed),
             trouble: 0,
             nodes: Vec::new(),
@@ -86,6 +93,19 @@ impl World {
 
     pub fn state(&self) -> State {
         self.leader.store().snapshot()
+    }
+
+    /// The leader's wall clock.
+    pub fn wall_ms(&self) -> u64 {
+        self.now_ms.saturating_add_signed(self.clock_error_ms)
+    }
+
+    fn clocks(&self) -> Now {
+        Now { wall_ms: self.wall_ms(), monotonic_ms: self.now_ms }
+    }
+
+    pub fn step_clock(&mut self, by_ms: i64) {
+        self.clock_error_ms += by_ms;
     }
 
     pub fn add_node(&mut self) {
@@ -134,7 +154,15 @@ impl World {
         self.node(number).restart_daemon();
     }
 
+    /// The executors keep their records, and report what the reboot has ended.
     pub fn reboot(&mut self, number: usize) {
+        let now_ms = self.now_ms;
+        self.node(number).end_by_reboot(now_ms);
+        self.restart_daemon(number);
+    }
+
+    /// The node loses its processes, and its records of them.
+    pub fn wipe(&mut self, number: usize) {
         self.node(number).processes.clear();
         self.restart_daemon(number);
     }
@@ -153,6 +181,8 @@ impl World {
         self.statuses = StatusInbox::default();
         let mut all = controllers();
         all.push(Box::new(StatusWriter::new(self.statuses.clone())));
+        let log = self.log.clone();
+        all.push(Box::new(EventLog::new(Box::new(move |_, line| log.lock().unwrap().push(line)))));
         self.controllers = Machine::new(self.term, self.controllers.next_token(), self.random.next_u128(), all);
         self.leaderless_until_ms = self.now_ms + outage_ms;
         // A new leader grants every node the full time again.
@@ -166,7 +196,7 @@ impl World {
         let state = self.state();
         let request =
             WorkloadWriteRequest { change: ChangeId(self.random.next_u128()), after: state.revision(), write };
-        match workload::decide::<()>(&state, &request, 0, self.now_ms, Vec::new) {
+        match workload::decide::<()>(&state, &request, 0, self.wall_ms(), Vec::new) {
             Step::Propose(change) => {
                 self.commit(change.operations);
                 Ok(())
@@ -229,13 +259,13 @@ impl World {
     }
 
     pub fn read(&self, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
-        workload::read(&self.state(), self.now_ms, what)
+        workload::read(&self.state(), self.wall_ms(), what)
     }
 
     pub fn summary(&self, service: &str) -> ServiceSummary {
         let state = self.state();
         let id = state.by_name(Kind::Service, service).unwrap().object.id();
-        progress::summary(self.now_ms, &state, state.service(id).unwrap())
+        progress::summary(self.wall_ms(), &state, state.service(id).unwrap())
     }
 
     pub fn why(&self, service: &str) -> Vec<String> {
@@ -273,8 +303,8 @@ impl World {
         while self.now_ms < until_ms {
             let is_busy = self.step();
             watch(self);
-            let deadlines =
-                self.nodes.iter().filter_map(SimNode::next_deadline).chain(self.controllers.next_deadline());
+            let of_leader = self.controllers.next_step_in_ms(self.clocks()).map(|left_ms| self.now_ms + left_ms);
+            let deadlines = self.nodes.iter().filter_map(SimNode::next_deadline).chain(of_leader);
             let idle_until_ms = deadlines.chain([self.now_ms + 500, until_ms]).min().unwrap();
             self.now_ms = if is_busy { self.now_ms + 2 } else { idle_until_ms.max(self.now_ms + 10) };
         }
@@ -310,7 +340,7 @@ impl World {
 
     pub fn try_commit(&mut self, operations: Vec<Operation>) -> Outcome {
         let (id, after, time) =
-            (ChangeId(self.random.next_u128()), self.leader.store().revision(), Timestamp(self.now_ms));
+            (ChangeId(self.random.next_u128()), self.leader.store().revision(), Timestamp(self.wall_ms()));
         let command = apply::encode(&Command::Change(Change { id, after, time, term: None, operations }));
         self.apply(command.into())
     }
@@ -354,10 +384,11 @@ impl World {
             };
             self.outcomes.push((self.now_ms + self.random.below(4), token, ended));
         }
+        let now = self.clocks();
         for (_, token, ended) in self.outcomes.extract_if(.., |(at_ms, ..)| *at_ms <= self.now_ms) {
-            self.controllers.ended(self.now_ms, token, &ended);
+            self.controllers.ended(now, token, &ended);
         }
-        for proposal in self.controllers.step(self.now_ms, self.leader.store()) {
+        for proposal in self.controllers.step(now, self.leader.store()) {
             if self.random.below(100) < self.trouble {
                 let declined = Ended::Declined(Status::new(Code::ResourceExhausted, "busy"));
                 self.outcomes.push((self.now_ms, proposal.token, declined));

@@ -8,7 +8,7 @@ use super::networks::{
     virtual_ips_of,
 };
 use super::pool::Pool;
-use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::store::State;
 use crate::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
 use crate::types::workload::change::TaskEdit;
@@ -78,7 +78,8 @@ impl Controller for Allocator {
         }
     }
 
-    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        let now_ms = clock.now_ms();
         let Self { ledger, waiting, .. } = self;
         let mut wait = |network, kind, id| waiting.entry(network).or_default().extend([(kind, id)]);
         self.services.drain(now_ms, batch, |id, batch| {
@@ -89,9 +90,9 @@ impl Controller for Allocator {
         self.tasks.drain(now_ms, batch, |id, batch| {
             let task = state.task(id)?;
             if !is_due(task) {
-                return tidy_attachment(now_ms, state, task, batch);
+                return tidy_attachment(clock, state, task, batch);
             }
-            let full = ledger.reconcile_task(now_ms, state, task, batch);
+            let full = ledger.reconcile_task(clock.wall_ms(), state, task, batch);
             full.into_iter().for_each(|network| wait(network, Kind::Task, id));
             None
         });
@@ -231,13 +232,13 @@ impl Ledger {
 }
 
 /// Ends the attachment of a standalone container when its network is removed, and deletes one that has ended.
-fn tidy_attachment(now_ms: u64, state: &State, task: &Task, batch: &mut Batch) -> Option<u64> {
+fn tidy_attachment(clock: &Clock, state: &State, task: &Task, batch: &mut Batch) -> Option<u64> {
     if task.service_id.is_some() || !task.is_wanted() {
         return None;
     }
-    let delete_at_ms = task.status.state.is_terminal().then(|| task.meta.updated_at.0 + ENDED_ATTACHMENT_MS);
+    let delete_at_ms = task.status.state.is_terminal().then(|| clock.updated_ms(task) + ENDED_ATTACHMENT_MS);
     let has_lost_network = task.networks.iter().any(|it| networks::get(state, it.network_id).is_none());
-    if delete_at_ms.map_or(has_lost_network, |at_ms| at_ms <= now_ms) {
+    if delete_at_ms.map_or(has_lost_network, |at_ms| at_ms <= clock.now_ms()) {
         batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
         return None;
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Batch, Changed, Controller};
+use super::{Batch, Changed, Clock, Controller, Now};
 use crate::codec::{digest128, envelope};
 use crate::store::{Cursor, State, Store};
 use crate::term::Ended;
@@ -19,8 +19,7 @@ pub struct Machine {
     /// The events up to here have been shown; `None` before the first step.
     cursor: Option<Cursor>,
     next_token: u64,
-    /// The wall clock at the last step.
-    last_ms: u64,
+    clock: Clock,
 }
 
 /// A log entry to propose. Its outcome goes to [`Machine::ended`].
@@ -58,7 +57,7 @@ impl Machine {
             loops: controllers.into_iter().map(idle).collect(),
             cursor: None,
             next_token: first_token,
-            last_ms: 0,
+            clock: Clock::default(),
         }
     }
 
@@ -66,14 +65,14 @@ impl Machine {
         self.next_token
     }
 
-    /// When to step although the store has not moved and no outcome has come, by the wall clock.
-    pub fn next_deadline(&self) -> Option<u64> {
+    /// How long after `now` to step although the store has not moved and no outcome has come.
+    pub fn next_step_in_ms(&self, now: Now) -> Option<u64> {
         let deadline = |it: &Loop| match it.phase {
             Phase::Idle(_) => it.controller.next_deadline().map(|at_ms| at_ms.max(it.paused_until_ms)),
             Phase::Proposed { .. } => None,
             Phase::InDoubt(_) => Some(it.paused_until_ms),
         };
-        self.loops.iter().filter_map(deadline).min()
+        self.loops.iter().filter_map(deadline).min().map(|at_ms| at_ms.saturating_sub(self.clock.steady_at(now)))
     }
 
     /// See [`Controller::backlog`].
@@ -82,18 +81,18 @@ impl Machine {
     }
 
     /// Takes the store's new events and returns what to propose.
-    pub fn step(&mut self, now_ms: u64, store: &Store) -> Vec<Proposal> {
-        if now_ms.saturating_add(CLOCK_SET_MS) < std::mem::replace(&mut self.last_ms, now_ms) {
-            // The clock was set back, so every timer is wrong.
-            self.cursor = None;
-            self.loops.iter_mut().for_each(|it| it.paused_until_ms = 0);
-        }
+    pub fn step(&mut self, now: Now, store: &Store) -> Vec<Proposal> {
+        let step_ms = self.clock.advance(now);
         let state = self.catch_up(store);
-        (0..self.loops.len()).filter_map(|index| self.propose(index, now_ms, &state)).collect()
+        if step_ms != 0 {
+            self.loops.iter_mut().for_each(|it| it.controller.clock_stepped(&state));
+        }
+        (0..self.loops.len()).filter_map(|index| self.propose(index, &state)).collect()
     }
 
     /// A proposal ended. An unknown token belongs to a former term.
-    pub fn ended(&mut self, now_ms: u64, token: u64, result: &Ended) {
+    pub fn ended(&mut self, now: Now, token: u64, result: &Ended) {
+        let now_ms = self.clock.steady_at(now);
         let has_token =
             |it: &&mut Loop| matches!(&it.phase, Phase::Proposed { proposal, .. } if proposal.token == token);
         let Some(it) = self.loops.iter_mut().find(has_token) else { return };
@@ -117,10 +116,12 @@ impl Machine {
     /// Returns the present state, after showing the controllers exactly the events that lead to it.
     fn catch_up(&mut self, store: &Store) -> State {
         let (state, at_state) = store.view_and_watch();
-        let is_shown = self.cursor.replace(at_state).is_some_and(|cursor| self.show_events(store, cursor, &state));
-        if !is_shown {
-            self.loops.iter_mut().for_each(|it| it.controller.rebuild(&state));
+        match self.cursor.replace(at_state).map(|cursor| self.show_events(store, cursor, &state)) {
+            Some(true) => return state,
+            Some(false) => self.clock.rebuild(&state),
+            None => self.clock.inherit(&state),
         }
+        self.loops.iter_mut().for_each(|it| it.controller.rebuild(&state));
         state
     }
 
@@ -133,14 +134,15 @@ impl Machine {
                 return false;
             }
             for change in batches.iter().flat_map(|batch| &*batch.events).filter_map(Changed::of) {
+                self.clock.changed(change);
                 self.loops.iter_mut().for_each(|it| it.controller.changed(state, change));
             }
         }
         true
     }
 
-    fn propose(&mut self, index: usize, now_ms: u64, state: &State) -> Option<Proposal> {
-        let (token, it) = (self.next_token, &mut self.loops[index]);
+    fn propose(&mut self, index: usize, state: &State) -> Option<Proposal> {
+        let (now_ms, token, it) = (self.clock.now_ms(), self.next_token, &mut self.loops[index]);
         if now_ms < it.paused_until_ms {
             return None;
         }
@@ -150,12 +152,13 @@ impl Machine {
                 it.controller.next_deadline().filter(|at_ms| *at_ms <= now_ms)?;
                 let seed = digest128(&[&self.salt.to_le_bytes(), &token.to_le_bytes()]);
                 let mut batch = Batch { seed, ..Batch::default() };
-                it.controller.reconcile(now_ms, state, &mut batch);
+                it.controller.reconcile(&self.clock, state, &mut batch);
                 // An older manager would stop at the entry. Below that level no service can have been created.
                 if batch.is_empty() || state.feature_level() < WORKLOAD_LEVEL {
                     return None;
                 }
-                let (id, after, time, term) = (ChangeId(seed), state.revision(), Timestamp(now_ms), Some(self.term));
+                let time = Timestamp(self.clock.wall_ms());
+                let (id, after, term) = (ChangeId(seed), state.revision(), Some(self.term));
                 let change = Change { id, after, time, term, operations: batch.objects };
                 (envelope::encode_v2(&TaskChange { change, tasks: batch.tasks }).into(), false)
             }
@@ -171,5 +174,3 @@ impl Machine {
 /// Changes that are read under one lock of the store.
 const EVENT_BATCHES: usize = 256;
 const LONGEST_PAUSE_MS: u64 = 1000;
-/// A wall clock that went back by more than this was set.
-const CLOCK_SET_MS: u64 = 1000;

@@ -10,8 +10,9 @@
 //! - That state is exactly the result of the events that it has been shown.
 //! - A change whose outcome is unknown is proposed again under the same id until the outcome is known.
 //! - Its changes carry the term, so a deposed leader writes nothing.
+//! - A step of the wall clock moves neither the steady time of its [`Clock`] nor its timers.
 //!
-//! Not here: the thread and the clock (`node::manager::controllers`), and the controllers (`allocator`, `scheduler`, `orchestrator`).
+//! Not here: the thread and the system's clocks (`node::manager::controllers`), and the controllers (`allocator`, `scheduler`, `orchestrator`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +23,10 @@ use crate::types::object::{Network, Node, Service, Task};
 use crate::types::workload::change::{TaskEdit, TaskOperation};
 use crate::types::{Object, ObjectId, Operation};
 
+mod clock;
 mod machine;
 
+pub use clock::{Clock, Now};
 pub use machine::{Machine, Proposal};
 
 /// A function of its events: no clock, no I/O, no randomness.
@@ -34,13 +37,16 @@ pub trait Controller: Send {
     /// Takes one event. `state` includes it, and perhaps later events that follow before the next `reconcile`.
     fn changed(&mut self, state: &State, change: Changed<'_>);
 
-    /// Adds the operations of dirty keys to `batch` until it is full. `now_ms` is the wall clock.
-    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch);
+    /// Adds the operations of dirty keys to `batch` until it is full.
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch);
+
+    /// The wall clock was stepped, so a timer for one of its times is wrong.
+    fn clock_stepped(&mut self, _state: &State) {}
 
     /// The last batch was not committed: its keys are dirty again.
     fn retry(&mut self);
 
-    /// When `reconcile` has work, by the wall clock: `Some(0)` is at once, and `None` not before the next event.
+    /// When `reconcile` has work, in steady time: `Some(0)` is at once, and `None` not before the next event.
     fn next_deadline(&self) -> Option<u64>;
 
     /// Its name in the metrics, and how many keys wait for `reconcile`.

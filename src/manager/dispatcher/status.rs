@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::controller::{Batch, Changed, Controller};
+use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::store::State;
 use crate::sys::metrics::Gauge;
 use crate::types::object::{TaskState, TaskStatus};
@@ -93,7 +93,7 @@ impl Controller for StatusWriter {
 
     fn changed(&mut self, _: &State, _: Changed<'_>) {}
 
-    fn reconcile(&mut self, _: u64, state: &State, batch: &mut Batch) {
+    fn reconcile(&mut self, _: &Clock, state: &State, batch: &mut Batch) {
         let mut waiting = self.inbox.lock();
         while !batch.is_full()
             && let Some(id) = waiting.range(self.last..).next().or(waiting.first_key_value()).map(|(id, _)| *id)

@@ -3,7 +3,7 @@
 //! Tasks that no longer fit are stopped, newest first. Tasks that nobody will ever report on are marked as orphaned, so that
 //! they can be reaped. Constraints are the orchestrator's: it sees them beside the service.
 
-use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::scheduler::{NodeLoad, holds_resources};
 use crate::store::State;
 use crate::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
@@ -38,8 +38,8 @@ impl Controller for Enforcer {
         }
     }
 
-    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
-        self.dirty.drain(now_ms, batch, |node, batch| reconcile(now_ms, state, node, batch));
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        self.dirty.drain(clock.now_ms(), batch, |node, batch| reconcile(clock, state, node, batch));
     }
 
     fn retry(&mut self) {
@@ -55,25 +55,27 @@ impl Controller for Enforcer {
     }
 }
 
-fn reconcile(now_ms: u64, state: &State, id: NodeId, batch: &mut Batch) -> Option<u64> {
+fn reconcile(clock: &Clock, state: &State, id: NodeId, batch: &mut Batch) -> Option<u64> {
+    let now_ms = clock.now_ms();
     let mut tasks: Vec<&Task> = state.tasks(Selector::Node(id.into())).filter(|task| holds_resources(task)).collect();
-    tasks.sort_by_key(|task| task.meta.created_at);
+    tasks.sort_by_cached_key(|task| (clock.created_ms(task), task.meta.created_at));
     let node = state.node(id);
     let down = node.filter(|node| node.status.state == NodeState::Down);
-    let orphaned_at_ms = down.map(|node| node.meta.updated_at.0.saturating_add(ORPHAN_AFTER_MS));
+    let orphaned_at_ms =
+        down.map(|node| clock.restarted_ms(clock.node_updated_ms(node)).saturating_add(ORPHAN_AFTER_MS));
     let mut load = NodeLoad::default();
     for task in tasks {
         if batch.is_full() {
             break;
         }
         match node {
-            None => orphan(now_ms, task, "its node was removed", batch),
+            None => orphan(clock, task, "its node was removed", batch),
             Some(node) if lacks_executor(node, task) => {
-                orphan(now_ms, task, "its node no longer has the executor", batch);
+                orphan(clock, task, "its node no longer has the executor", batch);
             }
             // A task that is still wanted belongs to a service that waits for the node.
             Some(_) if !task.is_wanted() && orphaned_at_ms.is_some_and(|at_ms| at_ms <= now_ms) => {
-                orphan(now_ms, task, "its node has been down for a day", batch);
+                orphan(clock, task, "its node has been down for a day", batch);
             }
             Some(node) if task.is_wanted() && !fits(node, &mut load, task) => {
                 batch.edit(task, TaskEdit::SetDesiredState(TaskState::Shutdown));
@@ -98,8 +100,8 @@ fn fits(node: &Node, load: &mut NodeLoad, task: &Task) -> bool {
     !exceeds
 }
 
-fn orphan(now_ms: u64, task: &Task, why: &str, batch: &mut Batch) {
-    let (timestamp, state, message) = (Timestamp(now_ms), TaskState::Orphaned, why.to_owned());
+fn orphan(clock: &Clock, task: &Task, why: &str, batch: &mut Batch) {
+    let (timestamp, state, message) = (Timestamp(clock.wall_ms()), TaskState::Orphaned, why.to_owned());
     batch.edit(task, TaskEdit::SetStatus(TaskStatus { timestamp, state, message, ..TaskStatus::default() }.into()));
 }
 

@@ -6,7 +6,7 @@
 use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
-use super::{global, restart};
+use super::{global, restart, schedule};
 use crate::types::Timestamp;
 use crate::types::object::{JobStatus, ServiceMode, TaskState};
 
@@ -45,7 +45,7 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
             Phase::Completed | Phase::Failed(..) | Phase::Skipped => {
                 let given_up =
                     slot.wanted().filter(|it| is_of_this_run(view, it) && it.task.status.state != TaskState::Complete);
-                given_up.for_each(|entry| plan.retire(entry.task));
+                given_up.for_each(|entry| _ = plan.give_up(entry));
             }
         }
     }
@@ -102,7 +102,7 @@ fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     let must_leave = view.is_lost(task) || view.is_drained(task) || view.is_misplaced(task);
     let has_old_placement = task.status.state < TaskState::Assigned && !view.is_current(task);
     if task.status.state.is_terminal() || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
-        plan.retire(task);
+        plan.give_up(entry);
     } else {
         plan.start_if_due(slot, entry);
     }
@@ -124,12 +124,12 @@ fn end_former_iterations(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> bool {
 fn run_again_if_due(plan: &mut Plan<'_, '_>) {
     let view = plan.view;
     let Some(job) = view.service.job_status else { return };
-    match view.settings.next_run_ms(job.last_execution.unwrap_or_default().0) {
+    match schedule::next_run_ms(view) {
         Some(at_ms) if at_ms <= view.now_ms => {
             let next = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(view.now_ms)) };
             plan.service_mut().job_status = Some(next);
         }
-        Some(at_ms) => view.look_again_at(at_ms),
+        Some(at_ms) => view.look_again_at(view.clock.now_ms().saturating_add(at_ms - view.now_ms)),
         None => {}
     }
 }

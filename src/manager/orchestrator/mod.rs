@@ -12,9 +12,12 @@
 //! | `slot` | the next step in one slot of a service that runs for ever |
 //! | `restart` | whether and when a task that ended is replaced |
 //! | `update` | which slots are replaced next in an update, a drain or a rebalance; pause and rollback |
+//! | `unplaced` | which tasks without a node an update does not wait for |
+//! | `schedule` | when a scheduled job runs next |
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
 //! | `reaper` | which ended tasks are deleted |
 //! | `progress` | how far a service is, for readers |
+//! | `events` | what the leader logs |
 //!
 //! Invariants: a slot has one wanted task, or two during start-first; a task is told to start only when every unwanted task of
 //! its slot has ended or is on a lost node; only the orchestrator and the enforcer set desired states, and no controller
@@ -23,7 +26,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::allocator::Allocator;
-use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::scheduler::Scheduler;
 use crate::store::State;
 use crate::types::object::{Node, ServiceMode, Task, TaskState};
@@ -31,6 +34,7 @@ use crate::types::workload::change::TaskEdit;
 use crate::types::{ObjectId, Selector};
 
 mod enforcer;
+mod events;
 mod global;
 mod jobs;
 mod plan;
@@ -39,10 +43,13 @@ mod reaper;
 pub mod record;
 mod replicated;
 mod restart;
+mod schedule;
 mod slot;
+mod unplaced;
 pub mod update;
 mod view;
 
+pub use events::EventLog;
 use plan::Plan;
 use replicated::Agenda;
 use view::View;
@@ -108,8 +115,8 @@ impl Controller for Orchestrator {
         }
     }
 
-    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
-        self.abandoned.drain(now_ms, batch, |id, batch| {
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        self.abandoned.drain(clock.now_ms(), batch, |id, batch| {
             let task = state.task(id).filter(|task| task.desired_state < TaskState::Remove)?;
             batch.edit(task, TaskEdit::SetDesiredState(TaskState::Remove));
             None
@@ -118,11 +125,15 @@ impl Controller for Orchestrator {
             if batch.is_empty() {
                 self.is_turn_of_slots = !self.is_turn_of_slots;
                 match self.is_turn_of_slots {
-                    true => self.reconcile_slots(now_ms, state, batch),
-                    false => self.reconcile_services(now_ms, state, batch),
+                    true => self.reconcile_slots(clock, state, batch),
+                    false => self.reconcile_services(clock, state, batch),
                 }
             }
         }
+    }
+
+    fn clock_stepped(&mut self, state: &State) {
+        self.services.extend(state.services().filter(|service| service.spec.mode.is_job()).map(|job| job.id));
     }
 
     fn retry(&mut self) {
@@ -152,10 +163,10 @@ impl Orchestrator {
     }
 
     /// Adds the operations that bring services closer to their specs.
-    fn reconcile_services(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
-        self.services.drain(now_ms, batch, |id, batch| {
+    fn reconcile_services(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        self.services.drain(clock.now_ms(), batch, |id, batch| {
             self.agendas.remove(&id);
-            let view = View::new(now_ms, state, state.service(id)?);
+            let view = View::at(clock, state, state.service(id)?);
             let mut plan = Plan::new(&view, batch);
             match view.service.spec.mode {
                 ServiceMode::Replicated { replicas } => {
@@ -173,13 +184,13 @@ impl Orchestrator {
         });
     }
 
-    fn reconcile_slots(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+    fn reconcile_slots(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         // The slots of one service follow each other, and share a view and a guard.
         let mut current: Option<(View<'_>, bool)> = None;
-        self.slots.drain(now_ms, batch, |(id, number), batch| {
+        self.slots.drain(clock.now_ms(), batch, |(id, number), batch| {
             let (agenda, service) = self.agendas.get(&id).zip(state.service(id))?;
             current.take_if(|(view, _)| view.service.id != id);
-            let (view, is_guarded) = current.get_or_insert_with(|| (View::new(now_ms, state, service), false));
+            let (view, is_guarded) = current.get_or_insert_with(|| (View::at(clock, state, service), false));
             let mut plan = Plan::resume(view, batch, *is_guarded);
             if !agenda.reconcile_slot(&mut plan, number) {
                 self.agendas.remove(&id);

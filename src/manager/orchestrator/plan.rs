@@ -1,6 +1,7 @@
 //! Turns the steps of a pass into operations.
 
 use super::record::Record;
+use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::controller::Batch;
 use crate::types::object::{
@@ -89,15 +90,17 @@ impl<'p, 'a> Plan<'p, 'a> {
             ..Task::default()
         };
         self.batch.push(Operation::Create(task.into()));
+        self.mark_lost(slot);
     }
 
     /// Lets a waiting task start if its delay is over and its predecessors have ended. Returns whether it did.
     pub fn start_if_due(&mut self, slot: &Slot<'_>, entry: &Entry<'_>) -> bool {
         let is_due = entry.task.desired_state == TaskState::Ready
-            && self.view.has_passed(entry.task.meta.created_at.0, entry.record.delay_ms)
+            && self.view.has_passed(self.view.clock.created_ms(entry.task), entry.record.delay_ms)
             && !self.has_stopping_task(slot);
         if is_due {
             self.edit(entry.task, TaskEdit::SetDesiredState(self.goal()));
+            self.mark_lost(slot);
         }
         is_due
     }
@@ -105,6 +108,19 @@ impl<'p, 'a> Plan<'p, 'a> {
     /// Stops a task, and keeps it as history.
     pub fn retire(&mut self, task: &Task) {
         self.edit(task, TaskEdit::SetDesiredState(TaskState::Shutdown));
+    }
+
+    /// Retires a task that has ended or must leave its node, and stores what only this leader's clock can tell. Returns its record.
+    pub fn give_up(&mut self, entry: &Entry<'_>) -> Record {
+        let (view, task) = (self.view, entry.task);
+        let ended_ms = task.status.state.is_terminal().then(|| restart::ended_ms(view, entry));
+        let ended_ms = ended_ms.filter(|at_ms| Some(Timestamp(*at_ms)) != task.status.applied_at);
+        let record = Record { ended_ms, is_lost: self.has_waited_for(task), ..entry.record.clone() };
+        self.retire(task);
+        if record != entry.record {
+            self.set_record(task, &record);
+        }
+        record
     }
 
     /// Stops and deletes all tasks of a slot.
@@ -137,6 +153,20 @@ impl<'p, 'a> Plan<'p, 'a> {
     /// Adds what must hold for the service to be written.
     pub fn require(&mut self, demands: Vec<Operation>) {
         demands.into_iter().for_each(|demand| self.batch.push(demand));
+    }
+
+    /// Marks the unwanted tasks that the slot has stopped waiting for. A new leader would otherwise wait for them again.
+    fn mark_lost(&mut self, slot: &Slot<'_>) {
+        for entry in slot.entries.iter().filter(|entry| !entry.task.is_wanted() && !entry.record.is_lost) {
+            if self.has_waited_for(entry.task) {
+                self.set_record(entry.task, &Record { is_lost: true, ..entry.record.clone() });
+            }
+        }
+    }
+
+    /// Whether the service waits for nodes that are down, and the wait for this task has ended.
+    fn has_waited_for(&self, task: &Task) -> bool {
+        self.view.settings.disconnect_wait_ms > 0 && !task.status.state.is_terminal() && self.view.is_lost(task)
     }
 
     fn has_stopping_task(&self, slot: &Slot<'_>) -> bool {

@@ -3,7 +3,7 @@
 //! A task that may still run is never deleted, and neither is the newest task of a slot, which holds the slot's records.
 
 use super::record::Record;
-use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::scheduler::slot_tasks;
 use crate::store::State;
 use crate::types::ObjectId;
@@ -34,9 +34,9 @@ impl Controller for Reaper {
         }
     }
 
-    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         let limit = self.limit;
-        self.dirty.drain(now_ms, batch, |id, batch| {
+        self.dirty.drain(clock.now_ms(), batch, |id, batch| {
             for task in state.task(id).map(|task| surplus(state, task, limit)).unwrap_or_default() {
                 if !batch.is_full() {
                     batch.edit(task, TaskEdit::Remove);

@@ -2,6 +2,9 @@
 //!
 //! A task inherits them from its predecessor in the change that creates it, so they need no object of their own and no
 //! cleanup. The first task of a slot has none. The label names are stored data: they never change.
+//!
+//! The times in a record are on the wall clock as it stood when their task was created. A successor gets them moved by the steps
+//! of the clock since then, so that differences between them stay durations.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,12 @@ pub struct Record {
     pub monitored: Option<Revision>,
     /// The slot has failed in the update to this version.
     pub failed_update: Option<Revision>,
+    /// The slot had no node when the update to this version reached it.
+    pub had_no_node: Option<Revision>,
+    /// When the task ended, if the clock was stepped after its creation.
+    pub ended_ms: Option<u64>,
+    /// The wait for the task's node has ended, and does not begin again under a new leader.
+    pub is_lost: bool,
     /// A rebalance wants the task replaced.
     pub must_move: bool,
     pub is_global_job: bool,
@@ -62,6 +71,9 @@ impl Record {
             replacement: began(UPDATE_BEGAN, Cause::Update).or_else(|| began(MOVE_BEGAN, Cause::Move)),
             monitored: number(MONITORED).map(Revision),
             failed_update: number(FAILED_UPDATE).map(Revision),
+            had_no_node: number(HAD_NO_NODE).map(Revision),
+            ended_ms: number(ENDED),
+            is_lost: labels.contains_key(LOST),
             must_move: labels.contains_key(MUST_MOVE),
             is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
         }
@@ -79,6 +91,9 @@ impl Record {
             (MOVE_BEGAN, began(Cause::Move)),
             (MONITORED, self.monitored.map(|version| version.0)),
             (FAILED_UPDATE, self.failed_update.map(|version| version.0)),
+            (HAD_NO_NODE, self.had_no_node.map(|version| version.0)),
+            (ENDED, self.ended_ms),
+            (LOST, positive(self.is_lost.into())),
             (MUST_MOVE, positive(self.must_move.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
         ];
@@ -104,4 +119,7 @@ const UPDATE_BEGAN: &str = "skep.update-began";
 const MOVE_BEGAN: &str = "skep.move-began";
 const MONITORED: &str = "skep.monitored";
 const FAILED_UPDATE: &str = "skep.failed-update";
+const HAD_NO_NODE: &str = "skep.had-no-node";
+const ENDED: &str = "skep.ended";
+const LOST: &str = "skep.lost";
 const MUST_MOVE: &str = "skep.must-move";

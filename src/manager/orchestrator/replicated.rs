@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::Plan;
+use super::slot::Deadline;
 use super::view::{Slot, SlotKey};
 use super::{slot, update};
 
@@ -76,7 +77,7 @@ impl Agenda {
     fn step(&self, plan: &mut Plan<'_, '_>, slot: &Slot<'_>, number: u64) {
         match slot.newest() {
             Some(_) if self.to_remove.contains(&number) => plan.remove_slot(slot),
-            Some(_) => _ = slot::step(plan, slot),
+            Some(_) => _ = slot::step(plan, slot, Deadline::FromBeginning),
             None if self.to_fill.contains(&number) => plan.create(slot, None, plan.view.first_record(), false),
             None => {}
         }

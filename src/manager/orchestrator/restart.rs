@@ -31,9 +31,10 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
     }
     let mut record = retry(view, last);
     if ended_by_itself(last) {
-        let (restarts, ended_ms) = (&mut record.restarts, ended_ms(last));
-        let has_window = policy.max_attempts > 0 && policy.window_ms > 0;
-        restarts.times_ms.retain(|at_ms| has_window && ended_ms.saturating_sub(*at_ms) < policy.window_ms);
+        let ended_ms = ended_ms(view, last).saturating_add_signed(view.clock.step_since_creation_ms(last.task));
+        let (restarts, has_window) = (&mut record.restarts, policy.max_attempts > 0 && policy.window_ms > 0);
+        // A restart that lies ahead was timed by another clock, and blocks nothing.
+        restarts.times_ms.retain(|at_ms| has_window && *at_ms <= ended_ms && ended_ms - *at_ms < policy.window_ms);
         let used = if has_window { restarts.times_ms.len() as u64 } else { restarts.count };
         if policy.max_attempts > 0 && used >= policy.max_attempts {
             return Err(Exhausted::Attempts(policy.max_attempts));
@@ -46,29 +47,42 @@ pub(super) fn successor(view: &View<'_>, last: &Entry<'_>) -> Result<Record, Exh
 
 /// The record of another attempt after `last`, whatever the policy's limits are.
 pub(super) fn retry(view: &View<'_>, last: &Entry<'_>) -> Record {
-    let Record { restarts, delay_ms, replacement, monitored, failed_update, .. } = last.record.clone();
+    let Record { restarts, delay_ms, replacement, monitored, failed_update, had_no_node, .. } = last.record.clone();
+    let is_lost = last.task.status.was_lost_with_node() || view.is_unreachable(last.task) && !ended_by_itself(last);
     let started_ms = last.task.meta.created_at.0.saturating_add(delay_ms);
-    let was_quick = last.task.status.state.is_terminal() && ended_ms(last).saturating_sub(started_ms) < QUICK_MS;
+    let has_ended = last.task.status.state.is_terminal() && !is_lost;
+    let was_quick = has_ended && ended_ms(view, last).saturating_sub(started_ms) < QUICK_MS;
     let quick_failures = if was_quick { restarts.quick_failures + 1 } else { 0 };
     let policy_delay_ms = if ended_by_itself(last) { settings::restart_policy(&view.service.spec).delay_ms } else { 0 };
+    let step_ms = view.clock.step_since_creation_ms(last.task);
+    let times_ms = restarts.times_ms.iter().map(|at_ms| at_ms.saturating_add_signed(step_ms)).collect();
+    // A replacement that is under way goes on. Its deadline begins again only if the time was lost with a node.
+    let replacement = replacement.filter(|(cause, _)| *cause == Cause::Move || monitored.is_some());
+    let began_ms = |stored_ms: u64| if is_lost { view.now_ms } else { stored_ms.saturating_add_signed(step_ms) };
     Record {
-        restarts: Restarts { quick_failures, ..restarts },
+        restarts: Restarts { quick_failures, times_ms, count: restarts.count },
         delay_ms: policy_delay_ms.max(backoff_ms(quick_failures)),
-        // A replacement that is under way goes on, and its deadline does not begin again.
-        replacement: replacement.filter(|(cause, _)| *cause == Cause::Move || monitored.is_some()),
+        replacement: replacement.map(|(cause, stored_ms)| (cause, began_ms(stored_ms))),
         monitored,
         failed_update,
+        had_no_node: if is_lost && view.is_updating() { view.service.spec_version } else { had_no_node },
         ..Record::default()
     }
 }
 
 /// Whether the task's own program or spec ended it, and not its node or a decision of the swarm.
 pub(super) fn ended_by_itself(entry: &Entry<'_>) -> bool {
-    matches!(entry.task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+    let status = &entry.task.status;
+    matches!(status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+        && !status.was_lost_with_node()
 }
 
-fn ended_ms(entry: &Entry<'_>) -> u64 {
-    entry.task.status.applied_at.unwrap_or_default().0
+/// When a task ended, on the clock of its creation. Once the task is retired the answer is stored, so that all managers agree
+/// on whether its slot has attempts left.
+pub(super) fn ended_ms(view: &View<'_>, entry: &Entry<'_>) -> u64 {
+    let stored_ms = entry.task.status.applied_at.unwrap_or_default().0;
+    let step_ms = if entry.task.is_wanted() { view.clock.step_before_state_ms(entry.task) } else { 0 };
+    entry.record.ended_ms.unwrap_or(stored_ms.saturating_add_signed(step_ms.saturating_neg()))
 }
 
 /// The least delay, so that a crash loop with a delay of 0 does not flood the log. The first restart is immediate.

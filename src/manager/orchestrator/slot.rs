@@ -18,7 +18,16 @@ pub(super) enum Step {
     Failed,
 }
 
-pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
+/// How the update deadline of a slot's new task runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Deadline {
+    FromBeginning,
+    /// It may have been suspended. For a task with a node it counts from the task's last progress.
+    FromPlacement,
+    Suspended,
+}
+
+pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline) -> Step {
     let retired = slot.wanted().map(|entry| retire_if_over(plan, slot, entry)).max().unwrap_or(Step::Nothing);
     if retired != Step::Nothing {
         return retired;
@@ -27,7 +36,7 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
     let (newer, older) = (wanted.next(), wanted.next());
     let is_taken = match (newer, older) {
         (Some(newer), _) if plan.view.is_left_from_earlier_update(newer) && plan.view.is_current(newer.task) => {
-            monitor_again(plan, newer);
+            monitor_again(plan, slot, newer);
             true
         }
         (None, _) => refill(plan, slot),
@@ -36,7 +45,7 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
     };
     match newer {
         _ if is_taken => Step::Taken,
-        Some(newer) if plan.view.is_monitored(newer) => monitor(plan, newer),
+        Some(newer) if plan.view.is_monitored(newer) => monitor(plan, newer, deadline),
         _ => Step::Nothing,
     }
 }
@@ -48,8 +57,8 @@ fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -
     if !task.status.state.is_terminal() && !must_leave {
         return Step::Nothing;
     }
-    plan.retire(task);
-    if view.is_monitored(entry) && restart::ended_by_itself(entry) { fail(plan, entry) } else { Step::Taken }
+    let record = plan.give_up(entry);
+    if view.is_monitored(entry) && restart::ended_by_itself(entry) { fail(plan, task, record) } else { Step::Taken }
 }
 
 /// Gives a slot without a wanted task another one, if the restart policy allows it.
@@ -128,34 +137,44 @@ fn after_failed_attempt(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, serving: &Entr
 }
 
 /// Ends the monitor period of a new task, or fails the slot if the task has not started in time.
-fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> Step {
+pub(super) fn monitor(plan: &mut Plan<'_, '_>, entry: &Entry<'_>, deadline: Deadline) -> Step {
     let view = plan.view;
     if view.has_run_for(entry.task, view.update_config().monitor_ms.unwrap_or(0)) {
         plan.set_record(entry.task, &Record { monitored: None, ..entry.record.clone() });
         return Step::Taken;
     }
-    let began_ms = entry.record.replacement.map_or(entry.task.meta.created_at.0, |(_, began_ms)| began_ms);
-    if entry.task.status.state < TaskState::Running && view.has_passed(began_ms, view.settings.update_deadline_ms) {
-        return fail(plan, entry);
+    let (task, state) = (entry.task, entry.task.status.state);
+    let began_ms = match deadline {
+        Deadline::Suspended => return Step::Nothing,
+        Deadline::FromPlacement if state >= TaskState::Assigned => {
+            view.began_ms(entry).max(view.clock.entered_ms(task))
+        }
+        Deadline::FromPlacement | Deadline::FromBeginning => view.began_ms(entry),
+    };
+    if state < TaskState::Running && view.is_overdue(began_ms) {
+        return fail(plan, task, entry.record.clone());
     }
     Step::Nothing
 }
 
 /// Makes a task that an earlier update started, with the same template, part of the present one.
-fn monitor_again(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) {
-    let (monitored, replacement) = (plan.view.service.spec_version, Some((Cause::Update, plan.view.now_ms)));
-    plan.set_record(entry.task, &Record { monitored, replacement, failed_update: None, ..entry.record.clone() });
+fn monitor_again(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
+    let view = plan.view;
+    let now_ms = view.now_ms.saturating_add_signed(view.clock.step_since_creation_ms(entry.task).saturating_neg());
+    let (monitored, replacement) = (view.service.spec_version, Some((Cause::Update, now_ms)));
+    let had_no_node = monitored.filter(|_| !slot.has_node());
+    let record = Record { monitored, replacement, had_no_node, failed_update: None, ..entry.record.clone() };
+    plan.set_record(entry.task, &record);
 }
 
-fn fail(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> Step {
-    let record = Record { monitored: None, failed_update: entry.record.monitored, ..entry.record.clone() };
-    plan.set_record(entry.task, &record);
+fn fail(plan: &mut Plan<'_, '_>, task: &Task, record: Record) -> Step {
+    plan.set_record(task, &Record { monitored: None, failed_update: record.monitored, ..record });
     Step::Failed
 }
 
 /// Whether a drain or a rebalance has waited long enough for this task.
 pub(super) fn is_overdue_move(view: &View<'_>, entry: &Entry<'_>) -> bool {
-    matches!(entry.record.replacement, Some((Cause::Move, began_ms)) if view.has_passed(began_ms, view.settings.update_deadline_ms))
+    matches!(entry.record.replacement, Some((Cause::Move, _))) && view.is_overdue(view.began_ms(entry))
 }
 
 const FELL_BACK: &str = "start-first fell back to stop-first, because the old and the new task do not fit together";

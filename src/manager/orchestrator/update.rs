@@ -6,7 +6,8 @@
 use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::restart;
-use super::slot::{self, Step};
+use super::slot::{self, Deadline, Step};
+use super::unplaced::{Excused, unplaced};
 use super::view::{Entry, Slot, View};
 use crate::allocator::{allocate_ports, networks};
 use crate::settings::{self, TaskTemplate, short_duration};
@@ -23,36 +24,75 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], lacks_slot
     if view.is_updating() && stop_after_failures(plan, slots) {
         return;
     }
-    let (mut in_flight, mut is_unfinished, mut due) = (0, lacks_slots, Vec::new());
+    let mut excused = Excused::of(view, slots);
+    let (mut in_flight, mut waiting, mut is_unfinished, mut due) = (0, 0, lacks_slots, Vec::new());
     let mut worst = Step::Nothing;
     for slot in slots {
         if plan.is_full() {
             return;
         }
-        let step = slot::step(plan, slot);
+        let step = match slot::step(plan, slot, excused.deadline(slot)) {
+            Step::Nothing => mark_if_unplaced(plan, slot),
+            step => step,
+        };
         worst = worst.max(step);
-        let cause = replacement_due(view, slot);
+        let (cause, is_excused) = (replacement_due(view, slot), excused.contains(slot));
         // A step may be part of a replacement. The next pass shows whether it was.
-        if step != Step::Nothing || is_in_flight(view, slot) {
+        if step != Step::Nothing || !is_excused && is_in_flight(view, slot) {
             in_flight += 1;
+            waiting += usize::from(step == Step::Nothing && unplaced(slot).is_some());
         } else if let Some(cause) = cause {
-            due.push((slot.running().is_some(), cause, *slot));
+            due.push((slot.running(), cause, *slot));
         }
-        is_unfinished |= cause == Some(Cause::Update) || slot.wanted().any(|entry| view.is_monitored(entry));
+        is_unfinished |= cause == Some(Cause::Update);
+        is_unfinished |= !is_excused && slot.wanted().any(|entry| view.is_monitored(entry));
         is_unfinished |= slot.wanted().count() > 1 && !slot.newest().is_some_and(|it| view.has_failed_update(it));
     }
-    if worst == Step::Nothing && !is_unfinished && view.is_updating() {
-        return complete(plan, slots);
-    }
     // Slots that serve nobody go first.
-    due.sort_by_key(|(is_running, ..)| *is_running);
-    let parallelism = usize::try_from(view.update_config().parallelism).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
-    for (_, cause, slot) in due.into_iter().take(parallelism.saturating_sub(in_flight)) {
-        if plan.is_full() || worst == Step::Failed {
-            break;
+    due.sort_by_key(|(running, ..)| running.is_some());
+    let config = view.update_config();
+    let parallelism = usize::try_from(config.parallelism).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
+    // With no task on a node, nothing shows that the new spec can run.
+    let mut needs_excused = !slots.iter().any(|slot| slot.has_node());
+    for (running, cause, slot) in due {
+        // A drain does not wait for a task that fits nowhere.
+        let counted = if cause == Cause::Move { in_flight - waiting } else { in_flight };
+        if counted >= parallelism || plan.is_full() || worst == Step::Failed {
+            continue;
+        }
+        let stopped = running.filter(|_| cause == Cause::Update && config.order == UpdateOrder::StopFirst);
+        if stopped.is_some_and(|old| !excused.allows_stopping(view, old)) {
+            needs_excused = true;
+            continue;
         }
         replace(plan, slot, cause);
+        in_flight += 1;
     }
+    if needs_excused && view.is_updating() {
+        for entry in excused.monitored() {
+            is_unfinished = true;
+            if in_flight == 0 && !plan.is_full() {
+                slot::monitor(plan, entry, Deadline::FromBeginning);
+            }
+        }
+    }
+    if worst == Step::Nothing && !is_unfinished && view.is_updating() {
+        complete(plan, slots, excused.monitored());
+    }
+}
+
+/// Counts a slot whose task needs no update and has no node, because it competes for the room that the update frees.
+fn mark_if_unplaced(plan: &mut Plan<'_, '_>, slot: &Slot<'_>) -> Step {
+    let view = plan.view;
+    let is_untouched =
+        |entry: &&Entry<'_>| view.is_current(entry.task) && !view.is_monitored(entry) && !view.has_failed_update(entry);
+    let Some(entry) = unplaced(slot).filter(|_| view.is_updating()).filter(is_untouched) else { return Step::Nothing };
+    let record = Record { had_no_node: view.service.spec_version, ..entry.record.clone() };
+    if record == entry.record {
+        return Step::Nothing;
+    }
+    plan.set_record(entry.task, &record);
+    Step::Taken
 }
 
 /// Why the slot's task should be replaced although it has not ended, or although the restart policy is exhausted.
@@ -117,6 +157,10 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     // The old task goes on serving, so the slot's failure in the update must not be forgotten.
     record.failed_update =
         slot.newest().and_then(|newest| newest.record.failed_update).filter(|_| cause == Cause::Move);
+    record.had_no_node = match slot.newest() {
+        Some(newest) if view.had_no_node(newest) => newest.record.had_no_node,
+        _ => view.service.spec_version.filter(|_| cause == Cause::Update && !slot.has_node()),
+    };
     if let Some(old) = old.filter(|_| stops_first) {
         plan.retire(old);
     }
@@ -169,7 +213,7 @@ fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
     let (task, status) = (entry.task, &entry.task.status);
     let what = match status.state {
         TaskState::Complete => "exited during its monitor period".to_owned(),
-        state if state.is_terminal() => "failed".to_owned(),
+        state if state.is_terminal() && !status.was_lost_with_node() => "failed".to_owned(),
         _ => format!("did not start within {}", short_duration(view.settings.update_deadline_ms)),
     };
     let place = view.node_of(task).map(|node| format!(" on {}", node.description.hostname)).unwrap_or_default();
@@ -177,7 +221,14 @@ fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
     format!("task {}{place} {what}{error}", task.full_name())
 }
 
-fn complete(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) {
+/// `excused`: the tasks of the update that still have no node. They become ordinary pending tasks first.
+fn complete(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], excused: &[&Entry<'_>]) {
+    for entry in excused {
+        if plan.is_full() {
+            return;
+        }
+        plan.set_record(entry.task, &Record { monitored: None, replacement: None, ..entry.record.clone() });
+    }
     let (state, mut note) = match plan.view.update_state() {
         UpdateState::RollbackStarted => (UpdateState::RollbackCompleted, "rollback completed".to_owned()),
         _ => (UpdateState::Completed, "update completed".to_owned()),
@@ -188,6 +239,10 @@ fn complete(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) {
         let culprit =
             attempts.max_by_key(|it| (!it.task.status.error.is_empty(), it.task.status.state)).unwrap_or(first);
         note = format!("{note} with {} of {} slots failed: {}", failed.len(), slots.len(), failure(plan.view, culprit));
+    }
+    let waiting = slots.iter().filter_map(|slot| unplaced(slot)).filter(|it| !plan.view.has_failed_update(it)).count();
+    if waiting > 0 {
+        note = format!("{note}; no node has room for {waiting} of {} slots", slots.len());
     }
     plan.set_update_state(state, &note);
 }

@@ -1,10 +1,13 @@
 //! A service and its tasks at one moment: the facts that steps are decided from.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use super::record::Record;
 use crate::constraint::{Constraint, has_platform};
+use crate::controller::Clock;
+use crate::scheduler::{holds_resources, slot_tasks};
 use crate::settings::{self, Settings, TaskTemplate};
 use crate::store::State;
 use crate::types::object::{
@@ -14,7 +17,9 @@ use crate::types::workload::capabilities::ExecutorState;
 use crate::types::{NodeId, Revision, Selector};
 
 pub(super) struct View<'a> {
+    /// The wall clock, for times that are stored or shown. Waits are measured on `clock`.
     pub now_ms: u64,
+    pub clock: Cow<'a, Clock>,
     pub state: &'a State,
     pub service: &'a Service,
     pub settings: Settings,
@@ -52,9 +57,20 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> View<'a> {
+    /// The view of a reader, on any manager.
     pub fn new(now_ms: u64, state: &'a State, service: &'a Service) -> Self {
+        Self::with_clock(Cow::Owned(Clock::of_reader(now_ms)), state, service)
+    }
+
+    /// The view of a controller.
+    pub fn at(clock: &'a Clock, state: &'a State, service: &'a Service) -> Self {
+        Self::with_clock(Cow::Borrowed(clock), state, service)
+    }
+
+    fn with_clock(clock: Cow<'a, Clock>, state: &'a State, service: &'a Service) -> Self {
         Self {
-            now_ms,
+            now_ms: clock.wall_ms(),
+            clock,
             state,
             service,
             settings: Settings::of(&service.spec),
@@ -82,26 +98,41 @@ impl<'a> View<'a> {
 
     /// One slot of a replicated service.
     pub fn slot(&self, number: u64) -> Slot<'a> {
-        let tasks = self.state.tasks(Selector::Slot(self.service.id, number));
-        let mut entries: Vec<Entry<'a>> = tasks.map(|task| Entry { task, record: Record::of(task) }).collect();
-        entries.sort_by_key(|entry| entry.record.sequence);
-        Slot { key: SlotKey::Number(number), entries }
+        Slot::of(SlotKey::Number(number), self.state.tasks(Selector::Slot(self.service.id, number)))
     }
 
-    /// Whether `span_ms` has passed since `since_ms`. If not, the service is looked at again when it has.
+    /// The slot that a task is in.
+    pub fn slot_of(&self, task: &Task) -> Slot<'a> {
+        let key = task.node_id.filter(|_| task.is_global()).map_or(SlotKey::Number(task.slot), SlotKey::Node);
+        Slot::of(key, slot_tasks(self.state, task))
+    }
+
+    /// Whether `span_ms` has passed since the steady time `since_ms`. If not, the service is looked at again when it has.
     pub fn has_passed(&self, since_ms: u64, span_ms: u64) -> bool {
         if span_ms == 0 || span_ms == u64::MAX {
             return span_ms == 0;
         }
         let at_ms = since_ms.saturating_add(span_ms);
-        // A beginning far in the future means that the clock was set back. Waiting for it could take years.
-        let has_passed = at_ms <= self.now_ms || since_ms > self.now_ms.saturating_add(CLOCK_SKEW_MS);
+        let has_passed = at_ms <= self.clock.now_ms();
         if !has_passed {
             self.look_again_at(at_ms);
         }
         has_passed
     }
 
+    /// Whether the time that a new task may take to run has passed since the steady time `began_ms`.
+    pub fn is_overdue(&self, began_ms: u64) -> bool {
+        self.has_passed(self.clock.restarted_ms(began_ms), self.settings.update_deadline_ms)
+    }
+
+    /// The steady time at which the task's replacement began, or else at which the task was created.
+    pub fn began_ms(&self, entry: &Entry<'_>) -> u64 {
+        let (created_ms, stored_ms) = (self.clock.created_ms(entry.task), entry.task.meta.created_at.0);
+        let Some((_, began_ms)) = entry.record.replacement else { return created_ms };
+        created_ms.saturating_add(began_ms).saturating_sub(stored_ms).min(self.clock.updated_ms(entry.task))
+    }
+
+    /// `at_ms` is a steady time.
     pub fn look_again_at(&self, at_ms: u64) {
         self.next_deadline_ms.set(Some(self.next_deadline_ms.get().map_or(at_ms, |earlier| earlier.min(at_ms))));
     }
@@ -145,8 +176,9 @@ impl<'a> View<'a> {
     pub fn is_lost(&self, task: &Task) -> bool {
         self.is_unreachable(task)
             && self.node_of(task).is_none_or(|node| {
-                let waits = node.spec.availability != Availability::Drain;
-                !waits || self.has_passed(node.meta.updated_at.0, self.settings.disconnect_wait_ms)
+                let wait_ms = self.settings.disconnect_wait_ms;
+                let waits = wait_ms > 0 && node.spec.availability != Availability::Drain && !Record::of(task).is_lost;
+                !waits || self.has_passed(self.clock.restarted_ms(self.clock.node_updated_ms(node)), wait_ms)
             })
     }
 
@@ -233,6 +265,10 @@ impl<'a> View<'a> {
         entry.record.failed_update.is_some() && entry.record.failed_update == self.service.spec_version
     }
 
+    pub fn had_no_node(&self, entry: &Entry<'_>) -> bool {
+        entry.record.had_no_node.is_some() && entry.record.had_no_node == self.service.spec_version
+    }
+
     /// Whether an earlier update failed in the slot or was still watching it, and the present one has yet to judge it.
     pub fn is_left_from_earlier_update(&self, entry: &Entry<'_>) -> bool {
         let version = entry.record.monitored.or(entry.record.failed_update);
@@ -241,12 +277,13 @@ impl<'a> View<'a> {
 
     /// The record of a slot's first task. An update is judged by the slots that it adds, too.
     pub fn first_record(&self) -> Record {
-        Record { monitored: self.service.spec_version.filter(|_| self.is_updating()), ..Record::default() }
+        let version = self.service.spec_version.filter(|_| self.is_updating());
+        Record { monitored: version, had_no_node: version, ..Record::default() }
     }
 
     /// Whether the task has been running for `span_ms`, and is still healthy.
     pub fn has_run_for(&self, task: &Task, span_ms: u64) -> bool {
-        task.is_serving() && self.has_passed(task.status.applied_at.unwrap_or_default().0, span_ms)
+        task.is_serving() && self.has_passed(self.clock.entered_ms(task), span_ms)
     }
 
     /// Whether a new task can take over. Without a health check, a process that fails at once must get the time to do so.
@@ -259,6 +296,12 @@ impl<'a> View<'a> {
 impl<'a> Slot<'a> {
     pub const fn empty(key: SlotKey) -> Self {
         Self { key, entries: Vec::new() }
+    }
+
+    fn of(key: SlotKey, tasks: impl Iterator<Item = &'a Task>) -> Self {
+        let mut entries: Vec<Entry<'a>> = tasks.map(|task| Entry { task, record: Record::of(task) }).collect();
+        entries.sort_by_key(|entry| entry.record.sequence);
+        Self { key, entries }
     }
 
     /// The task that holds the slot's records; `None` if the slot is free.
@@ -275,12 +318,15 @@ impl<'a> Slot<'a> {
         self.entries.iter().filter(|entry| entry.task.is_wanted())
     }
 
+    /// Whether a wanted task has a node.
+    pub fn has_node(&self) -> bool {
+        self.wanted().any(|entry| holds_resources(entry.task))
+    }
+
     /// The wanted task that runs, if one does; of two the newer.
     pub fn running(&self) -> Option<&'a Task> {
         self.wanted().rev().map(|entry| entry.task).find(|task| task.status.state == TaskState::Running)
     }
 }
 
-/// Clocks of leaders may differ by this much without one having been set.
-const CLOCK_SKEW_MS: u64 = 60_000;
 const SETTLE_MS: u64 = 200;

@@ -162,9 +162,11 @@ impl Obstacle<'_> {
         let what = match self {
             Self::Constraint(constraint) => format!("{lacks} {constraint}"),
             Self::Platform => format!("{has} another platform"),
-            Self::Down { since_ms } => {
-                format!("{is} down for {}{or_more}", short_duration(now_ms.saturating_sub(*since_ms)))
-            }
+            // A time that lies ahead is of another clock, and gives no age.
+            Self::Down { since_ms } => match now_ms.checked_sub(*since_ms) {
+                Some(age_ms) => format!("{is} down for {}{or_more}", short_duration(age_ms)),
+                None => format!("{is} down"),
+            },
             Self::NotReady => format!("{is} not ready"),
             Self::Paused => format!("{is} paused"),
             Self::Drained => format!("{is} drained"),

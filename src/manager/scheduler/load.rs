@@ -14,6 +14,8 @@ pub struct Loads {
     of_node: BTreeMap<NodeId, NodeLoad>,
     /// The nodes of [`Self::list`], by their number of tasks.
     by_tasks: BTreeSet<(i64, NodeId)>,
+    /// When each task of [`Self::add_failure`] failed.
+    failed_at_ms: BTreeMap<ObjectId, u64>,
 }
 
 /// The maps have no entry for a count of zero.
@@ -37,6 +39,11 @@ pub fn holds_resources(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
+/// Whether a task speaks against its node. One that a reboot has ended does not.
+pub(super) fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected) && !task.status.was_lost_with_node()
+}
+
 pub(super) fn reservations(task: &Task) -> Option<&ResourceReservations> {
     task.spec.resources.as_ref()?.reservations.as_ref()
 }
@@ -48,9 +55,13 @@ pub(super) fn host_ports(task: &Task) -> impl Iterator<Item = &PortConfig> {
 }
 
 impl Loads {
+    /// The loads for a reader, which dates failures by their stored times.
     pub fn of_state(state: &State) -> Self {
         let mut loads = Self::default();
         state.all_tasks().for_each(|task| loads.count(task, 1));
+        for task in state.all_tasks().filter(|task| has_failed(task)) {
+            loads.add_failure(task, task.status.applied_at.unwrap_or_default().0);
+        }
         loads
     }
 
@@ -73,14 +84,25 @@ impl Loads {
         self.by_tasks.iter().map(|(_, node)| *node)
     }
 
-    /// Adds a stored task, or with `sign` -1 takes it away.
+    /// Adds what a stored task holds, or with `sign` -1 takes it away.
     pub fn count(&mut self, task: &Task, sign: i64) {
         let Some(node) = task.node_id else { return };
         if holds_resources(task) {
             self.claim(node, task, &task.assigned_generic_resources, sign);
-        } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
-            let at_ms = task.status.applied_at.unwrap_or_default().0;
-            self.change(node, |load| add(&mut load.failures, (task.service_id, at_ms), sign));
+        }
+    }
+
+    /// `at_ms` is on the clock that [`NodeLoad::is_failing`] is asked with.
+    pub(super) fn add_failure(&mut self, task: &Task, at_ms: u64) {
+        if let Some(node) = task.node_id {
+            self.failed_at_ms.insert(task.id, at_ms);
+            self.change(node, |load| add(&mut load.failures, (task.service_id, at_ms), 1));
+        }
+    }
+
+    pub(super) fn remove_failure(&mut self, task: &Task) {
+        if let Some((node, at_ms)) = task.node_id.zip(self.failed_at_ms.remove(&task.id)) {
+            self.change(node, |load| add(&mut load.failures, (task.service_id, at_ms), -1));
         }
     }
 
@@ -150,7 +172,7 @@ impl NodeLoad {
 
     /// Whether tasks of the service have failed here repeatedly of late.
     pub(super) fn is_failing(&self, service: Option<ObjectId>, now_ms: u64) -> bool {
-        let recent = self.failures.range((service, now_ms.saturating_sub(FAILURE_WINDOW_MS))..=(service, u64::MAX));
+        let recent = self.failures.range((service, now_ms.saturating_sub(FAILURE_WINDOW_MS))..=(service, now_ms));
         recent.map(|(_, count)| count).sum::<i64>() >= FAILURES
     }
 

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::controller::{Batch, Changed, Controller, Dirty};
+use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::store::State;
 use crate::types::object::{GenericResource, Task, TaskState, TaskStatus};
 use crate::types::workload::change::TaskEdit;
@@ -21,6 +21,7 @@ pub mod rebalance;
 mod spread;
 
 pub use filter::{Needs, Obstacle};
+use load::has_failed;
 pub use load::{Loads, NodeLoad, holds_resources};
 use spread::{Placer, place_quickly};
 
@@ -33,6 +34,8 @@ pub struct Scheduler {
     loads: Loads,
     pending: BTreeMap<Group, BTreeSet<ObjectId>>,
     dirty: Dirty<Group>,
+    /// Failed tasks that `loads` does not count yet.
+    failed: BTreeSet<ObjectId>,
     /// Something was freed, or a node changed.
     retry_all: bool,
 }
@@ -58,11 +61,15 @@ impl Controller for Scheduler {
         }
     }
 
-    fn reconcile(&mut self, now_ms: u64, state: &State, batch: &mut Batch) {
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        let now_ms = clock.now_ms();
         if std::mem::take(&mut self.retry_all) {
             self.dirty.extend(self.pending.keys().copied());
         }
-        let mut round = Round { now_ms, state, loads: &mut self.loads, claims: Vec::new() };
+        for task in std::mem::take(&mut self.failed).into_iter().filter_map(|id| state.task(id)) {
+            self.loads.add_failure(task, clock.entered_ms(task));
+        }
+        let mut round = Round { now_ms, wall_ms: clock.wall_ms(), state, loads: &mut self.loads, claims: Vec::new() };
         self.dirty.drain(now_ms, batch, |group, batch| {
             round.schedule(self.pending.get(&group).into_iter().flatten().filter_map(|id| state.task(*id)), batch);
             None
@@ -90,6 +97,11 @@ impl Controller for Scheduler {
 impl Scheduler {
     fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
         let group = |task: &Task| (task.service_id, task.spec_version);
+        match (old, new) {
+            (_, Some(new)) if has_failed(new) && !old.is_some_and(has_failed) => _ = self.failed.insert(new.id),
+            (Some(old), None) if !self.failed.remove(&old.id) => self.loads.remove_failure(old),
+            _ => {}
+        }
         if let Some(old) = old {
             self.loads.count(old, -1);
             let keeps_all = new.is_some_and(|new| holds_resources(new) && new.is_wanted() == old.is_wanted());
@@ -141,7 +153,9 @@ pub fn slot_tasks<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a
 
 /// The decisions of one batch.
 struct Round<'a, 'l> {
+    /// The steady time.
     now_ms: u64,
+    wall_ms: u64,
     state: &'a State,
     loads: &'l mut Loads,
     /// What was added to `loads` for assignments that are not committed yet.
@@ -211,7 +225,7 @@ impl<'a> Round<'a, '_> {
     fn explain(&self, task: &Task, message: &str, error: &str, batch: &mut Batch) {
         if task.status.message != message || task.status.error != error {
             let (message, error) = (message.to_owned(), error.to_owned());
-            let status = TaskStatus { timestamp: Timestamp(self.now_ms), message, error, ..task.status.clone() };
+            let status = TaskStatus { timestamp: Timestamp(self.wall_ms), message, error, ..task.status.clone() };
             batch.edit(task, TaskEdit::SetStatus(status.into()));
         }
     }

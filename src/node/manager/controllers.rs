@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
 use super::monitor::SchedulingObserver;
-use crate::controller::{Machine, Proposal};
+use crate::controller::{Machine, Now, Proposal};
 use crate::dispatcher::status::{StatusInbox, StatusWriter};
-use crate::orchestrator;
+use crate::orchestrator::{self, EventLog};
 use crate::raft::run::Handle;
 use crate::raft::{self, Leadership};
 use crate::store::Store;
@@ -25,7 +25,7 @@ use crate::types::{NodeId, Term};
 /// After two steps within this time that found nothing to do, the store may not wake the thread for as long. Writes that have
 /// nothing to do with tasks then cost it a look now and then, not one each.
 const REST: Duration = Duration::from_millis(5);
-/// The wall clock may be set while the thread waits for a time by it.
+/// The wall clock may be stepped while the thread waits for the time of a schedule.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const FOR_EVER: Duration = Duration::from_secs(86_400);
 
@@ -74,8 +74,8 @@ impl Runner {
             }
             let has_worked = self.step();
             let now = monotonic();
-            let by_wall = self.current.as_ref().and_then(|(_, machine)| machine.next_deadline());
-            let left = by_wall.map(|at_ms| Duration::from_millis(at_ms.saturating_sub(wall_ms())).min(LONGEST_WAIT));
+            let left_ms = self.current.as_ref().and_then(|(_, machine)| machine.next_step_in_ms(clocks()));
+            let left = left_ms.map(|left_ms| Duration::from_millis(left_ms).min(LONGEST_WAIT));
             deadline = now + left.unwrap_or(FOR_EVER);
             if !has_worked && self.current.is_some() && now.since(std::mem::replace(&mut idle_at, now)) < REST {
                 self.mailbox.armed.store(false, SeqCst);
@@ -98,6 +98,7 @@ impl Runner {
             let mut controllers = orchestrator::controllers();
             controllers.push(Box::new(StatusWriter::new(self.statuses.clone())));
             controllers.push(Box::new(SchedulingObserver::new(&self.metrics)));
+            controllers.push(Box::new(EventLog::to_log()));
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), controllers);
             self.current = Some((leadership.term, machine));
         }
@@ -109,9 +110,9 @@ impl Runner {
         // Before the store is read: what is applied afterwards wakes the thread.
         self.mailbox.armed.store(self.current.is_some(), SeqCst);
         let Some((_, machine)) = &mut self.current else { return false };
-        outcomes.iter().for_each(|(token, ended)| machine.ended(wall_ms(), *token, ended));
+        outcomes.iter().for_each(|(token, ended)| machine.ended(clocks(), *token, ended));
         let began = monotonic();
-        let proposals = machine.step(wall_ms(), &self.store);
+        let proposals = machine.step(clocks(), &self.store);
         self.step_time.record(monotonic().since(began));
         for (name, keys) in machine.backlogs() {
             let gauge = || self.metrics.gauge(&format!("skep_controller_backlog{{controller=\"{name}\"}}"));
@@ -120,7 +121,7 @@ impl Runner {
         let has_proposed = !proposals.is_empty();
         for Proposal { token, command } in proposals {
             if !self.raft.request(raft::Event::Propose { token, command }) {
-                machine.ended(wall_ms(), token, &leader::overloaded());
+                machine.ended(clocks(), token, &leader::overloaded());
             }
         }
         if has_proposed {
@@ -128,4 +129,8 @@ impl Runner {
         }
         has_proposed || !outcomes.is_empty()
     }
+}
+
+fn clocks() -> Now {
+    Now { wall_ms: wall_ms(), monotonic_ms: monotonic().as_nanos() / 1_000_000 }
 }

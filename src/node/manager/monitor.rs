@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::control::workload;
-use crate::controller::{Batch, Changed, Controller};
+use crate::controller::{Batch, Changed, Clock, Controller};
 use crate::store::{State, Store};
 use crate::sys::metrics::{Gauge, Histogram, Metrics};
 use crate::sys::queue::{Received, Sender, bounded};
@@ -69,7 +69,7 @@ impl Controller for SchedulingObserver {
         }
     }
 
-    fn reconcile(&mut self, _: u64, _: &State, _: &mut Batch) {}
+    fn reconcile(&mut self, _: &Clock, _: &State, _: &mut Batch) {}
 
     fn retry(&mut self) {}
 

@@ -7,14 +7,18 @@ use crate::types::object::*;
 use crate::types::workload::Convergence;
 use crate::types::workload::wire::WorkloadWrite;
 
+mod clocks;
 mod control;
+mod events;
 mod failed_updates;
 mod jobs;
 mod networks;
 mod nodes;
 mod overview;
 mod placement;
+mod reboots;
 mod restarts;
+mod unplaced;
 mod updates;
 
 const CRASH: Program = Program::Exit { after_ms: 100, code: 1 };
@@ -25,6 +29,10 @@ fn settled(nodes: u128, spec: &Spec) -> World {
     world.create(spec);
     world.settle();
     world
+}
+
+fn update_status(world: &World) -> UpdateStatus {
+    world.summary("a").service.update_status.unwrap()
 }
 
 fn label(world: &mut World, node: usize, key: &str, value: &str) {

@@ -48,7 +48,7 @@ fn the_tasks_of_a_node_that_stays_away_or_is_removed_are_orphaned_and_reaped() {
 #[test]
 fn a_task_that_its_node_has_forgotten_is_failed_and_not_started_again() {
     let mut world = settled(1, &Spec::replicated("a", 1).restart(RestartCondition::None, 0, 0));
-    world.reboot(1);
+    world.wipe(1);
     world.settle();
     assert!(failure(world.summary("a").tasks).contains("its node has lost track of it"));
 }

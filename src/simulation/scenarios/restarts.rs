@@ -82,15 +82,3 @@ fn a_crash_loop_without_a_delay_slows_down_and_keeps_a_bounded_history() {
     world.run_watching(120_000, |world| assert!(world.tasks("a").len() <= 6 && world.nodes[0].processes.len() <= 6));
     assert!((20..40).contains(&attempts(&world)), "{}", attempts(&world));
 }
-
-#[test]
-fn a_clock_that_is_set_back_does_not_hold_a_restart() {
-    let mut world = settled(1, &Spec::replicated("a", 1));
-    let task = world.serving("a").pop_first().unwrap();
-    world.node(1).kill(task);
-    world.run(1000);
-    world.now_ms -= 86_400_000;
-    world.change_leader(0);
-    world.run(6000);
-    assert_eq!(world.serving("a").len(), 1);
-}

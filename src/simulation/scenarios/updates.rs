@@ -2,10 +2,6 @@ use super::*;
 use FailureAction::{Continue, Pause, Rollback};
 use UpdateOrder::{StartFirst, StopFirst};
 
-fn update_status(world: &World) -> UpdateStatus {
-    world.summary("a").service.update_status.unwrap()
-}
-
 /// Changes the leader every few steps.
 fn unstable(world: &mut World) {
     if !world.summary("a").update.eq(&Convergence::Converged) && world.random.below(40) == 0 {

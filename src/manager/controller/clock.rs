@@ -1,0 +1,195 @@
+//! The time of one term, which steps of the wall clock do not move.
+//!
+//! Stored times are readings of some leader's wall clock, so the difference of two of them is not a duration. [`Clock`] notes on
+//! the monotonic clock when each stored time was committed, and controllers measure from there. This *steady* time counts
+//! milliseconds, and equals the wall clock at the beginning of the term.
+//!
+//! A time from before the term is taken as it is stored, but as no later than the beginning of the term. A delay therefore
+//! resumes, and lasts no longer than its length. A deadline that fails something must not rely on the former leader's clock, and
+//! counts from [`Clock::restarted_ms`].
+
+use std::collections::BTreeMap;
+
+use super::Changed;
+use crate::store::State;
+use crate::types::object::{Meta, Node, Service, Task};
+use crate::types::{Kind, ObjectId, Timestamp};
+
+/// Both clocks at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    pub wall_ms: u64,
+    /// Since any fixed moment.
+    pub monotonic_ms: u64,
+}
+
+/// The present time, and the stored times of tasks, nodes and jobs in steady time.
+#[derive(Clone, Debug, Default)]
+pub struct Clock {
+    wall_ms: u64,
+    now_ms: u64,
+    term_began_ms: u64,
+    /// The monotonic clock at the beginning of the term; `None` before it.
+    origin_ms: Option<u64>,
+    stepped_to_ms: u64,
+    /// By [`CREATED`], [`ENTERED`] and [`UPDATED`]: the stored time, and the steady one.
+    times: BTreeMap<Key, [(Timestamp, u64); 3]>,
+}
+
+type Key = (Kind, ObjectId);
+
+impl Clock {
+    /// The clock of a reader, which has no term and takes stored times as they are.
+    pub fn of_reader(wall_ms: u64) -> Self {
+        Self { wall_ms, now_ms: wall_ms, stepped_to_ms: wall_ms, ..Self::default() }
+    }
+
+    /// The steady time.
+    pub const fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    /// The wall clock, for schedules and for times that are stored.
+    pub const fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    /// What the wall clock showed after its last step, or else at the beginning of the term.
+    pub const fn stepped_to_ms(&self) -> u64 {
+        self.stepped_to_ms
+    }
+
+    /// When a deadline that began at the steady time `began_ms` counts from: it begins again under a new leader.
+    pub fn restarted_ms(&self, began_ms: u64) -> u64 {
+        began_ms.max(self.term_began_ms)
+    }
+
+    pub fn created_ms(&self, task: &Task) -> u64 {
+        self.steady(of_task(task), CREATED)
+    }
+
+    /// When the task entered its state.
+    pub fn entered_ms(&self, task: &Task) -> u64 {
+        self.steady(of_task(task), ENTERED)
+    }
+
+    pub fn updated_ms(&self, task: &Task) -> u64 {
+        self.steady(of_task(task), UPDATED)
+    }
+
+    pub fn node_updated_ms(&self, node: &Node) -> u64 {
+        self.steady(of_node(node), UPDATED)
+    }
+
+    /// When the present run of a job began.
+    pub fn last_run_ms(&self, job: &Service) -> u64 {
+        self.steady(of_service(job), ENTERED)
+    }
+
+    /// How far the wall clock was stepped since the task was created. Forward is positive.
+    pub fn step_since_creation_ms(&self, task: &Task) -> i64 {
+        self.step_ms(task, self.wall_ms, self.now_ms)
+    }
+
+    /// How far the wall clock was stepped between the task's creation and the time at which it entered its state.
+    pub fn step_before_state_ms(&self, task: &Task) -> i64 {
+        self.step_ms(task, task.status.applied_at.unwrap_or_default().0, self.entered_ms(task))
+    }
+
+    /// Moves to `now`. Returns how far the wall clock was stepped since the last call.
+    pub(super) fn advance(&mut self, now: Now) -> i64 {
+        let Some(origin_ms) = self.origin_ms else {
+            *self =
+                Self { term_began_ms: now.wall_ms, origin_ms: Some(now.monotonic_ms), ..Self::of_reader(now.wall_ms) };
+            return 0;
+        };
+        let now_ms = self.term_began_ms + now.monotonic_ms.saturating_sub(origin_ms);
+        let step_ms = as_step(difference(now.wall_ms, self.wall_ms).saturating_sub(difference(now_ms, self.now_ms)));
+        (self.wall_ms, self.now_ms) = (now.wall_ms, now_ms);
+        if step_ms != 0 {
+            self.stepped_to_ms = now.wall_ms;
+        }
+        step_ms
+    }
+
+    /// The steady time at `now`.
+    pub(super) fn steady_at(&self, now: Now) -> u64 {
+        self.term_began_ms + now.monotonic_ms.saturating_sub(self.origin_ms.unwrap_or(now.monotonic_ms))
+    }
+
+    /// Takes the state that the term begins with.
+    pub(super) fn inherit(&mut self, state: &State) {
+        let capped = |stored: Timestamp| (stored, stored.0.min(self.term_began_ms));
+        self.times = of_all(state).map(|(key, stored)| (key, stored.map(capped))).collect();
+    }
+
+    /// Takes a state whose events were missed. What has changed counts as committed now.
+    pub(super) fn rebuild(&mut self, state: &State) {
+        self.times = of_all(state).map(|(key, stored)| (key, self.noted(key, stored))).collect();
+    }
+
+    pub(super) fn changed(&mut self, change: Changed<'_>) {
+        let (old, new) = match change {
+            Changed::Task { old, new } => (old.map(of_task), new.map(of_task)),
+            Changed::Node { old, new } => (old.map(of_node), new.map(of_node)),
+            Changed::Service { old, new } => (old.map(of_service), new.map(of_service)),
+            Changed::Network { .. } | Changed::Cluster => return,
+        };
+        if let Some((key, stored)) = new {
+            self.times.insert(key, self.noted(key, stored));
+        } else if let Some((key, _)) = old {
+            self.times.remove(&key);
+        }
+    }
+
+    fn noted(&self, key: Key, stored: [Timestamp; 3]) -> [(Timestamp, u64); 3] {
+        let known = self.times.get(&key);
+        std::array::from_fn(|index| {
+            known.map(|known| known[index]).filter(|it| it.0 == stored[index]).unwrap_or((stored[index], self.now_ms))
+        })
+    }
+
+    fn steady(&self, (key, stored): (Key, [Timestamp; 3]), index: usize) -> u64 {
+        self.times.get(&key).map_or(stored[index].0.min(self.now_ms), |known| known[index].1)
+    }
+
+    fn step_ms(&self, task: &Task, wall_ms: u64, steady_ms: u64) -> i64 {
+        let by_wall = difference(wall_ms, task.meta.created_at.0);
+        as_step(by_wall.saturating_sub(difference(steady_ms, self.created_ms(task))))
+    }
+}
+
+fn of_all(state: &State) -> impl Iterator<Item = (Key, [Timestamp; 3])> {
+    state.all_tasks().map(of_task).chain(state.nodes().map(of_node)).chain(state.services().map(of_service))
+}
+
+fn of_task(task: &Task) -> (Key, [Timestamp; 3]) {
+    ((Kind::Task, task.id), stored_times(&task.meta, task.status.applied_at))
+}
+
+fn of_node(node: &Node) -> (Key, [Timestamp; 3]) {
+    ((Kind::Node, node.id.into()), stored_times(&node.meta, None))
+}
+
+fn of_service(service: &Service) -> (Key, [Timestamp; 3]) {
+    ((Kind::Service, service.id), stored_times(&service.meta, service.job_status.and_then(|job| job.last_execution)))
+}
+
+fn stored_times(meta: &Meta, entered: Option<Timestamp>) -> [Timestamp; 3] {
+    [meta.created_at, entered.unwrap_or_default(), meta.updated_at]
+}
+
+const fn difference(later_ms: u64, earlier_ms: u64) -> i64 {
+    later_ms.wrapping_sub(earlier_ms).cast_signed()
+}
+
+/// A smaller difference between the clocks is the time that a commit takes, or the time between their readings.
+const fn as_step(difference_ms: i64) -> i64 {
+    if difference_ms.unsigned_abs() > LEAST_STEP_MS { difference_ms } else { 0 }
+}
+
+const LEAST_STEP_MS: u64 = 1000;
+const CREATED: usize = 0;
+/// A task's state, or a job's run.
+const ENTERED: usize = 1;
+const UPDATED: usize = 2;

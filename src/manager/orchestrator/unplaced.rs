@@ -1,0 +1,93 @@
+//! Which tasks without a node an update does not wait for.
+//!
+//! A slot that had no node before the update says nothing about the new spec. Its task may also take the room that another
+//! slot's old task frees, and leave that slot without a node instead. So the slots are counted: as many as had no node before are
+//! *excused*. They use none of the parallelism, and their deadline does not run. Any further slot without a node is the update's
+//! doing, and holds it.
+//!
+//! While a task of the update is excused, the new spec may fit nowhere at all. A running task is then stopped only if the new
+//! spec fits in its place. An update that can take no other step waits for the excused tasks, and fails at their deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::slot::Deadline;
+use super::view::{Entry, Slot, SlotKey, View};
+use crate::scheduler::{Needs, NodeLoad, holds_resources, is_due};
+use crate::types::object::Task;
+use crate::types::{NodeId, Selector};
+
+/// The excused slots of one pass.
+pub(super) struct Excused<'s, 'a> {
+    slots: BTreeSet<SlotKey>,
+    /// Their tasks that the update has made.
+    monitored: Vec<&'s Entry<'a>>,
+    /// Whether any slot had no node before.
+    is_possible: bool,
+    /// What the tasks on a node hold, for the nodes that were asked about.
+    loads: BTreeMap<NodeId, NodeLoad>,
+}
+
+impl<'s, 'a> Excused<'s, 'a> {
+    pub fn of(view: &View<'_>, slots: &[&'s Slot<'a>]) -> Self {
+        let had_no_node = |slot: &Slot<'_>| slot.newest().is_some_and(|newest| view.had_no_node(newest));
+        let allowed = slots.iter().filter(|slot| had_no_node(slot)).count();
+        // The slots of a global service cannot take each other's room.
+        let candidates = slots.iter().filter(|slot| had_no_node(slot) || !view.service.spec.mode.is_global());
+        let mut waiting: Vec<(SlotKey, &'s Entry<'a>)> = candidates
+            .filter_map(|slot| Some((slot.key, unplaced(slot).filter(|entry| view.is_current(entry.task))?)))
+            .collect();
+        // The deadline of those that came last is still whole.
+        waiting.sort_by_cached_key(|(_, entry)| (view.is_monitored(entry), view.clock.created_ms(entry.task)));
+        waiting.truncate(allowed);
+        Self {
+            slots: waiting.iter().map(|(key, _)| *key).collect(),
+            monitored: waiting.iter().map(|(_, entry)| *entry).filter(|entry| view.is_monitored(entry)).collect(),
+            is_possible: allowed > 0,
+            loads: BTreeMap::new(),
+        }
+    }
+
+    pub fn contains(&self, slot: &Slot<'_>) -> bool {
+        self.slots.contains(&slot.key)
+    }
+
+    /// The excused tasks that the update has made.
+    pub fn monitored(&self) -> &[&'s Entry<'a>] {
+        &self.monitored
+    }
+
+    pub fn deadline(&self, slot: &Slot<'_>) -> Deadline {
+        if self.contains(slot) {
+            Deadline::Suspended
+        } else if self.is_possible {
+            Deadline::FromPlacement
+        } else {
+            Deadline::FromBeginning
+        }
+    }
+
+    /// Whether an update may stop a running task before its successor has a node.
+    pub fn allows_stopping(&mut self, view: &View<'_>, old: &Task) -> bool {
+        let (Some(new), Some(node)) = (self.monitored.first(), view.node_of(old)) else { return true };
+        if view.is_drained(old) {
+            return true;
+        }
+        let load = self.loads.entry(node.id).or_insert_with(|| {
+            let mut load = NodeLoad::default();
+            for task in view.state.tasks(Selector::Node(node.id.into())).filter(|task| holds_resources(task)) {
+                load.claim(task, &task.assigned_generic_resources, 1);
+            }
+            load
+        });
+        load.claim(old, &old.assigned_generic_resources, -1);
+        let fits = Needs::of(new.task).obstacle(node, load).is_none();
+        load.claim(old, &old.assigned_generic_resources, 1);
+        fits
+    }
+}
+
+/// The slot's only wanted task, if the scheduler has found no node for it.
+pub(super) fn unplaced<'s, 'a>(slot: &'s Slot<'a>) -> Option<&'s Entry<'a>> {
+    let mut wanted = slot.wanted();
+    wanted.next().filter(|only| wanted.next().is_none() && is_due(only.task) && !only.task.status.error.is_empty())
+}

@@ -1,0 +1,107 @@
+//! Updates of a service that has more replicas than the swarm has room for.
+
+use super::*;
+use FailureAction::{Pause, Rollback};
+use UpdateOrder::{StartFirst, StopFirst};
+
+/// Ways to have room for one task on each node.
+fn crowded(replicas: u64) -> [Spec; 3] {
+    let spec = Spec::replicated("a", replicas).label("skep.update.deadline", "5s");
+    [
+        spec.clone().placement(|it| it.max_replicas = 1),
+        spec.clone().memory(3 * GIB),
+        spec.publish(PublishMode::Host, 80),
+    ]
+}
+
+#[test]
+fn replicas_that_fit_nowhere_hold_up_neither_an_update_nor_its_rollback() {
+    for (replicas, order) in [(4, StopFirst), (4, StartFirst), (6, StopFirst)] {
+        for spec in crowded(replicas) {
+            // The update takes longer than the deadline.
+            let spec = spec.runs(Program::Healthy { after_ms: 3000 }).updates(order, 1, Rollback);
+            let mut world = settled(3, &spec);
+            let note = format!("completed; no node has room for {} of {replicas} slots", replicas - 3);
+            let check = |world: &mut World, state| {
+                world.settle_watching(|world| assert!(world.serving("a").len() >= 2, "{spec:?}"));
+                let status = update_status(world);
+                assert_eq!((status.state, world.summary("a").up_to_date), (state, 3), "{status:?} {spec:?}");
+                assert!(status.message.ends_with(&note), "{status:?}");
+            };
+            world.update(&spec.clone().env("V=2"));
+            check(&mut world, UpdateState::Completed);
+            world.try_write(WorkloadWrite::RollbackService { service: "a".to_owned() }).unwrap();
+            check(&mut world, UpdateState::RollbackCompleted);
+        }
+    }
+}
+
+#[test]
+fn replicas_that_an_update_adds_and_that_fit_nowhere_do_not_hold_it_up() {
+    for (before, after) in crowded(2).into_iter().zip(crowded(4)) {
+        let mut world = settled(2, &before);
+        world.update(&after.env("V=2"));
+        world.settle();
+        assert_eq!((update_status(&world).state, world.summary("a").up_to_date), (UpdateState::Completed, 2));
+    }
+}
+
+#[test]
+fn a_spec_that_fits_nowhere_stops_no_task_while_a_slot_without_a_node_shows_that() {
+    for (nodes, order) in [(1, StopFirst), (3, StopFirst), (3, StartFirst)] {
+        let spec = Spec::replicated("a", nodes as u64 + 1).memory(3 * GIB).updates(order, 1, Pause);
+        let spec = spec.label("skep.update.deadline", "5s");
+        let mut world = settled(nodes, &spec);
+        for attempt in ["1", "2"] {
+            replaces_nothing(&mut world, 6, |world| world.update(&spec.clone().memory(5 * GIB).label("try", attempt)));
+            assert!(failure(world.summary("a").update).contains("did not start within 5s: no suitable node"));
+        }
+    }
+}
+
+#[test]
+fn a_spec_that_fits_nowhere_costs_one_task_however_often_it_is_resumed() {
+    let spec = Spec::replicated("a", 3).updates(StopFirst, 1, Pause).label("skep.update.deadline", "5s");
+    let mut world = settled(3, &spec);
+    for attempt in ["1", "2", "3"] {
+        world.update(&spec.clone().memory(5 * GIB).label("try", attempt));
+        world.settle();
+        assert_eq!((update_status(&world).state, world.serving("a").len()), (UpdateState::Paused, 2));
+    }
+}
+
+#[test]
+fn an_update_after_which_no_task_has_a_node_has_failed() {
+    let spec = Spec::replicated("a", 2).memory(5 * GIB).label("skep.update.deadline", "5s");
+    let mut world = settled(1, &spec);
+    world.update(&spec.env("V=2"));
+    world.settle();
+    assert_eq!(update_status(&world).state, UpdateState::Paused);
+}
+
+#[test]
+fn a_node_without_room_does_not_hold_up_the_update_of_a_global_service() {
+    let spec = Spec::new("a", ServiceMode::Global).memory(2 * GIB).updates(StopFirst, 1, Pause);
+    let mut world = settled(3, &Spec::replicated("hog", 1).memory(3 * GIB).constraint("node.hostname==n1"));
+    world.create(&spec);
+    world.settle();
+    world.update(&spec.env("V=2"));
+    world.run(10_000);
+    assert_eq!((update_status(&world).state, world.summary("a").up_to_date), (UpdateState::Completed, 2));
+}
+
+#[test]
+fn a_drain_does_not_wait_for_a_task_of_a_paused_update_that_fits_nowhere() {
+    let spec = Spec::replicated("a", 3).memory(GIB).updates(StopFirst, 1, Pause);
+    let mut world = settled(3, &spec);
+    world.update(&spec.memory(5 * GIB));
+    world.run(1000);
+    // As another slot's failure does, before this task's deadline.
+    let mut service = world.summary("a").service;
+    service.update_status.as_mut().unwrap().state = UpdateState::Paused;
+    world.commit(vec![crate::types::Operation::Update(service.into())]);
+    let node = world.spread("a").iter().position(|count| *count == 1).unwrap();
+    set_availability(&mut world, node + 1, Availability::Drain);
+    world.run(5000);
+    assert_eq!((world.spread("a")[node], world.serving("a").len()), (0, 2));
+}
