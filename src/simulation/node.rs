@@ -6,7 +6,6 @@ use super::spec::Program;
 use crate::codec::envelope;
 use crate::executor::Reports;
 use crate::sys::time::Instant;
-use crate::sys::time::Instant;
 use crate::tasks::{Effect, Machine};
 use crate::template::NodeFields;
 use crate::types::object::{PortConfig, Task, TaskState, TaskStatus};

@@ -20,7 +20,6 @@ use crate::store::{State, Store};
 use crate::sys::entropy::{Entropy as _, SeededEntropy};
 use crate::sys::time::Instant;
 use crate::tasks::LeaseRequest;
-use crate::tasks::LeaseRequest;
 use crate::term::Ended;
 use crate::types::log::Command;
 use crate::types::object::*;
@@ -448,22 +447,6 @@ impl World {
         self.checker.routed(&self.nodes[index]);
         let now = Instant::from_nanos(self.now_ms * 1_000_000);
         is_busy |= has_leader && self.serve_lease(index, now);
-        if let Some((key, _)) = self.nodes[index].stream.as_ref().filter(|_| has_leader).cloned()
-            && let Some(request) = self.nodes[index].machine.take_lease_request(now)
-        {
-            is_busy = true;
-            match request {
-                LeaseRequest::Grant(number) => {
-                    let is_up = self.state().node(id).is_some_and(|node| node.status.state != NodeState::Down);
-                    self.nodes[index].machine.lease_answered(number, is_up);
-                }
-                LeaseRequest::Confirm(number) => {
-                    // The linearizable read.
-                    self.catch_follower_up();
-                    self.assignments.confirm(id, |stream| stream == key, number, self.follower.store());
-                }
-            }
-        }
         while self.nodes[index].stream.is_some()
             && let Some(report) = self.nodes[index].machine.take_report(now)
         {
