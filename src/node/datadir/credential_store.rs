@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::DataDir;
 use super::keys::KeyStore;
+use crate::agent::reserve;
 use crate::agent::run::Keep;
+use crate::node::common::StartError;
 use crate::pki::NodeIdentity;
 
 /// The directory, as far as the agent may write to it. It stays locked as long as the agent runs.
@@ -12,21 +14,36 @@ use crate::pki::NodeIdentity;
 pub struct CredentialStore {
     dir: Arc<DataDir>,
     keys: KeyStore,
+    has_reserve: bool,
 }
 
 impl CredentialStore {
     /// Writes certificates to `dir`, and the private key to `keys`.
     pub fn new(dir: Arc<DataDir>, keys: KeyStore) -> Self {
-        Self { dir, keys }
+        Self { dir, keys, has_reserve: false }
+    }
+
+    /// Keeps space for the next certificate, on a node that has no log with a reserve of its own.
+    pub fn with_reserve(self) -> Self {
+        reserve::fill(self.dir.disk().as_ref(), &self.dir.path().join("pki"));
+        Self { has_reserve: true, ..self }
+    }
+
+    fn write(&self, write: impl Fn() -> Result<(), StartError>) -> Result<(), String> {
+        let written = match self.has_reserve {
+            true => reserve::use_if_needed(self.dir.disk().as_ref(), &self.dir.path().join("pki"), write),
+            false => write(),
+        };
+        written.map_err(|error| error.to_string())
     }
 }
 
 impl Keep for CredentialStore {
     fn renew(&self, identity: &NodeIdentity) -> Result<(), String> {
-        self.dir.renew_identity(identity, &self.keys).map_err(|error| error.to_string())
+        self.write(|| self.dir.renew_identity(identity, &self.keys))
     }
 
     fn trust(&self, roots: &str) -> Result<(), String> {
-        self.dir.replace("pki/root.crt", roots.as_bytes()).map_err(|error| error.to_string())
+        self.write(|| self.dir.replace("pki/root.crt", roots.as_bytes()))
     }
 }

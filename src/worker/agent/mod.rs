@@ -32,6 +32,7 @@ pub mod machine;
 pub mod outside;
 pub mod own;
 pub mod remotes;
+pub(crate) mod reserve;
 pub mod run;
 
 pub use outside::{Link, Outside};

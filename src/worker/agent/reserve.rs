@@ -1,0 +1,36 @@
+//! A file that keeps space for a worker's next certificate, so that a full disk does not end its session.
+
+use std::path::Path;
+
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::sys::files::Disk;
+
+/// Creates the reserve in the directory `pki` unless it is complete. If it does not fit, the next write tries again.
+pub fn fill(disk: &dyn Disk, pki: &Path) {
+    let path = pki.join(FILE);
+    if disk.open(&path).and_then(|file| file.len()).is_ok_and(|len| len >= BYTES) {
+        return;
+    }
+    // Usually there is none.
+    let _ = disk.remove(&path);
+    // Random, so that a file system that compresses keeps the space too.
+    let bytes: Vec<u8> = (0..BYTES / 16).flat_map(|_| OsEntropy.next_u128().to_le_bytes()).collect();
+    if let Err(error) = disk.create(&path).and_then(|file| file.write_at(0, &bytes).and_then(|()| file.sync_data())) {
+        log::debug!("cannot reserve space for the next certificate: {error}");
+    }
+}
+
+/// Calls `write`, and after a failure once more with the space of the reserve.
+pub fn use_if_needed<E>(disk: &dyn Disk, pki: &Path, write: impl Fn() -> Result<(), E>) -> Result<(), E> {
+    let mut written = write();
+    // Some file systems free the space only at the sync.
+    if written.is_err() && disk.remove(&pki.join(FILE)).and_then(|()| disk.sync_dir(pki)).is_ok() {
+        written = write();
+    }
+    fill(disk, pki);
+    written
+}
+
+const FILE: &str = "reserve";
+/// A chain, a key and the roots take a block each.
+const BYTES: u64 = 64 << 10;
