@@ -27,6 +27,8 @@ pub struct NodeContext {
     pub progress: Progress,
     /// The machine's clock was never set when the node started.
     pub clock_unset: bool,
+    /// Where other nodes reach this node's tasks while it is a worker. Empty: the address that it connects from.
+    pub worker_host: String,
     /// Why this node is not the manager that it is to be, for people; empty when nothing stands against it.
     pub blocked_reason: Arc<Mutex<String>>,
 }

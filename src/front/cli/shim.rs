@@ -123,7 +123,9 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
             stop_earlier_processes(&program, &data_dir, choice.docker)?;
         }
         let pages = args.ui.then(|| status_page(&options)).transpose()?;
-        let tasks = node::Options { pages, ..flags.options(processes, discovery.clone(), api.path()) };
+        let is_advertise_guessed = args.advertise.is_none();
+        let tasks =
+            node::Options { pages, is_advertise_guessed, ..flags.options(processes, discovery.clone(), api.path()) };
         let daemon = api.start_node(options, tasks, discovery, while_waiting)?;
         if !choice.docker && shim::has_containers(&data_dir) {
             shim.notify(shim::Call::Retain(BTreeSet::new()));

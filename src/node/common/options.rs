@@ -16,6 +16,8 @@ pub struct Options {
     pub generic_resources: Vec<GenericResource>,
     /// Answers the requests for the status page.
     pub(crate) pages: Option<Pages>,
+    /// The address to advertise was picked from the machine's, and not given. A worker then leaves the choice to the managers.
+    pub(crate) is_advertise_guessed: bool,
 }
 
 impl Options {

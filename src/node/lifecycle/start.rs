@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::locked;
 use super::role_loop::{self, ActiveRole, Shared};
-use super::worker::Worker;
+use super::worker::{Worker, reachable_host};
 use crate::agent::Own;
 use crate::node::common::description::describe;
 use crate::node::common::error::internal;
@@ -113,7 +113,10 @@ pub fn start(
             reopen(&dir, &file, unlock.as_ref())?
         }
         Phase::Worker => {
-            dir.write(&file)?;
+            // Only a manager's starts must be counted. A worker on a full disk is needed to stop the task that fills it.
+            if let Err(error) = dir.write(&file) {
+                log::warn!(target: LOG_TARGET, "{}: {}; starting all the same", error.what, error.why);
+            }
             let keys = node_keys(&dir, &file, unlock.as_ref())?;
             unseal(&keys.store, &dir, true)?;
             Opened { keys, log: None }
@@ -131,6 +134,8 @@ pub fn start(
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
     let pages = options.pages.clone();
+    let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
+    let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
     let tasks = TaskHost::start(&config, options, &own, &metrics).map_err(internal)?;
     let context = NodeContext {
         config,
@@ -143,6 +148,7 @@ pub fn start(
         keys: opened.keys.clone(),
         progress,
         clock_unset,
+        worker_host,
         blocked_reason: Arc::default(),
     };
     // A member without a log was taken out of the group: it asks what it is now.
@@ -175,8 +181,8 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
     };
     let hint = format!(
         "with a majority of the other managers alive: remove this member there unless it runs elsewhere (`skep node \
-         rm --force NODE`), move the directory aside and join again with `skep run --join`; without one: make it a \
-         swarm of its own with `skep recover --data-dir {}`",
+         rm --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the directory aside and \
+         join again with `skep run --join`; without one: make it a swarm of its own with `skep recover --data-dir {}`",
         dir.path().display()
     );
     Some(StartError::new(failure, format!("cannot start from {}", dir.path().display()), why, hint))

@@ -119,10 +119,10 @@ impl Worker {
         let agent = run::spawn(Agent {
             own: context.own.clone(),
             swarm: outside,
-            keep: Box::new(CredentialStore::new(context.dir.clone(), context.keys.store.clone())),
+            keep: Box::new(CredentialStore::new(context.dir.clone(), context.keys.store.clone()).with_reserve()),
             follow: Box::new(follower),
             description,
-            advertise: listen_host(&context.config.listen),
+            advertise: context.worker_host.clone(),
         })
         .map_err(internal)?;
         Ok(Self { end, running: Mutex::new(Some(Running { startup_server, stop, agent })) })
@@ -324,9 +324,9 @@ impl WorkerHandler {
     }
 }
 
-/// The host of `--listen`, which tasks bind. Empty if that is every address: the managers then take the address that the
+/// The host of `--advertise` or `--listen`. Empty if that is every address: the managers then take the address that the
 /// worker connects from.
-fn listen_host(listen: &str) -> String {
-    let is_everywhere = listen.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
-    listen.rsplit_once(':').filter(|_| !is_everywhere).map(|(host, _)| host.to_owned()).unwrap_or_default()
+pub fn reachable_host(addr: &str) -> String {
+    let is_everywhere = addr.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
+    addr.rsplit_once(':').filter(|_| !is_everywhere).map(|(host, _)| host.to_owned()).unwrap_or_default()
 }
