@@ -145,12 +145,14 @@ const UNKNOWN_THERE: &str = "the other side does not know the root that signed o
                              root was replaced while this node was away";
 const ANOTHER_ROOT: &str = "it belongs to another swarm, or the root was replaced while one of the two was away";
 const ROOT: &str = "check that the address is that of a manager of the swarm that this node belongs to; a node that was away \
-                    while the root was replaced joins again, on an empty data directory with a new token";
+                    while the root was replaced joins again, on an empty data directory with a new token, after \
+                    `skep shim --stop --data-dir DIR`";
 /// The hint of what comes down to what time it is, [`concerns_time`].
 pub const CLOCKS: &str = "compare the clocks of both machines (`date -u`)";
 const SWARM: &str = "check that the address is that of a manager of the swarm that this node belongs to";
 const SKIPPED: &str = "if it is the right swarm (`skep ca show` there), this node was skipped when the root was rotated: remove \
-                       it there with `skep node rm --force NODE`, and join again on an empty data directory with a token";
+                       it there with `skep node rm --force NODE`, and join again on an empty data directory with a \
+                       token, after `skep shim --stop --data-dir DIR`";
 const ADDRESS: &str = "check the addresses with `skep members`: one may now belong to another machine";
 const PORT: &str = "check that the address and port are those of a skep manager";
 const JOIN: &str = "join the swarm first: `skep run --join HOST:PORT --token TOKEN`";

@@ -91,7 +91,8 @@ impl WalError {
             Self::Damaged { .. } => {
                 "`skep wal repair DIR --dry-run` shows whether a repair would lose data, and `skep wal inspect DIR` \
                  shows all damage; with a majority of the others alive, remove this member there (`skep node rm \
-                 --force NODE`), move the data directory aside and join again with `skep run --join`"
+                 --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory \
+                 aside and join again with `skep run --join`"
             }
             Self::Newer { .. } => "start the version of skep that wrote it, or a newer one",
             Self::WrongKey { .. } => "restore the key file that belongs to this data directory",

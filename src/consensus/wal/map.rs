@@ -129,8 +129,9 @@ pub fn report_media_errors() -> io::Result<()> {
             line.text(
                 ": the disk failed\n\
                  hint: `skep wal repair DIR --dry-run` shows whether a repair would lose data; with a majority of \
-                 the others alive, replace the disk, remove this member there (`skep node rm --force NODE`) and \
-                 join again on an empty data directory with `skep run --join`\n",
+                 the others alive, stop the node's tasks (`skep shim --stop --data-dir DIR`), replace the disk, \
+                 remove this member there (`skep node rm --force NODE`) and join again on an empty data directory \
+                 with `skep run --join`\n",
             );
             let _ = rustix::io::write(std::io::stderr().as_fd(), &line.bytes[..line.len]);
             signal_hook::low_level::exit(5);

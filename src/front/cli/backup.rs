@@ -337,10 +337,12 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
             "{dir} holds the swarm now: manager {}, lineage {}, revision {}.\n\
              Next:\n\
              1. start it: `skep run --data-dir {dir}{with}`\n\
-             2. on each other manager: move the old data directory away, and join with `skep run --join HOST:PORT \
-             --token-file FILE`; `skep token show --role manager` prints the token, which is the one in the backup\n\
+             2. on each other manager: stop the node's tasks (`skep shim --stop --data-dir DIR`), move the old data \
+             directory away, and join with `skep run --join HOST:PORT --token-file FILE`; `skep token show --role \
+             manager` prints the token, which is the one in the backup\n\
              3. workers keep their data directories and reconnect if this manager has the address of an old one; \
-             otherwise restart them with `--peer HOST:PORT`. Workers that joined after the backup must join again, \
+             otherwise restart them with `--peer HOST:PORT` first, because the tasks of a worker that stays away for \
+             two minutes are replaced. Workers that joined after the backup must join again, \
              and all must if the root certificate was rotated since\n\
              4. nodes that were removed after the backup are members again: remove them with `skep node rm --force \
              NODE`\n\

@@ -117,7 +117,8 @@ impl Daemon for Node {
                 reason: "this node is no longer a member of the swarm: it left the swarm or was removed from it"
                     .to_owned(),
                 hint: format!(
-                    "to join again, move {} away and start with --join HOST:PORT and a token",
+                    "to join again, stop the node's tasks (`skep shim --stop --data-dir {0}`), move {0} away and \
+                     start with --join HOST:PORT and a token",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,
@@ -130,8 +131,9 @@ impl Daemon for Node {
             node::Stopped::Outlived(why) => Stopped {
                 reason: why,
                 hint: format!(
-                    "to use the recovered swarm, move {} away and start with --join HOST:PORT and one of its tokens; \
-                     otherwise stop that swarm's managers and start this one again",
+                    "to use the recovered swarm, stop the node's tasks (`skep shim --stop --data-dir {0}`), move \
+                     {0} away and start with --join HOST:PORT and one of its tokens; otherwise stop that swarm's \
+                     managers and start this one again",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,
@@ -140,7 +142,8 @@ impl Daemon for Node {
                 reason: why,
                 hint: format!(
                     "the other managers are not affected; `skep run` rebuilds the state from the log; if this \
-                     happens again, move {} away and join again with a token to copy the state from the others",
+                     happens again, stop the node's tasks (`skep shim --stop --data-dir {0}`), move {0} away and \
+                     join again with a token to copy the state from the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,
@@ -149,9 +152,9 @@ impl Daemon for Node {
                 reason: why,
                 hint: format!(
                     "the other managers are not affected; to rejoin, run `skep node rm --force NODE` on another \
-                     manager (unless this node also runs elsewhere), move {} away and join again with `skep run \
-                     --join`; if the others have no majority, keep the directory for `skep recover`: it may hold \
-                     changes that they lack",
+                     manager (unless this node also runs elsewhere), stop the node's tasks (`skep shim --stop \
+                     --data-dir {0}`), move {0} away and join again with `skep run --join`; if the others have no \
+                     majority, keep the directory for `skep recover`: it may hold changes that they lack",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,
@@ -169,8 +172,9 @@ impl Daemon for Node {
             node::Stopped::Rotten(why) => Stopped {
                 reason: format!("{why}: faulty memory is likely"),
                 hint: format!(
-                    "test this machine's memory; then `skep run` rebuilds the state from disk, or move {} away and \
-                     join again with a token to copy the state from the others",
+                    "test this machine's memory; then `skep run` rebuilds the state from disk, or stop the node's \
+                     tasks (`skep shim --stop --data-dir {0}`), move {0} away and join again with a token to copy \
+                     the state from the others",
                     self.data_dir().display()
                 ),
                 exit: Exit::Damaged,

@@ -144,13 +144,13 @@ fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str
     };
     let workers = match recovered.rerooted {
         true => {
-            "the recovered data predates the last root certificate, which is lost, so workers cannot reconnect: move \
-             each worker's data directory away and join again, with the token that `skep token show --role worker` \
-             prints here"
+            "the recovered data predates the last root certificate, which is lost, so workers cannot reconnect: on \
+             each worker, stop its tasks (`skep shim --stop --data-dir DIR`), move its data directory away and join \
+             again, with the token that `skep token show --role worker` prints here"
         }
         false => {
             "workers keep their data directories and reconnect to this manager; if its address changed, restart them \
-             with `--peer HOST:PORT`"
+             with `--peer HOST:PORT` first, because the tasks of a worker that stays away for two minutes are replaced"
         }
     };
     format!(
@@ -158,7 +158,8 @@ fn next(recovered: &Recovered, is_older: bool, dir: &str, advertise: Option<&str
          The old log is kept in {}; remove it once the swarm works.\n\
          Next:\n\
          1. {start}\n\
-         2. on each other manager, before it starts again: move its data directory away\n\
+         2. on each other manager, before it starts again: stop the node's tasks (`skep shim --stop --data-dir \
+         DIR`), move its data directory away\n\
          3. join it again: `skep run --join {} --token-file FILE`, with the token that `skep token show --role \
          manager` prints here; the tokens are unchanged\n\
          4. the lost managers stay in `skep node ls` as down: `skep node rm ID` removes them; {workers}\n\

@@ -177,7 +177,8 @@ const PLACEHOLDERS: [&str; 8] =
 const MEND: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
 /// After `node.json` is missing or unreadable.
 const LOST: &str = "restore node.json as it was at the last start (a manager with an older copy is rejected), or \
-     move the whole directory aside and join again; if this was the last manager, use `skep recover`";
+     stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside and join again; if \
+     this was the last manager, use `skep recover`";
 const OURS: [&str; 5] = [NODE_FILE, "peers.json", "managers.json", "pki", "raft"];
 
 /// An open state directory, which no other process can open.

@@ -77,7 +77,8 @@ pub(in crate::node) fn node_keys(
             return StartError::new(StartFailure::Damaged, what(), "pki/root.crt is missing", ROOT_HINT);
         }
         let hint = "restore the missing files of pki/ from a backup, but never overwrite node.key with an older \
-             copy: only the current one opens the log; or move the whole directory aside and join again";
+             copy: only the current one opens the log; or stop the node's tasks (`skep shim --stop --data-dir \
+             DIR`), move the whole directory aside and join again";
         StartError::new(StartFailure::Damaged, what(), "its certificate or key is missing", hint)
     })
 }
@@ -95,14 +96,16 @@ pub(in crate::node) fn member_keys(
         if let Some(aside) = dir.retired() {
             let why = format!("this node left the swarm or was removed from it; its log was moved to {aside}");
             let hint = format!(
-                "to join again, move the whole directory aside and start with --join HOST:PORT and a token; if no \
-                 other manager is left, move {aside} back to raft and run `skep recover`"
+                "to join again, stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory \
+                 aside and start with --join HOST:PORT and a token; if no other manager is left, move {aside} back \
+                 to raft and run `skep recover`"
             );
             return Err(StartError::refused(what(), why, hint));
         }
         let why = "its log is gone (raft/ is missing or empty): a member that lost acknowledged writes must not vote";
         let hint = "check that its disk is mounted, or restore raft/; or remove this member on another manager \
-             (`skep node rm --force NODE`), move the whole directory aside and join again with `skep run --join`";
+             (`skep node rm --force NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the \
+             whole directory aside and join again with `skep run --join`";
         return Err(StartError::refused(what(), why, hint));
     }
     Ok(keys)
@@ -175,7 +178,8 @@ pub(in crate::node) fn recover_error(dir: &DataDir, error: &RecoverError) -> Sta
         RecoverError::Wal(error) => log_error(dir, error),
         _ => {
             let what = format!("cannot replay the log in {}", dir.raft().display());
-            let hint = "move the whole directory aside and join again with --join and a token";
+            let hint = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside \
+                 and join again with --join and a token";
             StartError::new(StartFailure::Damaged, what, error, hint)
         }
     }

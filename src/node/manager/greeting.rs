@@ -335,8 +335,8 @@ pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(
     let (words, hint) = if has_data && hello.revision.0 / ERA < ours.0 / ERA {
         (
             OUTLIVED,
-            "a recovery or restore started a new history: start the node with an empty data directory and a \
-             join token",
+            "a recovery or restore started a new history: stop the node's tasks (`skep shim --stop --data-dir \
+             DIR`), and start the node with an empty data directory and a join token",
         )
     } else {
         (
@@ -349,7 +349,8 @@ pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(
 
 const REMOVED_HINT: &str = "to join again, start it on an empty data directory with a join token";
 const TWICE_HINT: &str = "keep one of the two processes, and delete the other's data directory";
-const ROLLED_BACK_HINT: &str = "move its data directory away and start it on an empty one with --join and a token";
+const ROLLED_BACK_HINT: &str = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory \
+     away and start it on an empty one with --join and a token";
 
 fn refused(code: Code, message: String, hint: &str) -> Verdict {
     Verdict::Refused(Status::new(code, message).with_hint(hint))

@@ -64,8 +64,8 @@ impl StaleLineage {
     pub fn notice(&self, now: Instant) -> Option<String> {
         let (_, why) = self.told.as_ref().filter(|(at, _)| now.since(*at) < FORGOTTEN)?;
         Some(format!(
-            "{OUTLIVED}: {why}; to use that swarm, move this data directory away and join it; otherwise stop its \
-             managers"
+            "{OUTLIVED}: {why}; to use that swarm, stop the node's tasks (`skep shim --stop --data-dir DIR`), move \
+             this data directory away and join it; otherwise stop its managers"
         ))
     }
 }

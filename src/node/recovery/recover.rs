@@ -158,7 +158,8 @@ impl Recovery {
         let Read { state, known, voted, last, uncommitted, unfinished, left_out } = read;
         let certificate = *keys.identity.identity();
         let Some(cluster) = state.cluster() else {
-            let hint = "move the whole directory aside and join again with --join and a token";
+            let hint = "stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside \
+                 and join again with --join and a token";
             let why = "the swarm's data has not reached this manager yet: there is nothing to recover";
             return Err(StartError::refused(what(), why, hint));
         };

@@ -68,7 +68,12 @@ pub fn check(path: &Path, state: &State) -> Result<(), StartError> {
 }
 
 fn taken(path: &Path, why: &str) -> StartError {
-    StartError::refused(what(path), why, "choose an empty directory with --data-dir, or move this one away")
+    StartError::refused(
+        what(path),
+        why,
+        "choose an empty directory with --data-dir, or stop this one's tasks \
+         (`skep shim --stop --data-dir DIR`) and move it away",
+    )
 }
 
 /// The address of a manager that nobody was told of: it says where it is when it starts.

@@ -132,9 +132,10 @@ impl Machine {
         let voters = self.voters().count();
         if member.role == MemberRole::Voter && voters == 1 {
             let status = Status::new(Code::FailedPrecondition, "the last manager cannot leave its swarm");
-            return Some(OrderResult::Refused(
-                status.with_hint("to end the swarm, stop the daemon and remove its data directory"),
-            ));
+            return Some(OrderResult::Refused(status.with_hint(
+                "to end the swarm, stop the daemon and its tasks (`skep shim --stop --data-dir DIR`), and remove its \
+                 data directory",
+            )));
         }
         if let Some(status) = self.would_strand(node_id).filter(|_| !force) {
             return Some(OrderResult::Refused(status));

@@ -74,9 +74,9 @@ impl NodeHandler {
                 self.stop.stop(Stopped::Outlived(why));
             }
             Reaction::Log => log::error!(target: LOG_TARGET,
-                "{by} rejected this node: {why}; this node keeps running. To use that swarm, stop this manager, move \
-                 its data directory away and start it with --join HOST:PORT and a token of that swarm; otherwise \
-                 stop that swarm's managers"
+                "{by} rejected this node: {why}; this node keeps running. To use that swarm, stop this manager, \
+                 stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory away and start \
+                 it with --join HOST:PORT and a token of that swarm; otherwise stop that swarm's managers"
             ),
             Reaction::GoOn => {}
         }
