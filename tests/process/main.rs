@@ -37,6 +37,7 @@ mod metrics;
 mod mounted;
 mod moved;
 mod needs;
+mod nodes;
 mod overlays;
 mod partition;
 mod ports;
