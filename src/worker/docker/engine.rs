@@ -21,6 +21,18 @@ pub struct Engine {
     pub is_podman: bool,
     /// The `N` of the newest API version `1.N` that the engine has.
     pub api_minor: u32,
+    /// Empty until [`Self::with_info`].
+    pub info: Info,
+}
+
+/// The configuration of an engine.
+#[derive(Clone, Debug, Default)]
+pub struct Info {
+    /// The labels of `dockerd --label`, as far as a node's description has room for them.
+    pub labels: BTreeMap<String, String>,
+    pub has_selinux: bool,
+    /// With `userns-remap`: the node's uid and gid that are 0 in a container.
+    pub remapped_root: Option<(u32, u32)>,
 }
 
 /// Why a request failed.
@@ -57,7 +69,13 @@ const MAX_LABEL_BYTES: usize = 2 << 10;
 impl Engine {
     /// Asks the engine at `socket` for its version.
     pub fn connect(socket: &Path) -> Result<Self, EngineError> {
-        let mut engine = Self { socket: socket.to_owned(), name: String::new(), is_podman: false, api_minor: 0 };
+        let mut engine = Self {
+            socket: socket.to_owned(),
+            name: String::new(),
+            is_podman: false,
+            api_minor: 0,
+            info: Info::default(),
+        };
         let version = json(engine.send(Request::new("GET", "/version"), None, PING_TIMEOUT)?.0)?;
         let minor = version["ApiVersion"].as_str().and_then(|text| text.strip_prefix("1.")?.parse().ok());
         engine.api_minor = minor.filter(|minor| *minor >= OLDEST_API_MINOR).ok_or_else(|| EngineError::Refused {
@@ -94,8 +112,7 @@ impl Engine {
 
     /// `None` if there is no container with this name or id.
     pub fn inspect(&self, container: &str) -> Result<Option<Container>, EngineError> {
-        let found = if_found(self.call("GET", &format!("/containers/{}/json", encode_path(container)), None))?;
-        Ok(found.map(|found| {
+        Ok(self.inspect_json(container)?.map(|found| {
             let (state, signal) = (&found["State"], &found["Config"]["StopSignal"]);
             let number = |value: &Value| value.as_i64().and_then(|number| number.try_into().ok()).unwrap_or(0);
             Container {
@@ -110,16 +127,15 @@ impl Engine {
         }))
     }
 
-    /// The labels of `dockerd --label`, as far as a node's description has room for them.
-    pub fn labels(&self) -> Result<BTreeMap<String, String>, EngineError> {
-        let (info, mut bytes) = (if_found(self.call("GET", "/info", None))?.unwrap_or_default(), 0);
-        let labels = info["Labels"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let fitting = labels.filter(|label| !label.contains(char::is_control)).take(MAX_LABELS).take_while(|label| {
-            bytes += label.len();
-            bytes <= MAX_LABEL_BYTES
-        });
-        let pairs = fitting.map(|label| label.split_once('=').unwrap_or((label, "")));
-        Ok(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    /// All that the engine says of a container.
+    pub fn inspect_json(&self, container: &str) -> Result<Option<Value>, EngineError> {
+        if_found(self.call("GET", &format!("/containers/{}/json", encode_path(container)), None))
+    }
+
+    /// Asks the engine for its configuration.
+    pub fn with_info(&self) -> Result<Self, EngineError> {
+        let info = if_found(self.call("GET", "/info", None))?.unwrap_or_default();
+        Ok(Self { info: Info::parse(&info), ..self.clone() })
     }
 
     /// A container that has ended is no error.
@@ -169,6 +185,26 @@ impl Engine {
         let message = message.unwrap_or_else(|| String::from_utf8_lossy(&bytes).trim().to_owned());
         let message = if message.is_empty() { format!("the engine answers {}", response.status) } else { message };
         Err(EngineError::Refused { status: response.status, message })
+    }
+}
+
+impl Info {
+    pub fn parse(info: &Value) -> Self {
+        let words = |name: &str| info[name].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let has = |option: &str| words("SecurityOptions").any(|it| it.split(',').next() == Some(option));
+        let mut bytes = 0;
+        let fitting =
+            words("Labels").filter(|it| !it.contains(char::is_control)).take(MAX_LABELS).take_while(|label| {
+                bytes += label.len();
+                bytes <= MAX_LABEL_BYTES
+            });
+        let pairs = fitting.map(|label| label.split_once('=').unwrap_or((label, "")));
+        let labels = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        // Docker shows them only in the name of its directory, such as `/var/lib/docker/100000.100000`.
+        let ids = info["DockerRootDir"].as_str().and_then(|dir| dir.rsplit('/').next()?.split_once('.'));
+        let remapped_root =
+            ids.filter(|_| has("name=userns")).and_then(|(uid, gid)| uid.parse().ok().zip(gid.parse().ok()));
+        Self { labels, has_selinux: has("name=selinux"), remapped_root }
     }
 }
 

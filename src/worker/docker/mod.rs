@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! <data-dir>/containers/  ID       the record of a task
+//!                         ID.json  its seccomp profile, while Podman creates its container
 //!                         engine   whether the engine answers, for `skep doctor`
 //! <data-dir>/networks/    ID.*     /etc/hosts and /etc/resolv.conf of a container on overlays
 //! ```
@@ -19,13 +20,16 @@
 //! Invariants: a task's record is written before its container is created, and says `Starting` before the container is
 //! started, so no task starts twice. A reboot ends every task, whatever the engine says of its container.
 //! A container is touched only if a record names it, or if it has this node's id in its
-//! labels and its task's id in its name. Secrets and registry credentials are in no record, status or log.
+//! labels and its task's id in its name. No named volume is deleted.
+//! Secrets and registry credentials are in no record, status or log.
 
 mod boot;
+mod create;
 mod discovery;
 mod ending;
 mod engine;
 mod executor;
+mod log_limits;
 mod logs;
 mod monitor;
 mod mounts;
@@ -40,6 +44,8 @@ mod table;
 mod task;
 #[cfg(test)]
 mod tests;
+mod volumes;
+mod warnings;
 
 pub(crate) use discovery::Discovery;
 pub use executor::DockerExecutor;

@@ -116,7 +116,9 @@ impl Monitor {
         }
         // Before the node is ready for their replacements.
         self.compare(engine)?.into_iter().try_for_each(|container| engine.kill(&container, "SIGKILL"))?;
-        shared.reporter.engine_labels(engine.labels()?);
+        let engine = engine.with_info()?;
+        shared.reporter.engine_labels(engine.info.labels.clone());
+        shared.log_limits.forget();
         shared.update(|table| {
             if table.is_detached {
                 return;
@@ -130,7 +132,7 @@ impl Monitor {
                 log::info!("containers run on {description}");
                 shared.records.save_engine_state(&Ok(description));
             }
-            (table.engine, table.outage) = (Some(Arc::new(engine.clone())), None);
+            (table.engine, table.outage) = (Some(Arc::new(engine)), None);
             table.entries.values_mut().for_each(Entry::mark_stale);
             let known = table.entries.iter().filter(|(_, entry)| entry.order != Order::Remove);
             shared.reporter.recovered(known.map(|(id, entry)| (*id, entry.record.status.clone().into())));

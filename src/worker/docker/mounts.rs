@@ -1,15 +1,17 @@
 //! The mounts of a container: those of its spec, its secrets and its configs. Does no I/O.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::engine::Engine;
+use super::engine::{Engine, text};
 use super::spec::{Setting, drop_empty};
 use crate::executor::Launch;
 use crate::shim;
-use crate::types::object::{ContainerSpec, Mount, MountKind, TmpfsOptions};
+use crate::types::object::{
+    BindOptions, ContainerSpec, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
+};
 
 /// Whether a mount asks for the engine's socket, and so gets the node's Docker API.
 pub fn is_docker_socket(mount: &Mount) -> bool {
@@ -17,15 +19,34 @@ pub fn is_docker_socket(mount: &Mount) -> bool {
     matches!(mount.kind, MountKind::Bind(_)) && ["/var/run/docker.sock", "/run/docker.sock"].iter().any(is_socket)
 }
 
+/// The three fields of `HostConfig` that hold mounts. Each can express something that the others cannot.
+#[derive(Debug, Default)]
+pub struct Mounts {
+    pub mounts: Vec<Value>,
+    /// `SOURCE:TARGET:OPTIONS`. The engine creates a source that is missing.
+    pub binds: Vec<String>,
+    /// Before API 1.46 only this takes the mount options of a tmpfs.
+    pub tmpfs: BTreeMap<String, String>,
+}
+
 /// An engine ignores the options that it does not know.
 pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
     let target = &mount.target;
+    let on_podman = |what: &str| Err(format!("mount {target}: {} does not support {what}", engine.name));
     let (option, api_minor) = match &mount.kind {
         MountKind::Npipe => return Err(format!("mount {target}: a named pipe needs a Windows node")),
         MountKind::Cluster => return Err(format!("mount {target}: cluster volumes are not supported")),
         MountKind::Volume(volume) if !volume.subpath.is_empty() => ("volume-subpath", 45),
-        MountKind::Bind(bind) if bind.read_only_force_recursive => ("bind-recursive=readonly", 44),
-        MountKind::Bind(bind) if bind.create_mountpoint && !is_docker_socket(mount) => ("bind-create-src", 42),
+        MountKind::Bind(bind) if bind.read_only_force_recursive && !engine.is_podman => ("bind-recursive=readonly", 44),
+        _ if !engine.is_podman => return Ok(()),
+        MountKind::Bind(bind) if bind.read_only_force_recursive => return on_podman("bind-recursive=readonly"),
+        MountKind::Bind(bind) if needs_binds(bind, engine) && as_bind(mount, engine).is_none() => {
+            return on_podman("bind-propagation with a relative path or a colon in a path");
+        }
+        MountKind::Volume(VolumeOptions { driver: Some(driver), .. }) if mount.source.is_empty() => {
+            let is_default = ["", "local"].contains(&driver.name.as_str()) && driver.options.is_empty();
+            return if is_default { Ok(()) } else { on_podman("a driver or options for a volume without a name") };
+        }
         MountKind::Bind(_) | MountKind::Volume(_) | MountKind::Tmpfs(_) => return Ok(()),
     };
     if engine.api_minor >= api_minor {
@@ -37,30 +58,75 @@ pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
     ))
 }
 
-/// `HostConfig.Mounts` and `HostConfig.Tmpfs`. Before API 1.46 only the second takes mount options.
-pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> (Vec<Value>, BTreeMap<String, String>) {
-    let (mut mounts, mut tmpfs) = (Vec::new(), BTreeMap::new());
+pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Mounts {
+    let mut all = Mounts::default();
     for mount in &spec.mounts {
-        match &mount.kind {
-            MountKind::Tmpfs(options) => drop(tmpfs.insert(mount.target.clone(), tmpfs_options(mount, options))),
-            _ if is_docker_socket(mount) && setting.reservation.api.is_some() => {
-                mounts.push(bind(&shim::api_socket(&setting.node.data_dir), Path::new(&mount.target), mount.read_only));
+        match (&mount.kind, as_bind(mount, setting.engine)) {
+            (MountKind::Tmpfs(options), _) => {
+                drop(all.tmpfs.insert(mount.target.clone(), tmpfs_options(mount, options)))
             }
-            _ => mounts.push(bind_or_volume(mount)),
+            _ if is_docker_socket(mount) && setting.reservation.api.is_some() => {
+                let socket = shim::api_socket(&setting.node.data_dir);
+                all.mounts.push(bind(&socket, Path::new(&mount.target), mount.read_only));
+            }
+            (_, Some(line)) => all.binds.push(line),
+            (_, None) => all.mounts.push(bind_or_volume(mount, setting.engine)),
         }
     }
+    let mut taken: Vec<PathBuf> = spec.mounts.iter().map(|mount| mount.target.clone().into()).collect();
     if let Some(dir) = &setting.reservation.files {
         let secrets = launch.secrets.iter().map(|file| Path::new("/run/secrets").join(&file.target.name));
         let configs = launch.configs.iter().map(|file| Path::new("/").join(&file.target.name));
-        let targets = secrets.chain(configs).enumerate();
-        mounts.extend(targets.map(|(index, target)| bind(&dir.join(index.to_string()), &target, true)));
-    }
-    for (source, target) in &setting.plan.files {
-        if !mounts.iter().any(|mount| mount["Target"].as_str().map(Path::new) == Some(Path::new(target))) {
-            mounts.push(bind(source, Path::new(target), spec.read_only));
+        for (index, target) in secrets.chain(configs).enumerate() {
+            all.add_own_file(setting.engine, &dir.join(index.to_string()), &target, true);
+            taken.push(target);
         }
     }
-    (mounts, tmpfs)
+    for (source, target) in
+        setting.plan.files.iter().filter(|(_, target)| !taken.iter().any(|it| it == Path::new(target)))
+    {
+        all.add_own_file(setting.engine, source, Path::new(target), spec.read_only);
+    }
+    all
+}
+
+impl Mounts {
+    /// A file that skep wrote for this container alone. With SELinux the container can read it only if it has the
+    /// container's label, which `Z` asks for.
+    fn add_own_file(&mut self, engine: &Engine, source: &Path, target: &Path, read_only: bool) {
+        let line = bind_line(&source.to_string_lossy(), &target.to_string_lossy(), read_only, "Z");
+        match line.filter(|_| engine.info.has_selinux) {
+            Some(line) => self.binds.push(line),
+            None => self.mounts.push(bind(source, target, read_only)),
+        }
+    }
+}
+
+/// Podman makes every entry of `Mounts` with `BindOptions` non-recursive. Before API 1.42 Docker creates no source of one.
+fn needs_binds(bind: &BindOptions, engine: &Engine) -> bool {
+    let has_propagation = bind.propagation != MountPropagation::default();
+    !bind.non_recursive
+        && if engine.is_podman { has_propagation } else { bind.create_mountpoint && engine.api_minor < 42 }
+}
+
+/// The entry of `Binds` for a mount whose options this engine would ignore in `Mounts`.
+pub fn as_bind(mount: &Mount, engine: &Engine) -> Option<String> {
+    let option = match &mount.kind {
+        // A relative source would name a volume.
+        MountKind::Bind(bind) if needs_binds(bind, engine) && mount.source.starts_with('/') => text(&propagation(bind)),
+        MountKind::Volume(volume)
+            if engine.is_podman && volume.no_copy && !mount.source.is_empty() && !mount.source.contains('/') =>
+        {
+            "nocopy".to_owned()
+        }
+        _ => return None,
+    };
+    bind_line(&mount.source, &mount.target, mount.read_only, &option)
+}
+
+fn bind_line(source: &str, target: &str, read_only: bool, option: &str) -> Option<String> {
+    let (mode, comma) = (if read_only { "ro" } else { "rw" }, if option.is_empty() { "" } else { "," });
+    (!source.contains(':') && !target.contains(':')).then(|| format!("{source}:{target}:{mode}{comma}{option}"))
 }
 
 fn bind(source: &Path, target: &Path, read_only: bool) -> Value {
@@ -68,14 +134,18 @@ fn bind(source: &Path, target: &Path, read_only: bool) -> Value {
     json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": read_only })
 }
 
-fn bind_or_volume(mount: &Mount) -> Value {
+/// The engine's default is `rprivate` too, but it picks `rslave` for a source that contains its own directory.
+fn propagation(bind: &BindOptions) -> Value {
+    json!(Some(bind.propagation).filter(|propagation| *propagation != MountPropagation::default()))
+}
+
+fn bind_or_volume(mount: &Mount, engine: &Engine) -> Value {
     let mut value = json!({ "Source": mount.source, "Target": mount.target, "ReadOnly": mount.read_only });
     let (kind, field, mut options) = match &mount.kind {
+        MountKind::Bind(bind) if engine.is_podman && !bind.non_recursive => ("bind", "BindOptions", Value::Null),
         MountKind::Bind(bind) => {
-            // The engine's default is `rprivate` too, but it picks `rslave` for a source that contains its own directory.
-            let propagation = Some(bind.propagation).filter(|propagation| *propagation != Default::default());
             let options = json!({
-                "Propagation": propagation,
+                "Propagation": propagation(bind),
                 "NonRecursive": bind.non_recursive,
                 "CreateMountpoint": bind.create_mountpoint,
                 "ReadOnlyNonRecursive": bind.read_only_non_recursive,
@@ -96,6 +166,7 @@ fn bind_or_volume(mount: &Mount) -> Value {
     };
     drop_empty(&mut options);
     (value["Type"], value[field]) = (kind.into(), options);
+    drop_empty(&mut value);
     value
 }
 

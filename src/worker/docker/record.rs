@@ -35,6 +35,8 @@ pub struct Record {
     pub is_attachment: bool,
     pub member: Member,
     pub has_tty: bool,
+    /// The settings that have no effect, as the end of every status message; empty if there are none.
+    pub warnings: String,
     pub health_check: Option<HealthCheck>,
     pub stop_grace_ms: u64,
     /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
@@ -79,12 +81,17 @@ impl Record {
         if self.service.is_empty() { &self.container } else { &self.service }
     }
 
+    /// The status message without the warnings.
+    pub fn message(&self) -> &str {
+        self.status.message.strip_suffix(&self.warnings).unwrap_or(&self.status.message)
+    }
+
     /// Changes the state, with a new timestamp. Returns whether anything has changed.
     pub fn set_state(&mut self, state: TaskState, message: &str, error: &str) -> bool {
-        let status = &mut self.status;
-        let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message, error);
+        let (status, message) = (&mut self.status, format!("{message}{}", self.warnings));
+        let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message.as_str(), error);
         if is_new {
-            (status.state, status.message, status.error) = (state, message.to_owned(), error.to_owned());
+            (status.state, status.message, status.error) = (state, message, error.to_owned());
             // It must differ from the recent ones, but must not stay ahead after the clock was set back.
             let now_ms = wall_ms();
             let is_recent = (now_ms..now_ms + 1000).contains(&status.time_ms);
@@ -134,7 +141,18 @@ impl Records {
         File::open(&self.dir)?.sync_all()
     }
 
+    /// Writes a task's seccomp profile, and returns its path.
+    pub fn save_seccomp(&self, id: ObjectId, profile: &[u8]) -> io::Result<PathBuf> {
+        fs::write(self.seccomp_file(id), profile).map(|()| self.seccomp_file(id))
+    }
+
+    pub fn delete_seccomp(&self, id: ObjectId) {
+        // Most tasks have none.
+        let _ = fs::remove_file(self.seccomp_file(id));
+    }
+
     pub fn delete(&self, id: ObjectId) {
+        self.delete_seccomp(id);
         match fs::remove_file(self.dir.join(id.to_string())) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => log::warn!("cannot delete task {id}: {error}"),
             _ => {}
@@ -145,6 +163,10 @@ impl Records {
         if let Err(error) = self.write(ENGINE_FILE, state, false) {
             log::debug!("cannot note the state of the engine: {error}");
         }
+    }
+
+    fn seccomp_file(&self, id: ObjectId) -> PathBuf {
+        self.dir.join(format!("{id}.json"))
     }
 
     fn ids(&self) -> Vec<ObjectId> {

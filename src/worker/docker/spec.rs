@@ -1,6 +1,7 @@
 //! Turns a task into the body of `POST /containers/create`. Does no I/O.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +9,7 @@ use super::engine::Engine;
 use super::mounts;
 use super::networks::Plan;
 use crate::executor::{Launch, NodeInfo};
-use crate::shim::{HealthCheck, Reservation, resource_variables};
+use crate::shim::{DEFAULT_STOP_GRACE_MS, HealthCheck, Reservation, resource_variables};
 use crate::types::object::{
     Apparmor, ContainerSpec, HealthConfig, Isolation, PortConfig, Privileges, Protocol, PublishMode, Seccomp, Task,
 };
@@ -21,8 +22,11 @@ pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 /// What the node has prepared for a container.
 pub struct Setting<'a> {
     pub node: &'a NodeInfo,
+    pub engine: &'a Engine,
     pub plan: &'a Plan,
     pub reservation: &'a Reservation,
+    /// The file with the spec's seccomp profile, for Podman, which does not take the profile itself.
+    pub seccomp_file: Option<&'a Path>,
 }
 
 /// Refuses what the engine cannot honour, and would ignore.
@@ -40,20 +44,24 @@ pub fn body(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Val
     let task = &launch.task;
     let resources = resource_variables(task).map(|(name, value)| format!("{name}={value}"));
     let bindings = port_bindings(task, setting);
+    // A name without a value unsets the image's variable. Podman would take the value from its own environment.
+    let (unset, env): (Vec<_>, Vec<_>) =
+        spec.env.iter().cloned().partition(|it| setting.engine.is_podman && !it.contains('='));
     let mut body = json!({
         "Image": spec.image,
         "Labels": labels(task, spec, setting.node),
         "Entrypoint": spec.command,
         "Cmd": spec.args,
         "Hostname": spec.hostname,
-        "Env": spec.env.iter().cloned().chain(resources).collect::<Vec<_>>(),
+        "Env": env.into_iter().chain(resources).collect::<Vec<_>>(),
+        "UnsetEnv": unset,
         "WorkingDir": spec.dir,
         "User": spec.user,
         "Tty": spec.tty,
         "OpenStdin": spec.open_stdin,
         "StopSignal": spec.stop_signal,
-        // For a stop by the engine itself, as when it shuts down.
-        "StopTimeout": spec.stop_grace_period_ms.map(|ms| ms.div_ceil(1000).min(i32::MAX as u64)),
+        // For a stop by the engine itself, as when it shuts down. Podman's default may be 0.
+        "StopTimeout": spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS).div_ceil(1000).min(i32::MAX as u64),
         "Healthcheck": { "Test": ["NONE"] },
         "ExposedPorts": bindings.keys().map(|port| (port.clone(), json!({}))).collect::<Map<_, _>>(),
         "HostConfig": host_config(launch, spec, setting),
@@ -115,21 +123,22 @@ fn host_config(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> 
     let swap = swap.map(|bytes| if bytes < 0 { -1 } else { limits.memory_bytes.saturating_add(bytes) });
     let ulimits = spec.ulimits.iter().map(|it| json!({ "Name": it.name, "Soft": it.soft, "Hard": it.hard }));
     let log_driver = task.log_driver.as_ref().or(task.spec.log_driver.as_ref());
-    let (mounts, tmpfs) = mounts::all(launch, spec, setting);
+    let mounts = mounts::all(launch, spec, setting);
     json!({
         "NetworkMode": setting.plan.mode,
         "Dns": setting.plan.nameservers,
         "DnsSearch": dns.search,
         "DnsOptions": dns.options,
         "ExtraHosts": extra_hosts(&spec.hosts),
-        "Mounts": mounts,
-        "Tmpfs": tmpfs,
+        "Mounts": mounts.mounts,
+        "Binds": mounts.binds,
+        "Tmpfs": mounts.tmpfs,
         "ReadonlyRootfs": spec.read_only,
         "Init": spec.init,
         "GroupAdd": spec.groups,
         "CapAdd": spec.capability_add,
         "CapDrop": spec.capability_drop,
-        "SecurityOpt": spec.privileges.as_ref().map(security_options),
+        "SecurityOpt": spec.privileges.as_ref().map(|it| security_options(it, setting.seccomp_file)),
         "Sysctls": spec.sysctls,
         "Ulimits": ulimits.collect::<Vec<_>>(),
         "OomScoreAdj": spec.oom_score_adj,
@@ -144,7 +153,12 @@ fn host_config(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> 
 
 /// Swarm's labels come last, so that a spec cannot claim another task's container.
 fn labels(task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> BTreeMap<String, String> {
-    let own = [
+    let own = own_labels(task, node).map(|(name, value)| (name.to_owned(), value));
+    spec.labels.clone().into_iter().chain(own).collect()
+}
+
+pub fn own_labels(task: &Task, node: &NodeInfo) -> [(&'static str, String); 7] {
+    [
         ("com.docker.swarm.task", String::new()),
         (TASK_ID_LABEL, task.id.to_string()),
         ("com.docker.swarm.task.name", task.full_name()),
@@ -152,8 +166,7 @@ fn labels(task: &Task, spec: &ContainerSpec, node: &NodeInfo) -> BTreeMap<String
         (DATA_DIR_LABEL, node.data_dir.to_string_lossy().into_owned()),
         ("com.docker.swarm.service.id", task.service_id.map(|id| id.to_string()).unwrap_or_default()),
         ("com.docker.swarm.service.name", task.service_annotations.name.clone()),
-    ];
-    spec.labels.clone().into_iter().chain(own.map(|(name, value)| (name.to_owned(), value))).collect()
+    ]
 }
 
 /// A port behind the proxy is bound at the address that the node listens on, and a port in host mode at all addresses.
@@ -189,7 +202,7 @@ fn extra_hosts(lines: &[String]) -> Vec<String> {
     lines.iter().flat_map(entries).collect()
 }
 
-fn security_options(privileges: &Privileges) -> Vec<String> {
+fn security_options(privileges: &Privileges, seccomp_file: Option<&Path>) -> Vec<String> {
     let mut options = Vec::new();
     match &privileges.selinux {
         Some(context) if context.disable => options.push("label=disable".to_owned()),
@@ -202,7 +215,10 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
     }
     match &privileges.seccomp {
         Some(Seccomp::Unconfined) => options.push("seccomp=unconfined".to_owned()),
-        Some(Seccomp::Custom(profile)) => options.push(format!("seccomp={}", String::from_utf8_lossy(profile))),
+        Some(Seccomp::Custom(profile)) => {
+            let value = seccomp_file.map_or_else(|| String::from_utf8_lossy(profile), Path::to_string_lossy);
+            options.push(format!("seccomp={value}"));
+        }
         Some(Seccomp::Default) | None => {}
     }
     options.extend((privileges.apparmor == Some(Apparmor::Disabled)).then(|| "apparmor=unconfined".to_owned()));

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::engine::{EngineError, if_found, text};
+use super::engine::{Engine, EngineError, if_found, text};
 use super::mounts::is_docker_socket;
 use super::networks::{Member, Plan};
 use super::pull::{self, Progress};
 use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
+use super::{create, volumes, warnings};
 use crate::executor::{Launch, NodeInfo};
-use crate::http::{Query, encode_path};
+use crate::http::encode_path;
 use crate::shim::{self, Answer, ApiTarget, Call, DEFAULT_STOP_GRACE_MS, FileSpec, Needs, Reservation, describe};
-use crate::types::object::{ContainerSpec, PublishMode, Runtime, TaskState};
+use crate::types::object::{ContainerSpec, FileTarget, PublishMode, Runtime, Seccomp, TaskState};
 use crate::types::workload::network::HOST_NETWORK;
 
 /// Why a task does not start now.
@@ -103,7 +104,8 @@ impl Task {
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
         spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
         let image = self.image(step, spec)?;
-        self.record.health_check = spec::health_check(spec, &image["Config"]).map_err(Obstacle::Reject)?;
+        self.record.health_check =
+            spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
         self.record.has_tty = spec.tty;
         if self.record.container.is_empty() {
@@ -118,17 +120,28 @@ impl Task {
         self.record.drain_ms =
             plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
 
-        let setting = Setting { node: &step.shared.node, plan: &plan, reservation: &reservation };
-        let name = launch.task.full_name();
-        let target = format!("/containers/create?{}", Query::default().with("name", &name));
-        self.record.container = match step.engine.call("POST", &target, Some(&spec::body(launch, spec, &setting))) {
-            // An earlier attempt may have created it.
-            Err(EngineError::Refused { message, .. }) => match step.engine.inspect(&name)? {
-                Some(container) => container.id,
-                None => return Err(Obstacle::Reject(format!("cannot create the container: {message}"))),
-            },
-            created => text(&created?["Id"]),
+        let mut warnings = volumes::prepare(&step.engine, spec)?;
+        let seccomp_file = match spec.privileges.as_ref().and_then(|privileges| privileges.seccomp.as_ref()) {
+            Some(Seccomp::Custom(profile)) if step.engine.is_podman => {
+                Some(step.shared.records.save_seccomp(self.id, profile).map_err(unwritable)?)
+            }
+            _ => None,
         };
+        let (node, engine, seccomp_file) = (&step.shared.node, &*step.engine, seccomp_file.as_deref());
+        let setting = Setting { node, engine, plan: &plan, reservation: &reservation, seccomp_file };
+        warnings.extend(warnings::of_spec(&launch.task, spec, &setting, self.record.health_check.is_some()));
+        let name = launch.task.full_name();
+        let created = create::container(step, &name, spec::body(launch, spec, &setting));
+        step.shared.records.delete_seccomp(self.id);
+        // A container with that name is not this task's, and must not be removed with it.
+        if let Err(Obstacle::Reject(_)) = created {
+            self.record.container.clear();
+        }
+        let created = created?;
+        self.record.container = created.id;
+        warnings.extend(created.warnings);
+        warnings.iter().for_each(|warning| log::warn!("task {name}: {warning}"));
+        self.record.warnings = warnings.iter().flat_map(|warning| ["; ", warning.as_str()]).collect();
         step.shared.networks.connect(&step.engine, &self.record.member, spec, &plan, &self.record.container)
     }
 
@@ -166,7 +179,9 @@ impl Task {
         let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
         let needs = Needs {
             ports: ports.cloned().collect(),
-            files: files.map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect(),
+            files: files
+                .map(|file| FileSpec { target: on_node(&file.target, &step.engine), data: (*file.data).clone() })
+                .collect(),
             api: api.map(|socket| ApiTarget { socket, group: group() }),
         };
         if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {
@@ -181,6 +196,23 @@ impl Task {
             answer => Err(Obstacle::Reject(format!("the shim answers {answer:?} to a reservation"))),
         }
     }
+}
+
+/// Podman's Docker API leaves out the health check.
+fn image_config(engine: &Engine, mut image: Value) -> Result<Value, EngineError> {
+    if engine.is_podman && image["Config"]["Healthcheck"].is_null() {
+        let mut native =
+            engine.call("GET", &format!("/libpod/images/{}/json", encode_path(&text(&image["Id"]))), None)?;
+        image["Config"]["Healthcheck"] = native["Healthcheck"].take();
+    }
+    Ok(image["Config"].take())
+}
+
+/// With `userns-remap` the owner of a file has another number on the node than in the container.
+pub fn on_node(target: &FileTarget, engine: &Engine) -> FileTarget {
+    let Some((root_uid, root_gid)) = engine.info.remapped_root else { return target.clone() };
+    let shift = |id: &str, root: u32| root.saturating_add(id.parse().unwrap_or(0)).to_string();
+    FileTarget { uid: shift(&target.uid, root_uid), gid: shift(&target.gid, root_gid), ..target.clone() }
 }
 
 /// The inode of the socket that containers mount.

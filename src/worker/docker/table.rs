@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::boot::Boot;
 use super::engine::Engine;
+use super::log_limits::LogLimits;
 use super::networks::Networks;
 use super::pool::{Limits, Pool, lock};
 use super::pull::Pulls;
@@ -28,6 +29,7 @@ pub struct Shared {
     pub reporter: Reporter,
     pub records: Records,
     pub networks: Networks,
+    pub log_limits: LogLimits,
     pub pulls: Pulls,
     pub probes: Pool,
     starts: Pool,
@@ -72,6 +74,7 @@ impl Shared {
             shim,
             reporter,
             records: Records::of(&node.data_dir),
+            log_limits: LogLimits::default(),
             pulls: Pulls::new(PULLS),
             probes: Pool::new("health-check", PROBES),
             starts: Pool::new("container-start", STARTS),

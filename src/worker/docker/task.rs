@@ -350,13 +350,16 @@ impl Task {
             }
             Outcome::Failed(output) => {
                 health.on_failure(&check, now);
+                if step.engine.is_podman && !is_running {
+                    health.next_probe = health.next_probe.max(now + PODMAN_PROBE_PAUSE);
+                }
                 if health.is_unhealthy(&check) {
                     // A check also fails in a container that has just exited.
                     self.observe(step)?;
                     if !self.has_ended() && self.complete_at.is_none() {
                         self.begin_stop(step, &format!("unhealthy: {output}"));
                     }
-                } else if let Some(message) = health.starting_message(now, &self.record.status.message, &output) {
+                } else if let Some(message) = health.starting_message(now, self.record.message(), &output) {
                     self.report(step, TaskState::Starting, &message, "");
                 }
             }
@@ -472,4 +475,6 @@ const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// In case the event of a container's end is lost.
 const STOP_POLL: Duration = Duration::from_secs(2);
 const PROBE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Podman keeps two processes for five minutes after each exec, so a starting task is probed less often there.
+const PODMAN_PROBE_PAUSE: Duration = Duration::from_secs(1);
 const HURRIED_GRACE_MS: u64 = 3000;

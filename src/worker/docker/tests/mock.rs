@@ -45,6 +45,11 @@ pub struct State {
     pub history: Vec<Value>,
     /// Each health check fails with this output. `None` if it succeeds.
     pub probe_output: Option<&'static str>,
+    pub volumes: BTreeMap<String, Value>,
+    /// The default `LogConfig`.
+    pub log_config: Value,
+    /// Containers lose their memory limit, with a warning.
+    pub lacks_memory_controller: bool,
     followers: Vec<UnixStream>,
     is_dropped: bool,
 }
@@ -55,6 +60,7 @@ pub struct MockContainer {
     pub status: &'static str,
     pub exit_code: i32,
     pub restarts: i32,
+    pub host_config: Value,
     pub signals: Vec<String>,
 }
 
@@ -131,6 +137,13 @@ impl State {
             }
             ["_ping" | "events"] => return Some(Vec::new()),
             ["info"] => json!({ "Labels": ["disk=ssd", "bare", "bad=\n"] }),
+            ["volumes", "create"] => {
+                let driver = body["Driver"].as_str().filter(|name| !name.is_empty()).unwrap_or("local");
+                let volume = json!({ "Driver": driver, "Options": body["DriverOpts"], "Labels": body["Labels"] });
+                self.volumes.entry(body["Name"].as_str()?.to_owned()).or_insert(volume).clone()
+            }
+            ["volumes", name] => self.volumes.get(*name)?.clone(),
+            ["libpod", "images", ..] => json!({}),
             ["networks"] => json!([]),
             ["images", "create"] => {
                 return Some(self.pull.iter().flat_map(|it| format!("{it}\n").into_bytes()).collect());
@@ -145,7 +158,21 @@ impl State {
                     MockContainer { labels: body["Labels"].clone(), status: "created", ..Default::default() };
                 (!self.containers.contains_key(&parameter("name"))).then_some(())?;
                 self.containers.insert(parameter("name"), container);
-                json!({ "Id": parameter("name") })
+                let config = &mut self.containers.get_mut(&parameter("name"))?.host_config;
+                *config = body["HostConfig"].clone();
+                // As Docker merges them.
+                let log = &mut config["LogConfig"];
+                if log["Type"].as_str().is_none_or(|driver| driver.is_empty() || self.log_config["Type"] == driver) {
+                    log["Type"] = self.log_config["Type"].clone();
+                    for (name, value) in self.log_config["Config"].as_object().into_iter().flatten() {
+                        log["Config"][name] = log["Config"].get(name).unwrap_or(value).clone();
+                    }
+                }
+                if self.lacks_memory_controller {
+                    config["Memory"] = 0.into();
+                }
+                let warnings = self.lacks_memory_controller.then_some(["Limitation discarded."]);
+                json!({ "Id": parameter("name"), "Warnings": warnings })
             }
             ["containers", _, "logs"] => return Some(self.read_log(&parameter("since"), &parameter("tail"))),
             ["exec", _, "start"] => {
@@ -171,13 +198,15 @@ impl State {
             _ => {}
         }
         let state = json!({ "Status": container.status, "ExitCode": container.exit_code, "Pid": FIRST_PID + container.restarts });
+        let config = json!({ "StopSignal": "SIGQUIT", "Labels": container.labels });
+        let answer = json!({ "Id": id, "State": state, "Config": config, "HostConfig": container.host_config });
         if verb == "start" && self.exits_at_once {
             self.exit(id, 0);
         }
         if signal == "SIGKILL" {
             self.exit(id, 137);
         }
-        Some(json!({ "Id": id, "State": state, "Config": { "StopSignal": "SIGQUIT" } }))
+        Some(answer)
     }
 
     /// As Docker, it applies `since` to the tail. All times are in the first minute of 1970.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod accidents;
+mod create;
 mod logs;
 mod mock;
 mod spec;
@@ -332,7 +333,7 @@ fn the_container_of_an_ended_task_is_killed_when_it_is_started_again() {
 #[test]
 fn the_labels_of_the_engine_are_reported() {
     let it = Fixture::start();
-    let labels = super::engine::Engine::connect(&it.engine.socket).unwrap().labels().unwrap();
+    let labels = super::engine::Engine::connect(&it.engine.socket).unwrap().with_info().unwrap().info.labels;
     assert_eq!(json!(labels), json!({ "disk": "ssd", "bare": "" }));
 }
 

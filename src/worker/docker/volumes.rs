@@ -1,0 +1,101 @@
+//! Creates the named volumes of a task, and checks those that exist.
+//!
+//! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::engine::{Engine, EngineError, if_found, text};
+use super::start::Obstacle;
+use crate::http::encode_path;
+use crate::types::object::{ContainerSpec, Driver, MountKind, VolumeOptions};
+
+/// Returns warnings. A volume whose mount names no driver, options or labels is left to the engine, and taken as it is.
+pub fn prepare(engine: &Engine, spec: &ContainerSpec) -> Result<Vec<String>, Obstacle> {
+    let mut warnings = Vec::new();
+    for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
+        let MountKind::Volume(volume) = &mount.kind else { continue };
+        let driver = volume.driver.clone().unwrap_or_default();
+        if driver != Driver::default() || !volume.labels.is_empty() {
+            let found = find_or_create(engine, &mount.source, &driver, &volume.labels)?;
+            warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);
+        }
+    }
+    Ok(warnings)
+}
+
+fn find_or_create(
+    engine: &Engine,
+    name: &str,
+    driver: &Driver,
+    labels: &BTreeMap<String, String>,
+) -> Result<Value, Obstacle> {
+    let find = || if_found(engine.call("GET", &format!("/volumes/{}", encode_path(name)), None));
+    if let Some(found) = find()? {
+        return Ok(found);
+    }
+    let body = json!({ "Name": name, "Driver": driver.name, "DriverOpts": driver.options, "Labels": labels });
+    match engine.call("POST", "/volumes/create", Some(&body)) {
+        // Another task may have been faster.
+        Err(EngineError::Refused { message, .. }) => {
+            find()?.ok_or_else(|| Obstacle::Reject(format!("cannot create volume {name}: {message}")))
+        }
+        created => Ok(created?),
+    }
+}
+
+/// An error if the task would get other data than its spec names. Else a warning, if a setting has no effect.
+fn compare(engine: &Engine, name: &str, wanted: &VolumeOptions, found: &Value) -> Result<Option<String>, String> {
+    let refuse = |has: String, wants: String| {
+        let command = if engine.is_podman { "podman" } else { "docker" };
+        Err(format!(
+            "volume {name} exists on the node with {has}, and the service asks for {wants}; give the volume a new name, or \
+             remove its containers and then the volume with `{command} volume rm {name}`, which deletes data stored in it"
+        ))
+    };
+    let (driver, found_driver) = (wanted.driver.clone().unwrap_or_default(), text(&found["Driver"]));
+    let is_same_driver = driver.name.trim_end_matches(":latest") == found_driver.trim_end_matches(":latest");
+    if !driver.name.is_empty() && !is_same_driver {
+        return refuse(format!("the driver {found_driver}"), format!("the driver {}", driver.name));
+    }
+    let mut options: BTreeMap<String, String> = serde_json::from_value(found["Options"].clone()).unwrap_or_default();
+    options.retain(|key, _| {
+        driver.options.contains_key(key) || !(engine.is_podman && PODMAN_KEYS.contains(&key.as_str()))
+    });
+    if !driver.options.is_empty() && driver.options != options {
+        // The engine knows the options of a plugin's volume only if it was created on this node.
+        if options.is_empty() && found_driver != "local" {
+            return Ok(Some(format!("volume {name} exists, and the engine does not show its options")));
+        }
+        let keys = options.keys().chain(driver.options.keys());
+        let keys: BTreeSet<&String> = keys.filter(|key| options.get(*key) != driver.options.get(*key)).collect();
+        return refuse(describe(&keys, &options), describe(&keys, &driver.options));
+    }
+    let is_missing = |(key, value): (&String, &String)| key != STACK_LABEL && found["Labels"][key] != *value;
+    Ok(wanted.labels.iter().any(is_missing).then(|| format!("volume {name} exists, and keeps its old labels")))
+}
+
+/// The first few options. Everybody who may list tasks reads the message, so it has no passwords.
+fn describe(keys: &BTreeSet<&String>, options: &BTreeMap<String, String>) -> String {
+    let describe = |key: &&String| match options.get(*key) {
+        Some(value) => format!("{:.100}", redact(&format!("{key}={value}"))),
+        None => format!("no option {key:.40}"),
+    };
+    keys.iter().take(3).map(describe).collect::<Vec<_>>().join(" and ")
+}
+
+/// Cuts an option after the first name that suggests a secret, as in `o=user=me,password=...`.
+fn redact(option: &str) -> String {
+    let lowercase = option.to_ascii_lowercase();
+    let value_of = |word: &&str| lowercase.find(*word).and_then(|at| Some(at + lowercase[at..].find('=')? + 1));
+    match ["pass", "secret", "key", "token"].iter().filter_map(value_of).min() {
+        Some(end) => format!("{}***", &option[..end]),
+        None => option.to_owned(),
+    }
+}
+
+/// Podman derives these options from `o`.
+const PODMAN_KEYS: [&str; 5] = ["UID", "GID", "SIZE", "INODES", "NOQUOTA"];
+/// `stack deploy` adds it by itself.
+const STACK_LABEL: &str = "com.docker.stack.namespace";
