@@ -1,5 +1,6 @@
-//! Services whose tasks are containers, on a real Docker engine.
+//! Services whose tasks are containers, on a real engine.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
@@ -91,6 +92,7 @@ fn get(port: u16) -> std::io::Result<String> {
 }
 
 const ADDRESS: &str = "10.90.0.1";
+const FULL_IMAGE: &str = "127.0.0.1:5000/full";
 const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
 
 #[test]
@@ -135,6 +137,153 @@ fn a_container_gets_its_spec_and_its_secrets_and_leaves_nothing() {
     assert_eq!(node.host.docker("volume ls -q"), "data");
 }
 
+/// Creates a service with the settings that engines treat differently, and compares them with what its container sees.
+/// Returns the task's status message.
+fn check_full_spec(node: &Node) -> String {
+    let dir = node.host.path().join("mounts").display().to_string();
+    node.host.sh(&format!(
+        "mkdir {dir}; mount -t tmpfs tmpfs {dir}; mount --make-shared {dir}; cd {dir}; mkdir -p tree/below disk
+         mount -t tmpfs tmpfs tree/below; touch tree/below/deep disk/stored"
+    ));
+    let bind = |source: &str, target: &str, options: Value| json!({ "Type": "bind", "Source": format!("{dir}/{source}"), "Target": target, "BindOptions": options });
+    let volume = |source: &str, target: &str, options: Value| json!({ "Type": "volume", "Source": source, "Target": target, "VolumeOptions": options });
+    let driver = json!({ "Options": { "type": "none", "o": "bind", "device": format!("{dir}/disk") } });
+    let profile =
+        r#"{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["mkdir","mkdirat"],"action":"SCMP_ACT_ERRNO"}]}"#;
+    let profile = node.host.sh(&format!("printf %s '{profile}' | base64 -w 0"));
+    let seen = [
+        ("ls /plain/below", "deep"),
+        ("ls /slave/below", "deep"),
+        ("grep ' /slave ' /proc/self/mountinfo | grep -c master:", "1"),
+        ("ls /flat/below", ""),
+        ("stat -c %F /created", "directory"),
+        ("ls /disk", "stored"),
+        ("ls /opt/filled /opt/empty | grep -c file", "1"),
+        ("stat -f -c %T /memory; stat -c %a /memory", "tmpfs 750"),
+        ("mkdir /memory/a 2>/dev/null || echo refused", "refused"),
+        ("touch /a 2>/dev/null || echo refused", "refused"),
+        ("awk '/^(CapBnd|NoNewPrivs)/ { print $2 }' /proc/self/status", "0000000000001000 1"),
+        ("echo $(hostname) $PWD $A ${HOME_OF_IMAGE-unset} $(id -u) $(id -G | grep -ow 9)", "h /tmp b unset 0 9"),
+        ("ulimit -n; cat /proc/self/oom_score_adj /proc/sys/kernel/msgmax", "99 500 9999"),
+        (
+            "awk '/db$/ { print $1 }' /etc/hosts; grep -o -e 10.9.9.9 -e example -e ndots:3 /etc/resolv.conf | sort",
+            "10.1.2.3 10.9.9.9 example ndots:3",
+        ),
+        (
+            "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes pids.max pids/pids.max 2>/dev/null",
+            "33554432 50",
+        ),
+        ("cd /sys/fs/cgroup; cat cpu.max cpu/cpu.cfs_quota_us 2>/dev/null | cut -d ' ' -f 1", "50000"),
+    ];
+    let script: String = seen.iter().map(|(command, _)| format!("echo =$({command})\n")).collect();
+    let container = json!({
+        "Image": FULL_IMAGE, "Command": ["sh", "-c"], "Args": [script + IDLE], "Hostname": "h", "Dir": "/tmp",
+        "Env": ["A=b", "HOME_OF_IMAGE"], "Groups": ["9"], "ReadOnly": true, "OomScoreAdj": 500,
+        "Hosts": ["10.1.2.3 db"], "Sysctls": { "kernel.msgmax": "9999" },
+        "DNSConfig": { "Nameservers": ["10.9.9.9"], "Search": ["example"], "Options": ["ndots:3"] },
+        "CapabilityDrop": ["ALL"], "CapabilityAdd": ["CAP_NET_ADMIN"],
+        "Ulimits": [{ "Name": "nofile", "Soft": 99, "Hard": 100 }, { "Name": "nproc", "Soft": 4096, "Hard": 4096 }],
+        "Privileges": { "NoNewPrivileges": true, "Seccomp": { "Mode": "custom", "Profile": profile } },
+        "Mounts": [
+            bind("tree", "/plain", json!({})),
+            bind("tree", "/slave", json!({ "Propagation": "rslave" })),
+            bind("tree", "/flat", json!({ "NonRecursive": true })),
+            bind("missing", "/created", json!({ "CreateMountpoint": true })),
+            volume("disk", "/disk", json!({ "DriverConfig": driver, "Labels": { "a": "b" } })),
+            volume("filled", "/opt/filled", json!({})),
+            volume("empty", "/opt/empty", json!({ "NoCopy": true })),
+            { "Type": "tmpfs", "Target": "/memory", "TmpfsOptions": { "Mode": 0o750 } },
+        ],
+    });
+    let limits = json!({ "MemoryBytes": 32 << 20, "NanoCPUs": 500_000_000, "Pids": 50 });
+    let task = json!({ "ContainerSpec": container, "Resources": { "Limits": limits, "SwapBytes": -1 } });
+    let body = json!({ "Name": "full", "TaskTemplate": task }).to_string();
+    let mut stream = UnixStream::connect(node.swarm.managers[0].dir.join("docker.sock")).unwrap();
+    write!(stream, "POST /services/create HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    let answer = std::io::read_to_string(stream).unwrap();
+    assert!(answer.contains(" 201 "), "{answer}");
+
+    let task = eventually("the task runs or ends", || {
+        let states = ["running", "failed", "rejected"];
+        node.tasks("full").into_iter().find(|task| states.iter().any(|state| task["state"] == *state))
+    });
+    assert_eq!(task["state"], "running", "{task}");
+    let output = eventually("it has printed all", || {
+        Some(node.run("service logs --raw full").ok()).filter(|output| output.lines().count() >= seen.len())
+    });
+    for ((command, expected), line) in seen.iter().zip(output.lines()) {
+        assert_eq!(line, format!("={expected}"), "{command}");
+    }
+
+    let changed = "--mount source=disk,target=/v,volume-opt=type=tmpfs,volume-opt=device=tmpfs";
+    node.create(&format!("-d --name changed --restart-condition none {changed}"), "true").ok();
+    let error = node.await_task("changed", "rejected")["error"].to_string();
+    assert!(error.contains(&format!("volume disk exists on the node with device={dir}/disk")), "{error}");
+    task["message"].as_str().unwrap().to_owned()
+}
+
+/// Removes the services of [`check_full_spec`].
+fn check_volumes_stay(node: &Node) {
+    node.run("service rm full changed").ok();
+    eventually("the containers are gone", || node.host.docker("ps -aq").is_empty().then_some(()));
+    let volumes = node.host.docker("volume ls -q");
+    assert_eq!(BTreeSet::from_iter(volumes.lines()), ["disk", "empty", "filled"].into());
+    assert_eq!(node.host.sh(&format!("ls {}/mounts/disk", node.host.path().display())), "stored");
+}
+
+/// A directory to build [`FULL_IMAGE`] from, with these further lines.
+fn build_context(node: &Node, lines: &str) -> String {
+    let dir = node.host.path().join("context");
+    std::fs::create_dir(&dir).unwrap();
+    let copies = "COPY Dockerfile /opt/filled/file\nCOPY Dockerfile /opt/empty/file";
+    std::fs::write(dir.join("Dockerfile"), format!("FROM {IMAGE}\nENV HOME_OF_IMAGE=/\n{copies}\n{lines}\n")).unwrap();
+    dir.display().to_string()
+}
+
+#[test]
+fn docker_applies_a_full_spec_and_gets_a_limit_for_its_log() {
+    if !engine::is_possible() {
+        return;
+    }
+    let node = Node::start(&[]);
+    node.host.docker(&format!("build -q -t {FULL_IMAGE} {}", build_context(&node, "")));
+    let message = check_full_spec(&node);
+    assert!(!message.contains("is ignored") && !message.contains("limit-"), "{message}");
+    let log =
+        node.host.docker(&format!("inspect -f '{{{{json .HostConfig.LogConfig.Config}}}}' {}", node.container("full")));
+    assert_eq!(log, r#"{"max-file":"3","max-size":"10m"}"#);
+    check_volumes_stay(&node);
+}
+
+#[test]
+fn podman_applies_a_full_spec_and_the_images_health_check_and_a_reboot_completes_no_job() {
+    if !engine::is_possible() || !needs::tool("podman") {
+        return;
+    }
+    let mut node = Node::start_on(Host::start_with_podman, &[]);
+    let context = build_context(&node, "HEALTHCHECK --interval=1h CMD test -e /disk || { echo no disk; false; }");
+    node.host.podman(&format!("build -q --format docker --pull-never -t {FULL_IMAGE} {context}"));
+    let message = check_full_spec(&node);
+    assert!(!message.contains("is ignored") && !message.contains("limit-"), "{message}");
+    let size = node.host.podman(&format!("inspect -f '{{{{.HostConfig.LogConfig.Size}}}}' {}", node.container("full")));
+    assert_eq!(size, "30MB");
+    check_volumes_stay(&node);
+
+    let script = "trap 'exit 0' TERM; sleep 1000 & wait";
+    node.run(&format!("service create -d --name job --mode replicated-job {FULL_IMAGE} sh -c \"{script}\"")).ok();
+    let task = eventually("it shows why it is not healthy", || {
+        Some(node.await_task("job", "starting")).filter(|it| it["message"] == "waiting for the health check: no disk")
+    });
+    // As systemd ends it at a shutdown.
+    node.manager().kill();
+    signal(task["pid"].as_u64().unwrap(), Signal::TERM);
+    eventually("it has exited", || node.container("job").is_empty().then_some(()));
+    let boot_id = node.host.path().join("boot_id").display().to_string();
+    node.host.sh(&format!("echo other >{boot_id}; mount --bind {boot_id} /proc/sys/kernel/random/boot_id"));
+    node.manager().start();
+    assert_eq!(node.await_task("job", "failed")["error"], "ended when the node was restarted");
+}
+
 #[test]
 fn a_task_that_ends_says_why() {
     if !engine::is_possible() {
@@ -175,7 +324,7 @@ fn a_rolling_update_fails_no_request_on_a_node_without_processes() {
     eventually("the port answers", || node.host.inside(|| get(8080)).ok());
     let is_done = AtomicBool::new(false);
     let load = || std::iter::from_fn(|| (!is_done.load(Ordering::Relaxed)).then(|| get(8080).unwrap())).collect();
-    let (update, answers): (_, std::collections::BTreeSet<String>) = std::thread::scope(|scope| {
+    let (update, answers): (_, BTreeSet<String>) = std::thread::scope(|scope| {
         let load = scope.spawn(|| node.host.inside(load));
         let update = node.run("service update --env-add V=2 web");
         is_done.store(true, Ordering::Relaxed);

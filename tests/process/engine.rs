@@ -1,4 +1,4 @@
-//! A host with a Docker engine of its own: a network namespace and a mount namespace, with dockerd inside.
+//! A host with an engine of its own: a network namespace and a mount namespace, with dockerd or Podman inside.
 //!
 //! The host has a private `/run`, and no way out. Dropping it kills all that runs in it, also when a test has failed.
 
@@ -22,6 +22,7 @@ pub struct Host {
     /// Keeps the namespaces.
     holder: Child,
     dockerd: Option<Child>,
+    has_podman: bool,
     /// Other programs that the test has started in the host.
     programs: Vec<Child>,
     dir: TempDir,
@@ -43,6 +44,31 @@ impl Host {
         host
     }
 
+    /// A host whose engine is Podman, and has [`IMAGE`].
+    #[track_caller]
+    pub fn start_with_podman() -> Self {
+        let mut host = Self::without_engine();
+        // Podman keeps locks and a cache there. Its default ulimits may be above the machine's.
+        host.sh("mount -t tmpfs tmpfs /dev/shm; mount -t tmpfs tmpfs /var/lib");
+        let config =
+            "[containers]\ndefault_ulimits = [\"nproc=4096:4096\", \"nofile=1024:1024\"]\nlog_driver = \"k8s-file\"\n";
+        fs::write(host.path().join("containers.conf"), config).unwrap();
+        host.has_podman = true;
+        let line = host.podman_line(&format!("system service -t 0 unix://{}", host.socket().display()));
+        host.spawn("sh", &["-c", &line]);
+        eventually("Podman answers", || {
+            host.docker_command().arg("version").output().unwrap().status.success().then_some(())
+        });
+        host.podman(&format!("import -q {} {IMAGE}", host.archive().display()));
+        host
+    }
+
+    /// Runs a command line of Podman, which must succeed. Returns its output.
+    #[track_caller]
+    pub fn podman(&self, line: &str) -> String {
+        self.sh(&self.podman_line(line))
+    }
+
     /// A host with only its loopback interface.
     #[track_caller]
     pub fn without_engine() -> Self {
@@ -52,7 +78,8 @@ impl Host {
                       && ip link set lo up && touch \"$0/ready\" && exec cat";
         let mut command = Command::new("unshare");
         command.args(["--net", "--mount", "sh", "-c", script]).arg(dir.path()).stdin(Stdio::piped());
-        let mut host = Self { holder: command.spawn().unwrap(), dockerd: None, programs: Vec::new(), dir };
+        let mut host =
+            Self { holder: command.spawn().unwrap(), dockerd: None, has_podman: false, programs: Vec::new(), dir };
         eventually("the host has its namespaces", || {
             assert!(host.holder.try_wait().unwrap().is_none(), "cannot create the namespaces");
             host.path().join("ready").exists().then_some(())
@@ -91,6 +118,13 @@ impl Host {
     /// Makes an image of busybox. `changes` are lines of a Dockerfile.
     #[track_caller]
     pub fn import(&self, name: &str, changes: &[&str]) {
+        let changes = changes.iter().flat_map(|change| ["--change", change]);
+        output(self.docker_command().arg("import").args(changes).arg(self.archive()).arg(name));
+    }
+
+    /// The files of an image of busybox.
+    #[track_caller]
+    fn archive(&self) -> PathBuf {
         let (root, archive) = (self.path().join("image"), self.path().join("image.tar"));
         if !archive.exists() {
             ["bin", "etc", "tmp", "www"].iter().for_each(|dir| fs::create_dir_all(root.join(dir)).unwrap());
@@ -100,8 +134,7 @@ impl Host {
             }
             output(Command::new("tar").arg("-C").arg(&root).arg("-cf").arg(&archive).arg("."));
         }
-        let changes = changes.iter().flat_map(|change| ["--change", change]);
-        output(self.docker_command().arg("import").args(changes).arg(&archive).arg(name));
+        archive
     }
 
     /// Makes a node run in this host, with this engine.
@@ -164,9 +197,18 @@ impl Host {
 
     fn docker_command(&self) -> Command {
         let mut command = self.command("docker");
-        command.env_remove("DOCKER_CONTEXT").env("DOCKER_CONFIG", self.path());
+        command.env_remove("DOCKER_CONTEXT").env("DOCKER_CONFIG", self.path()).env("DOCKER_BUILDKIT", "0");
         command.env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
         command
+    }
+
+    /// crun refuses a machine with both versions of cgroups.
+    fn podman_line(&self, line: &str) -> String {
+        let dir = self.path().display();
+        format!(
+            "CONTAINERS_CONF={dir}/containers.conf exec podman --runtime runc --root {dir}/data --runroot /run/podman-state \
+             --tmpdir /run/podman-tmp --network-config-dir {dir}/networks --cgroup-manager cgroupfs --events-backend file {line}"
+        )
     }
 
     fn logged(&self, program: &str) -> Command {
@@ -214,6 +256,10 @@ impl Drop for Host {
                 "---- host\n{}",
                 log.lines().skip(log.lines().count().saturating_sub(20)).collect::<Vec<_>>().join("\n")
             );
+        }
+        // Its containers are not in the host's cgroup.
+        if self.has_podman {
+            let _ = self.command("sh").args(["-c", &self.podman_line("rm --all --force --time 0")]).output();
         }
         eventually("the processes of the host have ended", || {
             let processes = self.processes();
