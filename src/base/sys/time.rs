@@ -111,12 +111,13 @@ pub fn unset() {
 #[cfg(debug_assertions)]
 static WOUND_MS: AtomicI64 = AtomicI64::new(0);
 
+/// How far tests have wound the wall clock. That stands for time that has passed, not for a step.
 #[cfg(debug_assertions)]
-fn wound_ms() -> i64 {
+pub(crate) fn wound_ms() -> i64 {
     WOUND_MS.load(Relaxed)
 }
 
 #[cfg(not(debug_assertions))]
-const fn wound_ms() -> i64 {
+pub(crate) const fn wound_ms() -> i64 {
     0
 }

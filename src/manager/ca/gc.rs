@@ -23,7 +23,8 @@ const LOG_TARGET: &str = "skep::ca::janitor";
 ///   gets it as soon as the swarm can sign. A stored request that cannot be read ends as [`IssuanceState::Failed`].
 /// - A node that asked for its first certificate and was never heard of is removed in the end, a worker sooner when half of the
 ///   workers that may be on their way at a time are: else whoever had a token once could keep all others out long after it was
-///   replaced. Nobody is in the first minutes of a term: the whole swarm may have been off, and the node with it.
+///   replaced. These times begin again with each term: the whole swarm may have been off, and the node with it. Nobody is
+///   removed in the first minutes of a term, and a step of the clock makes no wait shorter or longer.
 ///
 ///   | the node | removed after | a worker among many |
 ///   |---|---|---|
@@ -42,9 +43,13 @@ pub struct Janitor {
     under_way: BTreeMap<u64, (Kind, ObjectId)>,
     next_token: u64,
     looked_ms: Option<u64>,
+    /// The last look that got through all objects.
+    walked_ms: Option<u64>,
     /// When the term began: at the first look.
     pub(super) begun_ms: u64,
     due_ms: Option<u64>,
+    /// The waits for a removal: the stored time that each counts from, and when it began by the present clock.
+    waits: BTreeMap<(Kind, ObjectId), (Timestamp, u64)>,
 }
 
 /// Milliseconds from the leader's clock to the time that certificates are signed at; shared with who knows it.
@@ -54,6 +59,8 @@ pub type Skew = Arc<AtomicI64>;
 #[derive(Clone, Copy)]
 struct Now {
     ms: u64,
+    /// The last look at all objects, or else the beginning of the term.
+    before_ms: u64,
     can_sign: bool,
     /// Many workers are on their way.
     crowded: bool,
@@ -74,7 +81,17 @@ impl Janitor {
     /// A service that draws the serial numbers of certificates from `entropy`.
     pub fn new(entropy: Box<dyn Entropy + Send>, skew: Skew) -> Self {
         let (looked_ms, begun_ms, due_ms) = (None, u64::MAX, None);
-        Self { entropy, skew, under_way: BTreeMap::new(), next_token: 0, looked_ms, begun_ms, due_ms }
+        Self {
+            entropy,
+            skew,
+            under_way: BTreeMap::new(),
+            next_token: 0,
+            looked_ms,
+            walked_ms: None,
+            begun_ms,
+            due_ms,
+            waits: BTreeMap::new(),
+        }
     }
 
     fn look(&mut self, now_ms: u64, state: &State) -> Vec<Effect> {
@@ -87,27 +104,28 @@ impl Janitor {
             self.due_ms = Some(self.due_ms.map_or(next, |due| due.min(next)));
             return Vec::new();
         }
-        self.looked_ms = Some(now_ms);
-        // The clock may have been set back.
         self.begun_ms = self.begun_ms.min(now_ms);
+        self.looked_ms = Some(now_ms);
+        let before_ms = self.walked_ms.unwrap_or(self.begun_ms);
+        self.waits.retain(|(kind, id), _| state.get(*kind, *id).is_some());
         self.due_ms = None;
         let Some(cluster) = state.cluster() else { return Vec::new() };
         let [workers, managers] = under_way(state);
         let (crowded, many_managers) = (workers >= MAX_COMING / 2, managers >= MAX_MANAGERS_COMING / 2);
-        let now = Now { ms: now_ms, can_sign: signer(cluster).is_ok(), crowded, many_managers };
+        let now = Now { ms: now_ms, before_ms, can_sign: signer(cluster).is_ok(), crowded, many_managers };
         let mut effects = Vec::new();
         for stored in state.iter(Kind::Node).chain(state.iter(Kind::Token)) {
             let place = (stored.object.kind(), stored.object.id());
             if self.under_way.len() >= MAX_UNDER_WAY {
                 self.look_by(now_ms.saturating_add(pause_ms));
-                break;
+                return effects;
             }
             if self.under_way.values().any(|other| *other == place) {
                 continue;
             }
             let step = match &stored.object {
                 Object::Node(node) => self.node(state, cluster, node, now),
-                Object::Token(token) => self.token(cluster, token, now_ms),
+                Object::Token(token) => self.token(cluster, token, now),
                 _ => None,
             };
             if let Some(operations) = step {
@@ -117,6 +135,7 @@ impl Janitor {
                 effects.push(Effect::Propose { token: self.next_token, change });
             }
         }
+        self.walked_ms = Some(now_ms);
         effects
     }
 
@@ -128,7 +147,9 @@ impl Janitor {
             let node = renewed(node, certificate);
             return Some(vec![Operation::Update(Object::Node(Box::new(node)))]);
         }
+        let id = node.id.into();
         if is_complete(state, node) {
+            self.waits.remove(&(Kind::Node, id));
             return None;
         }
         let is_pending = node.spec.membership == MembershipState::Pending;
@@ -138,10 +159,10 @@ impl Janitor {
             (true, true) | (false, false) => SIGNED_JOIN_MS,
             (false, true) => CROWDED_JOIN_MS,
         };
-        let id = node.id.into();
         // One that waited has its certificate since a moment ago, however long it waited.
-        let since = if waits { node.meta.created_at } else { node.meta.created_at.max(node.meta.updated_at) };
-        let at_ms = since.0.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
+        let since = if waits { node.meta.created_at } else { node.meta.updated_at };
+        let since_ms = self.wait_began_ms((Kind::Node, id), since, now);
+        let at_ms = since_ms.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
         self.remove_at(at_ms, now_ms, || {
             log::info!(target: LOG_TARGET, "removing node {}: it requested a certificate and never connected", node.id);
             // Its certificate is somewhere, and a manager's would be taken for one that is not known here yet.
@@ -168,17 +189,32 @@ impl Janitor {
         }
     }
 
-    fn token(&mut self, cluster: &Cluster, token: &Token, now_ms: u64) -> Option<Vec<Operation>> {
-        let ended_ms = match (token.expires_at, token.uses_left) {
+    fn token(&mut self, cluster: &Cluster, token: &Token, now: Now) -> Option<Vec<Operation>> {
+        let (now_ms, place) = (now.ms, (Kind::Token, token.id));
+        let at_ms = match (token.expires_at, token.uses_left) {
             _ if token.root_digest != cluster.root_ca.digest => 0,
-            (_, Some(0)) => token.meta.updated_at.0.saturating_add(ENDED_TOKEN_MS),
-            (Some(end), _) => end.0.saturating_add(ENDED_TOKEN_MS),
+            (_, Some(0)) => self.wait_began_ms(place, token.meta.updated_at, now).saturating_add(ENDED_TOKEN_MS),
+            // A clock that is ahead may be corrected, and the token is then valid again.
+            (Some(end), _) if end.0 <= now_ms => self.wait_began_ms(place, end, now).saturating_add(ENDED_TOKEN_MS),
+            (Some(end), _) => {
+                self.waits.remove(&place);
+                end.0.saturating_add(ENDED_TOKEN_MS)
+            }
             (None, _) => return None,
         };
-        // A clock that is ahead when a machine starts is set soon, and the token would be gone.
-        let at_ms = if ended_ms == 0 { 0 } else { ended_ms.max(self.begun_ms.saturating_add(RETURN_MS)) };
         let (id, version) = (token.id, Some(token.meta.version));
         self.remove_at(at_ms, now_ms, || vec![Operation::Remove { kind: Kind::Token, id, version }])
+    }
+
+    /// When a wait that counts from a stored time began. What an earlier look did not find has happened since, whatever clock
+    /// the stored time is of.
+    fn wait_began_ms(&mut self, place: (Kind, ObjectId), stored: Timestamp, now: Now) -> u64 {
+        let found = (stored, stored.0.max(now.before_ms).min(now.ms));
+        let wait = self.waits.entry(place).or_insert(found);
+        if wait.0 != stored {
+            *wait = found;
+        }
+        wait.1
     }
 
     fn remove_at(
@@ -219,6 +255,15 @@ impl Service for Janitor {
                 }
                 Vec::new()
             }
+        }
+    }
+
+    fn clock_stepped(&mut self, by_ms: i64) {
+        let begun_ms = self.looked_ms.is_some().then_some(&mut self.begun_ms);
+        let waits = self.waits.values_mut().map(|(_, began_ms)| began_ms);
+        for at_ms in waits.chain(begun_ms).chain(&mut self.looked_ms).chain(&mut self.walked_ms).chain(&mut self.due_ms)
+        {
+            *at_ms = at_ms.saturating_add_signed(by_ms);
         }
     }
 

@@ -56,6 +56,12 @@ impl Service for Rotation {
         }
     }
 
+    fn clock_stepped(&mut self, by_ms: i64) {
+        for at_ms in self.stuck.values_mut().chain([&mut self.next_batch_ms]).chain(&mut self.next_look_ms) {
+            *at_ms = at_ms.saturating_add_signed(by_ms);
+        }
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         self.next_look_ms
     }

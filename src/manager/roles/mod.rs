@@ -235,6 +235,12 @@ impl Service for Roles {
         }
     }
 
+    fn clock_stepped(&mut self, by_ms: i64) {
+        for at_ms in self.held.values_mut().map(|held| &mut held.until_ms).chain(&mut self.look_again_ms) {
+            *at_ms = at_ms.saturating_add_signed(by_ms);
+        }
+    }
+
     fn notices(&self, state: &State) -> Vec<String> {
         let notice = |(id, held): (&NodeId, &Held)| {
             let hostname =

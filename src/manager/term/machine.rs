@@ -99,6 +99,11 @@ impl Machine {
         self.services.iter().flat_map(|service| service.notices(state)).collect()
     }
 
+    /// See [`Service::clock_stepped`]. A look at everything must follow.
+    pub(crate) fn clock_stepped(&mut self, by_ms: i64) {
+        self.services.iter_mut().for_each(|service| service.clock_stepped(by_ms));
+    }
+
     /// Lets those look whom the news concern, or whose time has come.
     pub fn look(&mut self, view: View<'_>, news: &News) -> Vec<Request> {
         let View { now_ms, state, here, reachable } = view;

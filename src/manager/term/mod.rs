@@ -41,8 +41,12 @@ pub trait Service: Send {
     }
 
     /// Takes one event and says what must be done, in order. `now_ms`: the wall clock, which may be set back or forward;
-    /// when it is, the service looks again.
+    /// when it is, the service hears [`Service::clock_stepped`] and looks again.
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect>;
+
+    /// The wall clock was stepped by so much, forward if positive. The service moves the times that it keeps by as much, so that
+    /// its waits keep their length.
+    fn clock_stepped(&mut self, _by_ms: i64) {}
 
     /// What cannot be done now and why, in words for whoever asks this leader how it is.
     fn notices(&self, _state: &State) -> Vec<String> {

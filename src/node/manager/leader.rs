@@ -23,7 +23,7 @@ use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::metrics::{Gauge, Metrics};
 use crate::sys::queue::{self, Bell, Latest, Receiver, Sender, Waiter};
 use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
+use crate::sys::time::{Instant, monotonic, wall_ms, wound_ms};
 use crate::term::{Ended, Machine, News, Request, Service, View, Work};
 use crate::types::limits::MAX_CHANGE_BYTES;
 use crate::types::log::Command;
@@ -252,8 +252,29 @@ struct LeaderTerm {
     members: Vec<Member>,
     /// The last look; `None` before the first.
     looked: Option<Instant>,
-    /// Both clocks when they were last compared.
-    clocks: (Instant, u64),
+    /// The clocks when they were last compared: monotonic, wall, and how far tests had wound the latter.
+    clocks: (Instant, u64, i64),
+    /// The wall clock was stepped, and no look has followed yet.
+    was_set: bool,
+}
+
+impl LeaderTerm {
+    /// The wall clock. If it was stepped, the services have been told.
+    fn wall_ms(&mut self) -> u64 {
+        let (then, then_ms, then_wound_ms) = std::mem::replace(&mut self.clocks, clocks());
+        let (now, now_ms, wound_ms) = self.clocks;
+        let expected_ms = then_ms.saturating_add(u64::try_from(now.since(then).as_millis()).unwrap_or(u64::MAX));
+        if expected_ms.abs_diff(now_ms) > CLOCK_SET_MS {
+            let step_ms = now_ms.wrapping_sub(expected_ms).cast_signed();
+            self.machine.clock_stepped(step_ms.saturating_sub(wound_ms.saturating_sub(then_wound_ms)));
+            self.was_set = true;
+        }
+        now_ms
+    }
+}
+
+fn clocks() -> (Instant, u64, i64) {
+    (monotonic(), wall_ms(), wound_ms())
 }
 
 impl Leader {
@@ -288,7 +309,8 @@ impl Leader {
             (now + left.min(LONGEST_WAIT)).max(current.looked.map_or(now, |looked| looked + PAUSE))
         });
         // Rung for, and too early to look then.
-        let waiting = (!self.armed.load(SeqCst)).then(|| current.looked.map_or(now, |looked| looked + PAUSE));
+        let is_wanted = !self.armed.load(SeqCst) || current.was_set;
+        let waiting = is_wanted.then(|| current.looked.map_or(now, |looked| looked + PAUSE));
         by_wall.into_iter().chain(waiting).min().unwrap_or(now + Duration::from_secs(86_400))
     }
 
@@ -307,9 +329,8 @@ impl Leader {
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), services);
             log::debug!(target: LOG_TARGET, "term {} begins: {machine:?}", leadership.term);
             let (_, cursor) = self.store.view_and_watch();
-            let clocks = (monotonic(), wall_ms());
-            let term = leadership.term;
-            self.current = Some(LeaderTerm { term, machine, cursor, members: Vec::new(), looked: None, clocks });
+            let (term, members, clocks) = (leadership.term, Vec::new(), clocks());
+            self.current = Some(LeaderTerm { term, machine, cursor, members, looked: None, clocks, was_set: false });
         }
     }
 
@@ -317,21 +338,19 @@ impl Leader {
     fn hear(&mut self) {
         while let Some((token, ended)) = self.outcomes.try_recv() {
             let Some(current) = &mut self.current else { continue };
-            let requests = current.machine.ended(wall_ms(), token, ended);
+            let now_ms = current.wall_ms();
+            let requests = current.machine.ended(now_ms, token, ended);
             self.carry_out(requests);
         }
     }
 
     fn look(&mut self) {
         let Some(current) = &mut self.current else { return };
-        let now = monotonic();
+        let (now, now_ms) = (monotonic(), current.wall_ms());
         if current.looked.is_some_and(|looked| now < looked + PAUSE) {
             return;
         }
-        let now_ms = wall_ms();
-        let expected = current.clocks.1 + u64::try_from(now.since(current.clocks.0).as_millis()).unwrap_or(u64::MAX);
-        let was_set = expected.abs_diff(now_ms) > CLOCK_SET_MS;
-        current.clocks = (now, now_ms);
+        let was_set = std::mem::take(&mut current.was_set);
         let due = current.machine.next_deadline().is_some_and(|at| at <= now_ms);
         if self.armed.load(SeqCst) && !due && !was_set {
             return;
@@ -381,7 +400,8 @@ impl Leader {
                 Work::Transfer(to) => self.order(token, Order::Transfer { to: Some(to) }),
             };
             if let (Err(ended), Some(current)) = (asked, &mut self.current) {
-                requests.extend(current.machine.ended(wall_ms(), token, ended));
+                let now_ms = current.wall_ms();
+                requests.extend(current.machine.ended(now_ms, token, ended));
             }
         }
     }

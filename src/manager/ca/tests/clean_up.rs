@@ -114,15 +114,32 @@ fn who_asked_and_never_came_is_forgotten() {
 }
 
 #[test]
-fn who_asked_before_the_whole_swarm_was_off_has_minutes_to_come_back() {
-    let (mut swarm, _) = Swarm::founded();
-    swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
-    let mut janitor = Janitor::new(Box::new(SeededEntropy::new(1)), Skew::default());
-    let back_ms = NOW_MS + 9 * SIGNED_JOIN_MS;
-    for (after_ms, removed) in [(0, 0), (RETURN_MS - 1000, 0), (RETURN_MS, 1)] {
-        let look = Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] };
-        assert_eq!(janitor.step(back_ms + after_ms, look).len(), removed, "after {after_ms} ms");
-        assert!(removed > 0 || janitor.next_deadline() == Some(back_ms + RETURN_MS));
+fn a_new_leader_waits_the_whole_time_for_a_node_whatever_its_clock_shows() {
+    for began_ms in [NOW_MS + 9 * SIGNED_JOIN_MS, NOW_MS - 9 * SIGNED_JOIN_MS] {
+        let (mut swarm, _) = Swarm::founded();
+        swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
+        let mut janitor = Janitor::new(Box::new(SeededEntropy::new(1)), Skew::default());
+        for (after_ms, removed) in [(0, 0), (RETURN_MS, 0), (SIGNED_JOIN_MS - 1000, 0), (SIGNED_JOIN_MS, 1)] {
+            let look = Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] };
+            assert_eq!(janitor.step(began_ms + after_ms, look).len(), removed, "after {after_ms} ms");
+            assert!(removed > 0 || janitor.next_deadline() == Some(began_ms + SIGNED_JOIN_MS));
+        }
+    }
+}
+
+#[test]
+fn a_step_of_the_clock_does_not_change_how_long_a_node_is_waited_for() {
+    for step_ms in [9 * SIGNED_JOIN_MS.cast_signed(), -9 * SIGNED_JOIN_MS.cast_signed()] {
+        let (mut swarm, _) = Swarm::founded();
+        swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
+        let look = || Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] };
+        let mut janitor = janitor(1);
+        assert_eq!(janitor.step(NOW_MS, look()), []);
+        janitor.clock_stepped(step_ms);
+        for (after_ms, removed) in [(1000, 0), (SIGNED_JOIN_MS - 1000, 0), (SIGNED_JOIN_MS, 1)] {
+            let now_ms = (NOW_MS + after_ms).saturating_add_signed(step_ms);
+            assert_eq!(janitor.step(now_ms, look()).len(), removed, "{after_ms} ms after a step of {step_ms}");
+        }
     }
 }
 
