@@ -35,7 +35,7 @@ impl Request {
         complete(parsed.parse(&bytes))?;
         Ok(Some(Request {
             method: parsed.method.unwrap_or_default().to_owned(),
-            target: parsed.path.unwrap_or_default().to_owned(),
+            target: origin_form(parsed.path.unwrap_or_default()),
             legacy: parsed.version == Some(0),
             headers: Headers::from_parsed(parsed.headers),
         }))
@@ -178,6 +178,16 @@ impl std::fmt::Debug for Headers {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_list().entries(self.0.iter().map(|(name, _)| name)).finish()
     }
+}
+
+/// The path and the query of a target, which may be a whole URL (RFC 9112 section 3.2.2).
+fn origin_form(target: &str) -> String {
+    let is_http = |scheme: &str| scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
+    let Some((_, rest)) = target.split_once("://").filter(|(scheme, _)| is_http(scheme)) else {
+        return target.to_owned();
+    };
+    let path = &rest[rest.find(['/', '?']).unwrap_or(rest.len())..];
+    if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
 
 /// Reads up to the empty line that ends a head. Empty lines before the head are allowed.

@@ -28,6 +28,19 @@ fn requests_follow_each_other_on_a_connection() {
 }
 
 #[test]
+fn a_whole_url_is_read_as_its_path_and_query() {
+    for (target, expected) in [
+        ("http://docker/v1.44/nodes?a=b", "/v1.44/nodes?a=b"),
+        ("HTTPS://[::1]:80", "/"),
+        ("http://docker?a=/b", "/?a=/b"),
+        ("/build?remote=http://a/b", "/build?remote=http://a/b"),
+    ] {
+        let input = format!("GET {target} HTTP/1.1\r\n\r\n");
+        assert_eq!(requests(input.as_bytes()).unwrap()[0].0, expected);
+    }
+}
+
+#[test]
 fn bad_requests_are_refused_with_their_cause() {
     let post = |rest: &str| format!("POST / HTTP/1.1\r\n{rest}");
     for (input, expected) in [
