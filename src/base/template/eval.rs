@@ -1,5 +1,6 @@
 //! From a parsed template to its output.
 
+use super::format::{print, printf};
 use super::parse::{Node, Operand, Pipeline};
 use super::{Lookup, TemplateError, Value};
 
@@ -84,6 +85,7 @@ impl Evaluator<'_> {
         for command in &pipeline.commands {
             let (first, rest) = command.split_first().expect("the parser makes no empty command");
             piped = Some(match first {
+                Operand::Function(name) if matches!(*name, "and" | "or") => self.short_circuit(name, rest, piped)?,
                 Operand::Function(name) => {
                     let mut arguments = rest.iter().map(|it| self.operand(it)).collect::<Result<Vec<_>, _>>()?;
                     arguments.extend(piped);
@@ -94,6 +96,19 @@ impl Evaluator<'_> {
             });
         }
         Ok(piped.expect("the parser makes no empty pipeline"))
+    }
+
+    /// `and` and `or` return the argument that decides, and do not evaluate those after it.
+    fn short_circuit(&mut self, name: &str, operands: &[Operand], piped: Option<Value>) -> Result<Value, String> {
+        let mut last = None;
+        for operand in operands {
+            let value = self.operand(operand)?;
+            if value.is_true() == (name == "or") {
+                return Ok(value);
+            }
+            last = Some(value);
+        }
+        piped.or(last).ok_or_else(|| format!("{name} needs an argument"))
     }
 
     fn operand(&mut self, operand: &Operand) -> Result<Value, String> {
@@ -117,15 +132,13 @@ impl Evaluator<'_> {
                 }
                 Value::Text(texts(parts)?.join(separator.as_slice()))
             }
-            ("print", parts) => Value::Text(texts(parts)?.concat()),
+            ("print", parts) => Value::Text(print(parts)?),
             ("printf", [Value::Text(format), values @ ..]) => Value::Text(printf(format, values)?),
             ("len", [Value::Text(text)]) => Value::Integer(text.len() as i64),
             ("len", [Value::Map(map)]) => Value::Integer(map.len() as i64),
             ("eq", [first, others @ ..]) if !others.is_empty() => Value::Boolean(equals_any(first, others)?),
             ("ne", [first, others @ ..]) if others.len() == 1 => Value::Boolean(!equals_any(first, others)?),
             ("not", [value]) => Value::Boolean(!value.is_true()),
-            ("and", [.., last]) => arguments.iter().find(|value| !value.is_true()).unwrap_or(last).clone(),
-            ("or", [.., last]) => arguments.iter().find(|value| value.is_true()).unwrap_or(last).clone(),
             ("secret" | "config" | "env", [Value::Text(key)]) => {
                 Value::Text((self.lookup)(name, &String::from_utf8_lossy(key))?)
             }
@@ -144,7 +157,7 @@ impl Evaluator<'_> {
 }
 
 impl Value {
-    fn text(&self) -> Result<Vec<u8>, String> {
+    pub(super) fn text(&self) -> Result<Vec<u8>, String> {
         match self {
             Self::Text(text) => Ok(text.clone()),
             Self::Integer(number) => Ok(number.to_string().into()),
@@ -176,31 +189,6 @@ fn equals_any(first: &Value, others: &[Value]) -> Result<bool, String> {
         return Err("values of different types are compared; .Task.Slot is a string".to_owned());
     }
     Ok(others.contains(first))
-}
-
-/// Go's `%s`, `%v`, `%d`, `%q` and `%%`, with a width and the flags `-` and `0`.
-fn printf(format: &[u8], values: &[Value]) -> Result<Vec<u8>, String> {
-    let (mut output, mut values, mut bytes) = (Vec::new(), values.iter(), format.iter().copied().peekable());
-    while let Some(byte) = bytes.next() {
-        if byte != b'%' || bytes.next_if_eq(&b'%').is_some() {
-            output.push(byte);
-            continue;
-        }
-        let pads_right = bytes.next_if_eq(&b'-').is_some();
-        let fill = bytes.next_if_eq(&b'0').filter(|_| !pads_right).unwrap_or(b' ');
-        let mut width = 0;
-        while let Some(digit) = bytes.next_if(|byte| byte.is_ascii_digit() && width < 100) {
-            width = 10 * width + usize::from(digit - b'0');
-        }
-        let text = match (bytes.next(), values.next().ok_or("printf has too few values")?) {
-            (Some(b's' | b'v'), value) | (Some(b'd'), value @ Value::Integer(_)) => value.text()?,
-            (Some(b'q'), Value::Text(text)) => format!("{:?}", String::from_utf8_lossy(text)).into(),
-            _ => return Err("printf knows %s, %v and %q, and %d for numbers; .Task.Slot is a string".to_owned()),
-        };
-        let padding = vec![fill; width.saturating_sub(text.len())];
-        output.extend(if pads_right { [text, padding] } else { [padding, text] }.concat());
-    }
-    if values.next().is_some() { Err("printf has too many values".to_owned()) } else { Ok(output) }
 }
 
 /// Intermediate values may take this many times the output's limit.

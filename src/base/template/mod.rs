@@ -13,6 +13,7 @@ use crate::types::NodeId;
 use crate::types::object::{ContainerSpec, MountKind, Task};
 
 mod eval;
+mod format;
 mod parse;
 #[cfg(test)]
 mod tests;

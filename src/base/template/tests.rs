@@ -32,6 +32,13 @@ fn templates_expand_as_in_go() {
         ("a  {{- `}}` -}} \n b{{/* c */}}", "a}}b"),
         (r#"{{if eq .Task.Slot "1"}}a{{else if eq .Task.Slot "3" "2"}} b{{else}}c{{end}} d"#, " b d"),
         (r#"{{or (index .Service.Labels "none") "default"}}"#, "default"),
+        (r#"{{if and (index .Service.Labels "x") (eq .Service.Labels.x "1")}}a{{else}}b{{end}}"#, "b"),
+        (r#"{{or "a" (secret "missing")}}{{"b" | and 1}}{{"c" | or 0}}{{0 | or "d"}}"#, "abcd"),
+        (r#"{{print 1 2 "a" 3 true "b" "c"}}"#, "1 2a3 truebc"),
+        (r#"{{printf "%.2s|%5.1s|%-4s|%.1q|%.1v|%5t" "äbc" "äb" "ü" "xy" "ab" true}}"#, "äb|    ä|ü   |\"x\"|a| true"),
+        (r#"{{printf "%04d|%+d|% d|%.3d|%06.3d|%.0d|%+05d" -7 3 3 5 5 0 3}}"#, "-007|+3| 3|005|   005||+0003"),
+        (r#"{{printf "%x|%.1x|%X|%o|%b" "hi" "hi" 255 8 5}}"#, "6869|68|FF|10|101"),
+        ("{{printf `%q` `a\u{1b}\n\u{a0}ü\u{202e}`}}", r#""a\x1b\n\u00a0ü\u202e""#),
     ] {
         assert_eq!(expand(template).as_deref(), Ok(expected), "{template}");
     }
@@ -49,6 +56,9 @@ fn a_broken_template_is_an_error_that_says_where_and_why() {
         ("{{}}", "a value is missing"),
         ("{{$x}}", "variables are not supported"),
         ("{{eq .Task.Slot 2}}", "is a string"),
+        (r#"{{printf "%d" .Task.Slot}}"#, "is a string"),
+        (r#"{{printf "%99999999999999999999s" "a"}}"#, "at most 1000"),
+        ("{{and}}", "and needs an argument"),
         (r#"{{secret "t3"}}"#, "no secret t3"),
         (&nested, "levels are nested"),
         (&r#"{{secret "large"}}"#.repeat(5), "expands to more than"),
