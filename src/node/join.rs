@@ -158,7 +158,8 @@ pub fn certificate(
     while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<Keys, StartError> {
     let Some(token) = token else {
-        let hint = "give --token-file FILE; print a token on any manager with `skep token show`";
+        let hint = "give --token-file FILE; print a token on any manager with `skep token show --role worker`, or \
+                    with `--role manager`";
         return Err(StartError::refused(what(addr), "a join token is needed", hint));
     };
     let text = String::from_utf8_lossy(&token.0).trim().to_owned();

@@ -155,7 +155,7 @@ impl PkiError {
             Self::Token(error) => error.hint().to_owned(),
             Self::RootMismatch { .. } => {
                 "check the address and print the token again on a manager of the swarm you mean: \
-                 `skep token show`"
+                 `skep token show --role worker`, or `--role manager`"
             }
             .to_owned(),
             Self::UnsupportedKey { found: keys::ENCRYPTED, .. } => {

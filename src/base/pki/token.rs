@@ -128,7 +128,7 @@ pub enum TokenError {
 impl TokenError {
     /// What to do about it.
     pub const fn hint(self) -> &'static str {
-        "copy the whole token, as `skep token show` prints it on any manager"
+        "copy the whole token, as `skep token show --role worker` or `--role manager` prints it on any manager"
     }
 }
 

@@ -85,8 +85,8 @@ fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> End
         if let Some(rotation) = &report.rotation {
             tell(&format!("{}; see `skep ca show`", progress(rotation)));
             tell(
-                "hint: the rotation replaces all join tokens when it ends: print them with `skep token show`, and \
-                 repeat any `skep token create`",
+                "hint: the rotation replaces all join tokens when it ends: print each with \
+                 `skep token show --role ROLE`, and repeat any `skep token create`",
             );
         }
     }

@@ -51,7 +51,9 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
             // What the swarm has now: another may have rotated at the same time, or an earlier attempt made it.
             show(context, role).map_err(|failure| {
                 let done = "the rotation succeeded, but cannot show the new tokens";
-                failure.while_attempting(|| done.to_owned()).with_hint("print them later: `skep token show`")
+                let show = |role: &Role| format!("`skep token show --role {}`", role.name());
+                let commands: Vec<String> = roles.iter().map(show).collect();
+                failure.while_attempting(|| done.to_owned()).with_hint(format!("later, run {}", commands.join(" and ")))
             })?;
         }
         TokenCommand::Create { role, label, ttl, uses, write: args } => {

@@ -266,8 +266,9 @@ fn admission(state: &State, cluster: &Cluster, given: &Sensitive, now_ms: u64) -
     }
     let unknown = || {
         let message = "A valid join token is necessary to join this cluster";
-        Status::new(Code::InvalidArgument, message)
-            .with_hint("print the tokens on any manager with `skep token show`; they change when rotated")
+        Status::new(Code::InvalidArgument, message).with_hint(
+            "tokens change when rotated: on any manager, run `skep token show --role worker`, or `--role manager`",
+        )
     };
     let parsed = std::str::from_utf8(&given.0).ok().and_then(|text| text.parse::<JoinToken>().ok());
     let parsed = parsed.filter(|token| token.digest() == cluster.root_ca.digest).ok_or_else(unknown)?;
