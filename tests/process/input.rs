@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 
-use super::swarm::{Ended, Manager, Swarm, eventually, skep};
+use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, skep};
 
 #[track_caller]
 fn run(dir: &Path, arguments: &[&str]) -> Ended {
@@ -276,4 +276,41 @@ fn a_directory_of_one_swarm_is_not_led_into_another() {
     let back = eventually("its own manager is back", || ready(&worker));
     assert_eq!(back["cluster_id"], before["cluster_id"]);
     worker.stop();
+}
+
+#[test]
+fn what_was_typed_is_echoed_without_characters_that_mislead_a_terminal() {
+    for flags in [&[][..], &["--json"]] {
+        let ended = skep(|command| {
+            command.args(flags).args(["status", "--a\r\u{9b}\u{202e}\nforged"]);
+        });
+        assert!(ended.code == Some(2) && ended.stderr.contains("--a"), "{ended:?}");
+        assert!(
+            !ended.stderr.contains(['\r', '\u{9b}', '\u{202e}']) && !ended.stderr.contains("\nforged"),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
+fn a_value_without_effect_is_accepted_with_a_warning() {
+    let swarm = Swarm::of(1);
+    let manager = &swarm.managers[0];
+    let line = "service create -d --name a --replicas 0 --log-opt max-file=2 -e A=1 -e A=2 -l skep.disconnect.wait=1M host true";
+    let created = eventually("the swarm takes services", || {
+        Some(manager.skep(&line.split(' ').collect::<Vec<_>>())).filter(|ended| ended.code != Some(4))
+    });
+    let said = |ended: &Ended, what| ended.code == Some(0) && ended.stderr.contains(&format!("skep: warning: {what}"));
+    assert!(said(&created, "--env A is given more than once"), "{created:?}");
+    assert!(said(&created, "label skep.disconnect.wait: M means months"), "{created:?}");
+    let network = manager.skep(&["network", "create", "-o", "mtu=1400", "n"]);
+    assert!(said(&network, "option mtu has no effect"), "{network:?}");
+
+    let body = r#"{"Mode": {"Replicated": {"Replicas": 0}}, "Labels": {"skep.update.deadline": ".5M"},
+        "TaskTemplate": {"ContainerSpec": {"Image": "a"}, "LogDriver": {"Options": {"max-file": "2"}}}}"#;
+    let head = format!("POST http://docker/services/create HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
+    let mut socket = skep::client::connect_unix(&manager.dir.join("docker.sock"), PATIENCE).unwrap();
+    socket.write_all((head + body).as_bytes()).unwrap();
+    let answer = std::io::read_to_string(socket).unwrap();
+    assert!(answer.contains(" 201 ") && answer.contains(r#""Warnings":["label skep.update.deadline: M"#), "{answer}");
 }

@@ -26,7 +26,6 @@
 //! only what cannot be sent.
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
@@ -58,6 +57,7 @@ mod passphrase;
 mod question;
 mod raft;
 mod recover;
+mod review;
 mod run;
 mod service;
 mod several;
@@ -92,6 +92,7 @@ pub fn main() -> ExitCode {
         Err(error) => return not_parsed(&error, &arguments).into(),
     };
     let json = cli.common.json;
+    review::warnings(&arguments).iter().for_each(|warning| output::warn(json, warning));
     let result = match &cli.command {
         Command::Service(command) => {
             service::service(&cli.common, command, Output::new(Box::new(std::io::stdout()), json))
@@ -223,7 +224,14 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
         let _ = error.print();
         return Exit::Done;
     }
-    let text = error.render().to_string();
+    let mut text = error.render().to_string();
+    // The error quotes the argument, and a line break in it would begin a line that passes for ours.
+    let typed = arguments.iter().filter_map(|argument| argument.to_str());
+    for part in
+        typed.flat_map(|it| it.splitn(2, '=').chain([it])).filter(|it| it.contains('\n') && !it.trim().is_empty())
+    {
+        text = text.replace(part, &output::clean(part));
+    }
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let text = text.replace("For more information, try '--help'.", "hint: add --help to see the usage");
     // What the environment gives is taken for a part of what has to be typed.
@@ -235,19 +243,18 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     } else if text.starts_with("skep")
         || error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     {
-        let _ = write!(std::io::stderr(), "{text}");
+        output::tell(text.trim_end());
     } else {
-        let _ = write!(std::io::stderr(), "skep: {text}");
+        output::tell(&format!("skep: {}", text.trim_end()));
     }
     Exit::Usage
 }
 
 fn complain(error: &CommandError, json: bool) {
-    // Nobody may be left to read standard error; the exit code still tells.
-    let _ = match json {
-        true => writeln!(std::io::stderr(), "{}", error.json()),
-        false => write!(std::io::stderr(), "{}", error.text()),
-    };
+    match json {
+        true => output::tell_json(&error.json()),
+        false => output::tell(error.text().trim_end_matches('\n')),
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! Standard output: aligned tables and indented trees for people, JSON for scripts.
+//!
+//! Text leaves without the characters that could mislead a terminal's reader, and JSON has them escaped. Only
+//! [`Output::bytes`] passes everything.
 
+use std::borrow::Cow;
 use std::io::{self, BufWriter, Write};
 
 use serde_json::Value;
@@ -30,17 +34,17 @@ impl Output {
 
     /// A line of text.
     pub fn line(&mut self, line: &str) -> Result<Written, Failure> {
-        checked(self.out.write_all(line.as_bytes()).and_then(|()| self.out.write_all(b"\n")))
+        checked(self.out.write_all(clean_lines(line).as_bytes()).and_then(|()| self.out.write_all(b"\n")))
     }
 
     /// A JSON document over several lines.
     pub fn document(&mut self, value: &Value) -> Result<Written, Failure> {
-        self.line(&format!("{value:#}"))
+        self.line(&escape_json(&format!("{value:#}")))
     }
 
     /// A JSON document on one line, for a stream of them.
     pub fn record(&mut self, value: &Value) -> Result<Written, Failure> {
-        self.line(&value.to_string())
+        self.line(&escape_json(&value.to_string()))
     }
 
     /// Rows: JSON objects as they are, or a table of `columns` (heading, key).
@@ -53,7 +57,7 @@ impl Output {
 
     /// Text that ends in a newline of its own.
     pub fn text(&mut self, text: &str) -> Result<Written, Failure> {
-        self.bytes(text.as_bytes())
+        self.bytes(clean_lines(text).as_bytes())
     }
 
     /// Bytes as they are.
@@ -70,13 +74,18 @@ impl Output {
 /// Says something beside the answer, for people.
 pub fn tell(text: &str) {
     // Nobody may be left to read it.
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{}", clean_lines(text));
+}
+
+/// [`tell`] for scripts: one line of JSON.
+pub fn tell_json(value: &Value) {
+    tell(&escape_json(&value.to_string()));
 }
 
 /// What nobody can tell later, before something is tried: with `--json` an object that has nothing but `hint`.
 pub fn tell_first(json: bool, hint: &str) {
     match json {
-        true => tell(&serde_json::json!({ "hint": hint }).to_string()),
+        true => tell_json(&serde_json::json!({ "hint": hint })),
         false => tell(&format!("hint: {hint}")),
     }
 }
@@ -84,7 +93,7 @@ pub fn tell_first(json: bool, hint: &str) {
 /// Reports something that does not fail the command: with `--json` as an object that has nothing but `warning`.
 pub fn warn(json: bool, warning: &str) {
     match json {
-        true => tell(&serde_json::json!({ "warning": warning }).to_string()),
+        true => tell_json(&serde_json::json!({ "warning": warning })),
         false => tell(&format!("skep: warning: {}", clean(warning))),
     }
 }
@@ -123,7 +132,7 @@ fn cell(value: &Value) -> String {
         Value::Bool(false) => "no".to_owned(),
         Value::String(text) if text.is_empty() => "-".to_owned(),
         Value::String(text) => clean(text),
-        other => other.to_string(),
+        other => escape_json(&other.to_string()),
     }
 }
 
@@ -182,9 +191,34 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Control characters could move the cursor or recolour a terminal; what others stored must not.
+/// Whether a character could move the cursor, recolour a terminal, or reorder the text around it: a control character, one of
+/// Unicode's line separators, or a control of bidirectional text.
+pub fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{206f}')
+}
+
+/// One line of what others have stored, without unsafe characters.
 pub fn clean(text: &str) -> String {
-    text.trim_end_matches('\n').chars().map(|c| if c.is_control() { '\u{FFFD}' } else { c }).collect()
+    text.trim_end_matches('\n').replace(is_unsafe, "\u{FFFD}")
+}
+
+/// [`clean`] for text whose line breaks and tabs are meant.
+fn clean_lines(text: &str) -> Cow<'_, str> {
+    let is_replaced = |character| !matches!(character, '\n' | '\t') && is_unsafe(character);
+    if text.contains(is_replaced) { text.replace(is_replaced, "\u{FFFD}").into() } else { text.into() }
+}
+
+/// JSON by itself escapes only the characters below U+0020.
+fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character > ' ' && is_unsafe(character) {
+            true => escaped += &format!("\\u{:04x}", u32::from(character)),
+            false => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// Seconds to a tenth.
@@ -212,6 +246,24 @@ mod tests {
         let rows = [json!({"id": "a", "name": "web\u{1b}[31m", "n": null}), json!({"id": "abc", "name": "", "n": 7})];
         let expected = "ID   NAME      N\na    web\u{FFFD}[31m  -\nabc  -         7\n";
         assert_eq!(table(&[("ID", "id"), ("NAME", "name"), ("N", "n")], &rows), expected);
+    }
+
+    #[test]
+    fn no_output_but_bytes_has_a_character_that_misleads_a_terminal() {
+        let printed = |print: &dyn Fn(&mut Output) -> Result<Written, Failure>| {
+            let (reader, writer) = io::pipe().expect("a pipe");
+            print(&mut Output::new(Box::new(writer), false)).expect("the pipe has room");
+            io::read_to_string(reader).expect("text")
+        };
+        let text = "a\u{202e}\u{2066}\u{2028}\u{9b}\u{7f}\rü";
+        let (cleaned, value) = (format!("a{}ü", "\u{FFFD}".repeat(6)), json!({ "k": text }));
+        assert_eq!(printed(&|out| out.line(text)), format!("{cleaned}\n"));
+        assert_eq!(printed(&|out| out.text(&format!("\t{text}\n"))), format!("\t{cleaned}\n"));
+        assert_eq!(table(&[("K", "k")], std::slice::from_ref(&value)), format!("K\n{cleaned}\n"));
+        for json in [printed(&|out| out.document(&value)), printed(&|out| out.record(&value))] {
+            assert!(json.contains(r#""a\u202e\u2066\u2028\u009b\u007f\rü""#), "{json}");
+        }
+        assert_eq!(printed(&|out| out.bytes(text.as_bytes())), text);
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub fn size(text: &str) -> Result<u64, String> {
         SizeError::Malformed => {
             "expected a number of bytes, or a number with KiB, MiB or GiB, such as 64MiB".to_owned()
         }
-        SizeError::TooLarge => "the size does not fit into 64 bits".to_owned(),
+        SizeError::TooLarge => "a size is less than 16 EiB".to_owned(),
     })
 }
 
@@ -34,7 +34,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let duration =
         any_duration(text).ok_or("expected numbers with the units d, h, m, s or ms, such as 90d, 1h30m or 500ms")?;
     if u64::try_from(duration.as_millis()).is_err() {
-        return Err("the duration is too long".to_owned());
+        return Err("a duration is at most 584 million years".to_owned());
     }
     if duration.subsec_nanos() % 1_000_000 != 0 {
         return Err("the duration must be a whole number of milliseconds".to_owned());

@@ -25,7 +25,7 @@ use crate::sys::metrics::Gauge;
 use crate::sys::queue::{Received, Receiver, Sender, bounded};
 use crate::sys::thread;
 use crate::sys::time::{Instant, monotonic};
-use crate::types::object::Sensitive;
+use crate::types::object::{Profile, Sensitive};
 
 /// Runs a node until it is told to stop or stops by itself.
 pub fn run(
@@ -297,6 +297,9 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
         );
         warn(common.json, &warning);
     }
+    if let Some(warning) = ignored_profile(args.profile.into(), join.is_some(), &data_dir) {
+        warn(common.json, warning);
+    }
     let first = crate::node::first_advertised(&data_dir);
     let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
         Some(first) => advertise::interfaces_by(monotonic() + NETWORK_PATIENCE, first),
@@ -338,12 +341,25 @@ fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensitive
 }
 
 fn read_token(path: &Path) -> Result<String, Failure> {
+    let hint = "on a manager, `skep token show --role worker` prints a token alone, and so does `--role manager`";
     // A token has 85 characters; a file that is much longer is another file.
-    let data = Sensitive(super::context::read_data(path, 4096)?);
-    TextFile::decode(String::new(), &data.0).map(|file| file.value().as_str().to_owned()).map_err(|_| {
-        Failure::usage(format!("{} holds no join token", path.display()))
-            .with_hint("print one with `skep token show` on a manager")
-    })
+    let data = super::context::read_data(path, 4096).map(Sensitive);
+    let data = data.map_err(|failure| if failure.exit == Exit::Refused { failure.with_hint(hint) } else { failure })?;
+    TextFile::decode(String::new(), &data.0)
+        .map(|file| file.value().as_str().to_owned())
+        .map_err(|_| Failure::usage(format!("{} holds no join token", path.display())).with_hint(hint))
+}
+
+/// The warning for a `--profile` that comes too late, or at a node that does not create the swarm.
+fn ignored_profile(profile: Profile, joins: bool, dir: &Path) -> Option<&'static str> {
+    let file = std::fs::read(dir.join("node.json")).ok();
+    match file.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok()) {
+        // The default cannot be told from a flag.
+        _ if profile == Profile::Lan => None,
+        Some(file) => (file["profile"] != serde_json::json!(profile))
+            .then_some("--profile has no effect: the node keeps the profile of its first start"),
+        None => joins.then_some("--profile sets no timeouts with --join: the swarm's first manager has set them"),
+    }
 }
 
 /// The warning for a member that is given a token of another swarm. It is no error: a root rotation outdates the token in

@@ -254,3 +254,11 @@ fn every_command_that_a_message_names_exists() {
         .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+/// Without `--role` the command prints a table, which a token file cannot hold.
+#[test]
+fn a_message_that_says_how_to_print_a_token_names_the_role() {
+    let named = named_commands().into_iter().filter(|(line, _)| line.starts_with("token show"));
+    let (right, wrong): (Vec<_>, Vec<_>) = named.partition(|(line, _)| line.contains("--role "));
+    assert!(!right.is_empty() && wrong.is_empty(), "{wrong:?}");
+}

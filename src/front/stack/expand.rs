@@ -2,6 +2,8 @@
 //!
 //! Paths become absolute, and `env_file` becomes part of `environment`. Keys are not checked here.
 
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use serde_json::json;
@@ -10,6 +12,7 @@ use super::node::{Map, Node, Value, Warnings};
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
 use super::{Files, check_service_count, fields};
+use crate::settings::limits::MAX_PORTS;
 use crate::syntax::mounts::PROPAGATIONS;
 use crate::syntax::ports;
 use crate::types::Status;
@@ -21,6 +24,15 @@ pub struct Expander<'a> {
     pub variables: &'a Variables,
     pub files: &'a dyn Files,
     pub warnings: &'a mut Warnings,
+    pub env_files: &'a mut EnvFiles,
+}
+
+/// The files that services have named in `env_file`.
+#[derive(Default)]
+pub struct EnvFiles {
+    read: BTreeMap<PathBuf, Vec<String>>,
+    /// The variables of all uses, those that others override included.
+    used: Size,
 }
 
 impl Expander<'_> {
@@ -80,7 +92,15 @@ impl Expander<'_> {
         match &node.value {
             Value::List(items) => {
                 for item in items {
-                    map.extend([pair(item, item.text()?)]);
+                    let (key, value) = pair(item, item.text()?);
+                    if key.contains(char::is_whitespace) && !value.is_null() {
+                        self.warnings.add(&item.location, format!("the white space in {key:.80?} is part of the name"));
+                    }
+                    if map.get(&key).is_some_and(|earlier| earlier.text().ok() != value.text().ok()) {
+                        let what = format!("{key:.80} is given more than once; the last value counts");
+                        self.warnings.add(&item.location, what);
+                    }
+                    map.insert(key, value);
                 }
             }
             Value::Map(entries) => {
@@ -109,37 +129,70 @@ impl Expander<'_> {
     /// The variables of `env_file` and then those of `environment`. One without a value takes the caller's.
     fn environment(&mut self, service: &mut Node) -> Result<(), Status> {
         let Value::Map(keys) = &mut service.value else { return Ok(()) };
-        let mut variables = Map::new();
         let env_files = keys.remove("env_file").filter(|node| !node.is_null());
-        for item in env_files.as_ref().map_or(Ok(&[][..]), Node::list)? {
-            variables.extend(self.env_file(item)?.iter().map(|variable| pair(item, variable)));
-        }
+        let mut variables = self.env_files(env_files.as_ref().map_or(Ok(&[][..]), Node::list)?)?;
         let own = keys.remove("environment").filter(|node| !node.is_null());
         variables.extend(own.as_ref().map(Node::map).transpose()?.cloned().unwrap_or_default());
         for (name, node) in &mut variables {
             if let Some(value) = self.variables.get(name).filter(|_| node.is_null() || node.text().ok() == Some("")) {
                 *node = node.with_text(value);
+            } else if node.is_null() {
+                // Any other text may be a value that has lost its `=`.
+                let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+                let name = if is_name { name.as_str() } else { "a variable" };
+                self.warnings.add(&node.location, format!("{name:.80} has no value, here or in this environment"));
             }
         }
         keys.extend(own.or(env_files).map(|node| ("environment".to_owned(), node.with_map(variables))));
         Ok(())
     }
 
-    fn env_file(&mut self, item: &Node) -> Result<Vec<String>, Status> {
-        let (path, is_required) = fields::read(&as_map(item, "path"), |fields| {
-            Ok((self.path(fields.require("path")?)?, fields.get("required").map_or(Ok(true), Node::boolean)?))
-        })?;
-        let (path, mut warnings) = (Path::new(path.text()?), Vec::new());
-        if !is_required && !self.files.exists(path) {
-            return Ok(Vec::new());
+    /// A later file wins, so one that is named again counts only at its last place.
+    fn env_files(&mut self, items: &[Node]) -> Result<Map, Status> {
+        let (mut variables, mut seen) = (Map::new(), BTreeSet::new());
+        for item in items.iter().rev() {
+            let (path, is_required) = fields::read(&as_map(item, "path"), |fields| {
+                Ok((self.path(fields.require("path")?)?, fields.get("required").map_or(Ok(true), Node::boolean)?))
+            })?;
+            let path = PathBuf::from(path.text()?);
+            if (is_required || self.files.exists(&path)) && seen.insert(path.clone()) {
+                for (name, node) in self.env_file(item, path)?.iter().rev().map(|variable| pair(item, variable)) {
+                    variables.entry(name).or_insert(node);
+                }
+            }
         }
-        let variables = self.files.env_file(path, &mut warnings);
-        warnings.into_iter().for_each(|warning| self.warnings.push(warning));
-        variables.map_err(|status| item.error(status.message).with_hint(status.hint))
+        Ok(variables)
     }
 
-    fn volume(&self, item: &Node) -> Result<Node, Status> {
-        let mut volume = if matches!(item.value, Value::Map(_)) { item.clone() } else { short_volume(item)? };
+    /// Reads each file once, and counts each use.
+    fn env_file(&mut self, item: &Node, path: PathBuf) -> Result<&[String], Status> {
+        let variables = match self.env_files.read.entry(path) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let mut warnings = Vec::new();
+                let variables = self.files.env_file(entry.key(), &mut warnings);
+                warnings.into_iter().for_each(|warning| self.warnings.push(warning));
+                entry.insert(variables.map_err(|status| item.error(status.message).with_hint(status.hint))?)
+            }
+        };
+        let used = &mut self.env_files.used;
+        used.values += variables.len();
+        used.bytes += variables.iter().map(String::len).sum::<usize>();
+        if used.values > MAX_ENV_FILE_VARIABLES || used.bytes > MAX_ENV_FILE_BYTES {
+            let limits = format!("{MAX_ENV_FILE_VARIABLES} variables or {} MiB", MAX_ENV_FILE_BYTES >> 20);
+            let error = item.error(format!("the env files of all services hold more than {limits}"));
+            return Err(error.with_hint("give each service only the variables that it needs"));
+        }
+        Ok(variables)
+    }
+
+    fn volume(&mut self, item: &Node) -> Result<Node, Status> {
+        refuse_split_short_form(item, "data:/data", |key| {
+            !["type", "source", "target"].contains(&key)
+                && item.get(key).is_none_or(|it| it.text().is_ok_and(|it| it.starts_with('/')))
+        })?;
+        let is_long = matches!(item.value, Value::Map(_));
+        let mut volume = if is_long { item.clone() } else { short_volume(item, self.warnings)? };
         if volume.get("type").is_some_and(|kind| kind.text().ok() == Some("bind")) {
             rewrite(&mut volume, &["source"], |source| self.path(source))?;
         }
@@ -283,17 +336,30 @@ fn networks(node: &Node) -> Result<Node, Status> {
 fn port_list(node: &Node) -> Result<Node, Status> {
     let mut expanded = Vec::new();
     for item in node.list()? {
+        refuse_split_short_form(item, "8080:80", |key| {
+            key.starts_with(|first: char| first.is_ascii_digit() || first == '$')
+        })?;
         if matches!(item.value, Value::Map(_)) {
             expanded.push(item.clone());
             continue;
         }
-        let ports = item.parse(|text| ports::parse(text.strip_prefix("0.0.0.0:").unwrap_or(text)))?.0;
-        if expanded.len() + ports.len() > MAX_PORTS {
+        let ports = item.parse(|text| ports::parse(text.strip_prefix("0.0.0.0:").unwrap_or(text)))?;
+        if expanded.len() + ports.count() > MAX_PORTS {
             return Err(item.error(format!("a service publishes at most {MAX_PORTS} ports")));
         }
-        expanded.extend(ports.iter().map(|port| long_port(item, port)));
+        expanded.extend(ports.iter().map(|port| long_port(item, &port)));
     }
     Ok(node.with(Value::List(expanded)))
+}
+
+/// Refuses `- 80: 80` and its like. `is_short` tells the first part of a short form from a key of the long form.
+fn refuse_split_short_form(item: &Node, example: &str, is_short: impl Fn(&str) -> bool) -> Result<(), Status> {
+    match &item.value {
+        Value::Map(map) if map.len() == 1 && map.keys().all(|key| is_short(key)) => Err(item
+            .error("a space or line break after a colon makes this a mapping")
+            .with_hint(format!("write it without spaces, such as \"{example}\""))),
+        _ => Ok(()),
+    }
 }
 
 fn long_port(at: &Node, port: &PortConfig) -> Node {
@@ -308,7 +374,7 @@ fn long_port(at: &Node, port: &PortConfig) -> Node {
 }
 
 /// `[SOURCE:]TARGET[:OPTION,...]`. The source is a path if it begins with `/`, `.` or `~`, and else a volume.
-fn short_volume(item: &Node) -> Result<Node, Status> {
+fn short_volume(item: &Node, warnings: &mut Warnings) -> Result<Node, Status> {
     let parts: Vec<&str> = item.text()?.split(':').collect();
     if parts.len() > 3 || parts.contains(&"") {
         return Err(item.error("expected [SOURCE:]TARGET[:OPTIONS], such as data:/var/lib/data:ro"));
@@ -325,7 +391,9 @@ fn short_volume(item: &Node) -> Result<Node, Status> {
             "ro" | "rw" => keys.push(("read_only", item.with_plain(option == "ro"))),
             "nocopy" => keys.push(("volume", item.with_map([("nocopy", item.with_plain(true))]))),
             // Docker drops these too.
-            "z" | "Z" | "cached" | "delegated" | "consistent" => {}
+            "z" | "Z" | "cached" | "delegated" | "consistent" => {
+                warnings.add(&item.location, format!("the option {option} has no effect in a stack"));
+            }
             _ if PROPAGATIONS.iter().any(|(name, _)| *name == option) => {
                 keys.push(("bind", item.with_map([("propagation", item.with_text(option))])));
             }
@@ -338,5 +406,5 @@ fn short_volume(item: &Node) -> Result<Node, Status> {
     Ok(item.with_map(keys))
 }
 
-/// The manager's limit. It is checked here too, before ranges become thousands of entries.
-const MAX_PORTS: usize = 256;
+const MAX_ENV_FILE_VARIABLES: usize = 4 * MAX_VALUES;
+const MAX_ENV_FILE_BYTES: usize = 4 * MAX_EXPANDED_BYTES;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::node::{Node, Value, Warnings};
+use super::node::{Integer, Node, Value, Warnings};
 use crate::syntax::values;
 use crate::types::Status;
 
@@ -58,7 +58,7 @@ impl<'a> Fields<'a> {
         self.parse(key, values::duration_ms)
     }
 
-    pub fn integer<T: TryFrom<i128>>(&mut self, key: &'static str) -> Result<Option<T>, Status> {
+    pub fn integer<T: Integer>(&mut self, key: &'static str) -> Result<Option<T>, Status> {
         self.get(key).map(Node::integer).transpose()
     }
 

@@ -34,6 +34,12 @@ fn rule(path: &[&str], base: &Node, later: &Node) -> Rule {
 
 fn merge_at(path: &[&str], base: &mut Node, later: Node, warnings: &mut Warnings) {
     let rule = rule(path, base, &later);
+    let is_joined = !matches!(rule, Rule::Replace) && matches!(later.value, Value::List(_));
+    // An entry of `environment` or `networks` needs no value.
+    let needs_value = matches!(path, ["services", _, _, ..]) && !matches!(path, [_, _, "environment" | "networks", _]);
+    if is_empty(&later.value) && (is_joined || later.is_null()) && needs_value && !is_empty(&base.value) {
+        warnings.add(&later.location, "is empty, and does not remove the value of an earlier file");
+    }
     match (rule, &mut base.value, later.value) {
         (_, _, Value::Null) => {}
         (Rule::Merge, Value::Map(map), Value::Map(entries)) => {

@@ -132,14 +132,15 @@ impl Project {
     pub fn load(input: Input, files: &dyn Files, warnings: &mut Warnings) -> Result<Self, Status> {
         let mut variables = Variables::new(input.environment);
         input.env_files.iter().try_for_each(|source| variables.read_dotenv(source, warnings))?;
-        let mut merged = None;
+        let (mut merged, env_files) = (None, &mut expand::EnvFiles::default());
         for source in &input.files {
             let parsed = yaml::parse(&source.name, &source.text, warnings)?;
             // Extensions have served as anchors by now. A variable that only they use need not be set.
             let sections = parsed.map()?.iter().filter(|(key, _)| !key.starts_with("x-"));
             let mut root = parsed.with_map(sections.map(|(key, node)| (key, node.clone())));
             variables.interpolate(&mut root, warnings)?;
-            let mut expander = expand::Expander { directory: &input.directory, variables: &variables, files, warnings };
+            let mut expander =
+                expand::Expander { directory: &input.directory, variables: &variables, files, warnings, env_files };
             expander.file(&mut root)?;
             match &mut merged {
                 Some(base) => merge::merge(base, root, warnings),
@@ -148,6 +149,9 @@ impl Project {
         }
         let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
         let mut profiles: Vec<&str> = input.profiles.iter().map(String::as_str).collect();
+        for profile in profiles.iter().filter(|profile| !["*", ""].contains(profile) && !has_profile(&root, profile)) {
+            warnings.push(format!("--profile {profile:.80} has no effect: no service has that profile"));
+        }
         if profiles.is_empty() {
             profiles.extend(variables.get("COMPOSE_PROFILES").unwrap_or_default().split(',').map(str::trim));
         }
@@ -189,6 +193,12 @@ fn check_service_count<'a>(mut services: impl Iterator<Item = &'a Node>) -> Resu
     services
         .nth(MAX_SERVICES)
         .map_or(Ok(()), |node| Err(node.error(format!("a stack has at most {MAX_SERVICES} services"))))
+}
+
+fn has_profile(root: &Node, profile: &str) -> bool {
+    let services = root.get("services").and_then(|node| node.map().ok()).into_iter().flat_map(BTreeMap::values);
+    let mut names = services.filter_map(|service| service.get("profiles")?.list().ok()).flatten();
+    names.any(|name| name.text().is_ok_and(|name| name == profile))
 }
 
 /// Removes the services that have profiles of which none is active, and returns their keys.

@@ -50,6 +50,22 @@ pub enum Number {
     Float(f64),
 }
 
+/// A type of whole numbers.
+pub trait Integer: TryFrom<i128> {
+    /// The least and the greatest value.
+    const RANGE: (i128, i128);
+}
+
+macro_rules! integers {
+    ($($kind:ty),*) => {
+        $(impl Integer for $kind {
+            const RANGE: (i128, i128) = (<$kind>::MIN as i128, <$kind>::MAX as i128);
+        })*
+    };
+}
+
+integers!(u16, u32, u64, i64);
+
 impl Node {
     /// A new value at the same location.
     pub fn with(&self, value: Value) -> Self {
@@ -105,13 +121,15 @@ impl Node {
     }
 
     /// A whole number. One in quotes or from a variable is decimal.
-    pub fn integer<T: TryFrom<i128>>(&self) -> Result<T, Status> {
+    pub fn integer<T: Integer>(&self) -> Result<T, Status> {
         let integer = match self.number() {
             Some(Number::Integer(integer)) => Some(integer),
             _ => self.text().ok().and_then(|text| text.parse().ok()),
         };
         let integer = integer.ok_or_else(|| self.error("expected a whole number"))?;
-        integer.try_into().map_err(|_| self.error(format!("{integer} is out of range")))
+        integer.try_into().map_err(|_| {
+            self.error(format!("{integer} is out of range; it must be from {} to {}", T::RANGE.0, T::RANGE.1))
+        })
     }
 
     pub fn boolean(&self) -> Result<bool, Status> {

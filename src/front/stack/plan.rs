@@ -5,8 +5,10 @@
 //! stays while a service or its previous spec refers to it, which keeps a rollback possible. The original always
 //! stays: someone else may have created it, and other stacks may name it.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::node::Warnings;
@@ -48,10 +50,45 @@ pub struct Step {
     pub name: String,
     /// `None` until it is created.
     pub id: Option<ObjectId>,
-    /// The fields that an update changes. Never their values, which may be passwords.
-    pub changes: Vec<String>,
+    /// What an update changes.
+    pub changes: Vec<Change>,
     pub replaces_tasks: bool,
     pub(super) operation: Operation,
+}
+
+/// A reason for an update. In JSON it is the name of a field.
+pub enum Change {
+    /// The name of a field; never its value, which may be a password.
+    Field(String),
+    /// The last update was paused or rolled back, and writing the spec ends that state.
+    UpdateStatus(UpdateState),
+}
+
+impl Change {
+    fn field(&self) -> &str {
+        match self {
+            Self::Field(name) => name,
+            Self::UpdateStatus(_) => "update_status",
+        }
+    }
+}
+
+/// The text for people. With this, a list of changes can be joined.
+impl Borrow<str> for Change {
+    fn borrow(&self) -> &str {
+        match self {
+            Self::Field(name) => name,
+            Self::UpdateStatus(UpdateState::Paused) => "resumes the paused update",
+            Self::UpdateStatus(UpdateState::RollbackPaused) => "replaces the paused rollback",
+            Self::UpdateStatus(_) => "clears the status of the last rollback",
+        }
+    }
+}
+
+impl Serialize for Change {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.field())
+    }
 }
 
 pub(super) enum Operation {
@@ -292,8 +329,10 @@ impl<'a> Planner<'a> {
         let mut changes = changed_fields(&old.spec, &new.spec);
         // Writing the same spec resumes a paused update, and clears the failure of one that was rolled back.
         let state = old.update_status.as_ref().map(|status| status.state);
-        if matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)) {
-            changes.push("update_status".to_owned());
+        if let Some(state @ (UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)) =
+            state
+        {
+            changes.push(Change::UpdateStatus(state));
         }
         let replaces_tasks = TaskTemplate::of(&old.spec) != TaskTemplate::of(&new.spec);
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
@@ -373,7 +412,10 @@ fn relabel(stored: &StoredData, labels: &BTreeMap<String, String>) -> Step {
         return Step::new(stored.kind, name, Some(stored.id), Operation::Keep);
     }
     let operation = Operation::Relabel { set: labels.clone(), remove: remove.into_iter().cloned().collect() };
-    Step { changes: vec!["labels".to_owned()], ..Step::new(stored.kind, name, Some(stored.id), operation) }
+    Step {
+        changes: vec![Change::Field("labels".to_owned())],
+        ..Step::new(stored.kind, name, Some(stored.id), operation)
+    }
 }
 
 /// Keeps what a file cannot say and what would replace tasks if it were lost: the count of forced updates, and the digest
@@ -392,7 +434,7 @@ fn carry_over(old: &ServiceSpec, new: &mut ServiceSpec) {
 }
 
 /// By the names that `skep service inspect` shows.
-fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Change> {
     let (old, new) = (json!(old), json!(new));
     let mut changed = Vec::new();
     for (pointer, prefix) in CHANGE_GROUPS {
@@ -400,7 +442,7 @@ fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
         for (key, value) in fields {
             let path = format!("{pointer}/{key}");
             if !CHANGE_GROUPS.iter().any(|(group, _)| group.starts_with(&path)) && old.pointer(&path) != Some(value) {
-                changed.push(format!("{prefix}{key}"));
+                changed.push(Change::Field(format!("{prefix}{key}")));
             }
         }
     }

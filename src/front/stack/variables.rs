@@ -29,21 +29,27 @@ impl Variables {
     /// Adds the variables of a file in Compose's `.env` format. They replace those of earlier files.
     pub fn read_dotenv(&mut self, source: &Source, warnings: &mut Warnings) -> Result<(), Status> {
         let mut location = Location { file: source.name.as_str().into(), line: 0, key: "".into() };
-        let mut lines = (1..).zip(source.text.lines());
+        let (mut lines, mut set_on_line) = ((1..).zip(source.text.lines()), BTreeMap::new());
         while let Some((number, line)) = lines.next() {
             location.line = number;
             let line = line.trim_start();
-            let line = line.strip_prefix("export ").unwrap_or(line);
+            let exported = line.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
+            let line = exported.unwrap_or(line);
             if line.is_empty() || line.starts_with('#') || is_dotenv_name(line.trim()) {
                 continue;
             }
-            let Some((name, value)) = line.split_once('=').filter(|(name, _)| is_dotenv_name(name.trim())) else {
+            let Some((name, value)) = split_assignment(line) else {
                 return Err(location.error("expected NAME=VALUE").with_hint("begin a comment with #"));
             };
             let template = dotenv_value(value, lines.by_ref().map(|(_, line)| line));
             let template = template.map_err(|why| location.error(why))?;
             let value = self.substitute(&template, &location, 0, warnings)?;
-            self.from_files.insert(name.trim().to_owned(), value);
+            // A value that refers to variables may build on the earlier one.
+            let is_lost = !template.contains('$') && self.from_files.get(name) != Some(&value);
+            if let Some(first) = set_on_line.insert(name, number).filter(|_| is_lost) {
+                warnings.add(&location, format!("this replaces the value of line {first}"));
+            }
+            self.from_files.insert(name.to_owned(), value);
         }
         Ok(())
     }
@@ -163,6 +169,13 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
     name.starts_with(|first: char| !first.is_ascii_digit()).then_some((name, rest))
 }
 
+/// `NAME=VALUE` or `NAME: VALUE`. Without the space, as in `Logging:Level=x`, the colon was probably meant as part of a name.
+fn split_assignment(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.split_once(['=', ':'])?;
+    let is_separated = line[name.len()..].starts_with('=') || value.chars().next().is_none_or(char::is_whitespace);
+    Some((name.trim(), value)).filter(|(name, _)| is_separated && is_dotenv_name(name))
+}
+
 fn is_dotenv_name(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|character| character.is_alphanumeric() || "_.-".contains(character))
 }
@@ -256,11 +269,18 @@ mod tests {
         let file = "# note\n\nexport A = a b # note\nB='$A \\n#'\nC=\"$A\\n\\\"\\$\" # note\nD=\"x\ny\"\nE=e#f\nSET=file\nBARE\n";
         let expected = "a b|$A \\n#|a b\n\"$|x\ny|e#f|v";
         assert_eq!(check(file, "$A|$B|$C|$D|$E|$SET"), Ok((expected.to_owned(), 0)));
+        let file = "export\tA=1\nB: b=2\nC:\nexported=a: b";
+        assert_eq!(check(file, "$A|$B|$C|$exported"), Ok(("1|b=2||a: b".to_owned(), 0)));
+    }
+
+    #[test]
+    fn a_value_that_a_later_line_discards_is_reported() {
+        assert_eq!(check("A=1\nA=2\nB=1\nB=1\nB=${B}2", "$A $B"), Ok(("2 12".to_owned(), 1)));
     }
 
     #[test]
     fn a_bad_dotenv_line_is_named_and_not_quoted() {
-        for line in ["A hunter2", "=hunter2", "A=\"hunter2", "A='a'hunter2", "A=hunter2$"] {
+        for line in ["A hunter2", "A:B=hunter2", "=hunter2", "A=\"hunter2", "A='a'hunter2", "A=hunter2$"] {
             let error = check(&format!("OK=1\n{line}\n"), "").expect_err(line);
             assert!(error.starts_with(".env, line 2: ") && !error.contains("hunter2"), "{error}");
         }

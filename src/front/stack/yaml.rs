@@ -15,6 +15,7 @@ pub fn parse(file: &str, text: &str, warnings: &mut Warnings) -> Result<Node, St
     // Docker's library descends from libyaml.
     let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
     let mut reader = Reader {
+        text,
         events: Parser::new_from_str_with_options(text, options),
         location: Location { file: file.into(), line: 1, key: "".into() },
         anchors: BTreeMap::new(),
@@ -49,6 +50,7 @@ fn warn_of_pasted_text(file: &str, text: &str, warnings: &mut Warnings) {
 }
 
 struct Reader<'a> {
+    text: &'a str,
     events: Parser<'a, StrInput<'a>>,
     /// Of the last event.
     location: Location,
@@ -72,9 +74,22 @@ impl<'a> Reader<'a> {
 
     fn syntax_error(&self, error: &ScanError) -> Status {
         let location = Location { line: error.marker().line(), ..self.location.clone() };
+        if let Some(line) = self.line_of_tab(error) {
+            let error = Location { line, ..location }.error("not valid YAML: the line is indented with a tab");
+            return error.with_hint("indent with spaces");
+        }
         location
             .error(format!("not valid YAML at column {}: {}", error.marker().col() + 1, error.info()))
             .with_hint("indent with spaces, and put a value in quotes if it contains `: ` or begins with a symbol")
+    }
+
+    /// The parser marks the start of the value that it was reading when it found a tab, which may be lines earlier.
+    fn line_of_tab(&self, error: &ScanError) -> Option<usize> {
+        let (info, first) = (error.info().to_string(), error.marker().line());
+        let reach = if info.contains("found a tab") { usize::MAX } else { usize::from(info.contains("tab")) };
+        let is_indented = |line: &str| line.trim_start_matches(' ').starts_with('\t') && !line.trim().is_empty();
+        let mut lines = (1..).zip(self.text.lines()).skip(first.saturating_sub(1)).take(reach);
+        lines.find(|(_, line)| is_indented(line)).map(|(number, _)| number)
     }
 
     /// The node that begins with `event`.
@@ -240,9 +255,15 @@ fn quoted(text: &str) -> String {
     if is_word && !KEYWORDS.contains(&text.to_ascii_lowercase().as_str()) {
         return text.to_owned();
     }
-    // JSON leaves these as they are, and YAML forbids them or takes them for line breaks.
+    // JSON leaves these as they are. YAML forbids them or takes them for line breaks, or a terminal reorders text for them.
     let escape = |character: char| match character {
-        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' => format!("\\u{:04x}", u32::from(character)),
+        '\u{7f}'..='\u{9f}'
+        | '\u{61c}'
+        | '\u{200e}'
+        | '\u{200f}'
+        | '\u{2028}'..='\u{202e}'
+        | '\u{2066}'..='\u{206f}'
+        | '\u{feff}' => format!("\\u{:04x}", u32::from(character)),
         _ => character.to_string(),
     };
     json!(text).to_string().chars().map(escape).collect()
@@ -293,6 +314,9 @@ mod tests {
             ("a: 1\nb: 2\na: 3", "f, line 3: a: the key is already on line 1"),
             ("a: 1\nb: *missing", "f, line 2: not valid YAML"),
             ("a:\n\tb: 1", "f, line 2: not valid YAML"),
+            ("a:\n  b: x\n\tc: 1", "f, line 3: not valid YAML: the line is indented with a tab"),
+            ("a:\n  b: x\n\n \tc: 1", "f, line 4: not valid YAML: the line is indented with a tab"),
+            ("a:\n  b: 'x'\n\tc: 1", "f, line 3: not valid YAML: the line is indented with a tab"),
             ("a: &a [1,\n *a]", "f, line 2: an alias is inside its own anchor"),
             ("a: 1\nb: {{.Node.ID}}", "f, line 2: a key must be a string"),
             ("a: 1\n---\nb: 2", "f, line 3: a second YAML document"),

@@ -5,9 +5,48 @@ use std::ops::RangeInclusive;
 use super::values::{choice, fields};
 use crate::types::object::{PortConfig, Protocol, PublishMode};
 
-/// The ports of one flag: several for a range.
+/// The ports of one flag. A range stays a range, so that it can be counted before it takes memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ports(pub Vec<PortConfig>);
+pub struct Ports {
+    /// `None` leaves the choice to the swarm.
+    published: Option<RangeInclusive<u16>>,
+    /// One, or as many as are published.
+    targets: RangeInclusive<u16>,
+    /// The protocol and the mode.
+    template: PortConfig,
+}
+
+impl Ports {
+    pub fn count(&self) -> usize {
+        self.published.as_ref().unwrap_or(&self.targets).len()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = PortConfig> {
+        let published = self.published.clone().unwrap_or(0..=0).cycle();
+        published.zip(self.targets.clone().cycle()).take(self.count()).map(|(published, target)| PortConfig {
+            published_port: published.into(),
+            target_port: target.into(),
+            ..self.template.clone()
+        })
+    }
+
+    /// Whether `port` is one of these. Without a published number, any matches.
+    pub fn contains(&self, port: &PortConfig) -> bool {
+        let offset = |range: &RangeInclusive<u16>, number: u32| {
+            u16::try_from(number).ok().filter(|number| range.contains(number)).map(|number| number - range.start())
+        };
+        let Some(target) = offset(&self.targets, port.target_port) else { return false };
+        let is_paired = |published| self.targets.len() == 1 || published == target;
+        (port.protocol, port.publish_mode) == (self.template.protocol, self.template.publish_mode)
+            && self.published.as_ref().is_none_or(|range| offset(range, port.published_port).is_some_and(is_paired))
+    }
+
+    /// `80` or `80-89`.
+    pub fn target_text(&self) -> String {
+        let (first, last) = (self.targets.start(), self.targets.end());
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    }
+}
 
 /// `[PUBLISHED:]TARGET[/PROTOCOL]`, or `target=N[,published=N][,protocol=P][,mode=M]`. A port may be a range, `8000-8009`.
 pub fn parse(text: &str) -> Result<Ports, String> {
@@ -20,7 +59,7 @@ fn short_form(text: &str) -> Result<Ports, String> {
     if published.contains(':') {
         return Err("a port is published on each node's own address; leave out the IP address".to_owned());
     }
-    expand(published, target, &PortConfig { protocol: protocol(name)?, ..PortConfig::default() })
+    paired(published, target, PortConfig { protocol: protocol(name)?, ..PortConfig::default() })
 }
 
 fn long_form(text: &str) -> Result<Ports, String> {
@@ -35,26 +74,16 @@ fn long_form(text: &str) -> Result<Ports, String> {
             _ => return Err(format!("unknown field {key}; the fields are target, published, protocol and mode")),
         }
     }
-    expand(&published, &target.ok_or("target is missing")?, &port)
+    paired(&published, &target.ok_or("target is missing")?, port)
 }
 
-fn expand(published: &str, target: &str, port: &PortConfig) -> Result<Ports, String> {
+fn paired(published: &str, target: &str, template: PortConfig) -> Result<Ports, String> {
     let targets = range(target)?;
-    let pairs: Vec<(u16, u16)> = if matches!(published, "" | "0") {
-        targets.map(|target| (0, target)).collect()
-    } else {
-        let published = range(published)?;
-        if targets.len() != 1 && targets.len() != published.len() {
-            return Err("the published and the target range differ in length".to_owned());
-        }
-        published.zip(targets.cycle()).collect()
-    };
-    let config = |(published, target): (u16, u16)| PortConfig {
-        published_port: published.into(),
-        target_port: target.into(),
-        ..port.clone()
-    };
-    Ok(Ports(pairs.into_iter().map(config).collect()))
+    let published = (!matches!(published, "" | "0")).then(|| range(published)).transpose()?;
+    if published.as_ref().is_some_and(|published| targets.len() != 1 && targets.len() != published.len()) {
+        return Err("the published and the target range differ in length".to_owned());
+    }
+    Ok(Ports { published, targets, template })
 }
 
 fn range(text: &str) -> Result<RangeInclusive<u16>, String> {

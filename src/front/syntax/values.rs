@@ -1,55 +1,23 @@
 //! The values of flags in Docker's syntax, which allows more than skep's own flags do (`cli::parse`).
 
 use std::net::IpAddr;
-use std::time::Duration;
 
-use fundu::{CustomDurationParser, CustomTimeUnit, SaturatingInto, TimeUnit};
-
+pub use crate::settings::duration::any_duration;
 use crate::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
 };
 use crate::types::size::{self, SizeError};
+use crate::types::workload::MAX_DESIRED_TASKS;
 
 /// A duration as Go writes it (`0`, `1.5s`, `1m30s`) or in days, in milliseconds, rounded up.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
     let duration =
         any_duration(text).ok_or("expected numbers with the units d, h, m, s, ms, us or ns, such as 1m30s or 1.5s")?;
     // Go's limit, about 292 years.
-    let total_ns = i64::try_from(duration.as_nanos()).map_err(|_| "the duration is too long".to_owned())?;
+    let total_ns = i64::try_from(duration.as_nanos()).map_err(|_| "a duration is at most 292 years".to_owned())?;
     Ok(total_ns.unsigned_abs().div_ceil(1_000_000))
 }
-
-/// `0`, or numbers with units. One that is too long for a [`Duration`] gives the longest.
-pub fn any_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let parser = CustomDurationParser::builder().time_units(UNITS).disable_exponent().disable_infinity().build();
-    // fundu would also take a sign, or a number without a unit. It cannot find the parts of `1h.5m` by itself.
-    let is_number = |character: char| character.is_ascii_digit() || character == '.';
-    let parse = |part: &[u8]| {
-        let part =
-            str::from_utf8(part).ok().filter(|part| part.starts_with(is_number) && !part.ends_with(is_number))?;
-        parser.parse(part).ok().map(SaturatingInto::<Duration>::saturating_into)
-    };
-    let parts = text.as_bytes().chunk_by(|left, right| !left.is_ascii_alphabetic() || right.is_ascii_alphabetic());
-    parts.map(parse).reduce(|sum, part| Some(sum?.saturating_add(part?)))?
-}
-
-/// `M` is no unit: it could mean minutes or months.
-const UNITS: &[CustomTimeUnit<'_>] = &[
-    CustomTimeUnit::with_default(TimeUnit::NanoSecond, &["ns", "nsec", "nanos"]),
-    CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "\u{b5}s", "\u{3bc}s", "usec"]),
-    CustomTimeUnit::with_default(TimeUnit::MilliSecond, &["ms", "msec", "millis"]),
-    CustomTimeUnit::with_default(TimeUnit::Second, &["s", "sec", "secs", "second", "seconds"]),
-    CustomTimeUnit::with_default(TimeUnit::Minute, &["m", "min", "mins", "minute", "minutes"]),
-    CustomTimeUnit::with_default(TimeUnit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
-    CustomTimeUnit::with_default(TimeUnit::Day, &["d", "day", "days"]),
-    CustomTimeUnit::with_default(TimeUnit::Week, &["w", "wk", "wks", "week", "weeks"]),
-    CustomTimeUnit::with_default(TimeUnit::Month, &["month", "months"]),
-    CustomTimeUnit::with_default(TimeUnit::Year, &["y", "yr", "yrs", "year", "years"]),
-];
 
 /// `512M`, `1.5GiB`, `64kb`: bytes. Every unit is a power of 1024.
 pub fn bytes(text: &str) -> Result<i64, String> {
@@ -58,8 +26,13 @@ pub fn bytes(text: &str) -> Result<i64, String> {
         Err(SizeError::Malformed) => {
             Err("expected a number with an optional unit K, M, G or T, such as 512M or 1.5GiB".to_owned())
         }
-        Ok(Err(_)) | Err(SizeError::TooLarge) => Err("the size is too large".to_owned()),
+        Ok(Err(_)) | Err(SizeError::TooLarge) => Err("a size is less than 8 EiB".to_owned()),
     }
+}
+
+/// A number of tasks. The leader refuses one that is above the limit and fits the type.
+pub fn task_count(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| format!("expected a whole number from 0 to {MAX_DESIRED_TASKS}"))
 }
 
 /// `0.5`: billionths of a core.

@@ -1,16 +1,22 @@
 //! What a service's spec means: its defaults, its `skep.` labels, and when two specs run the same task.
+//!
+//! [`limits`] bounds its size, and [`warnings`] lists what a valid spec says without effect.
+
+pub mod duration;
+pub mod limits;
+mod schedule;
+pub mod warnings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chrono::DateTime;
-use croner::Cron;
-use croner::parser::{CronParser, Seconds, Year};
+use schedule::Schedule;
 
 use crate::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, TaskSpec,
     UpdateConfig,
 };
+use crate::types::{Code, Status};
 
 /// The settings that the stored spec has no field for.
 #[derive(Clone, Debug)]
@@ -19,7 +25,7 @@ pub struct Settings {
     pub disconnect_wait_ms: u64,
     /// How long a new task of an update may take to run.
     pub update_deadline_ms: u64,
-    pub schedule: Option<Cron>,
+    pub schedule: Option<Schedule>,
     pub proxy_protocol: Option<u8>,
     /// DNS lists its tasks before they are healthy.
     pub dns_lists_unready: bool,
@@ -41,30 +47,34 @@ impl Settings {
     /// The error names the label.
     pub fn parse(labels: &BTreeMap<String, String>) -> Result<Self, String> {
         let mut settings = Self::default();
-        for (key, value) in labels.iter().filter(|(key, _)| key.starts_with("skep.")) {
-            settings.set(key, value.trim()).map_err(|why| format!("label {key:.80}: {why}"))?;
+        for (key, value) in own_labels(labels) {
+            settings.set(key, value).map_err(|why| format!("label {key:.80}: {why}"))?;
         }
         Ok(settings)
     }
 
-    /// The settings of a stored spec. Control has refused labels that do not parse.
+    /// The settings of a stored spec. Each label is read alone: one that another version accepted and this one cannot read
+    /// leaves the others in effect.
     pub fn of(spec: &ServiceSpec) -> Self {
-        Self::parse(&spec.annotations.labels).unwrap_or_default()
+        let mut settings = Self::default();
+        for (key, value) in own_labels(&spec.annotations.labels) {
+            let _ = settings.set(key, value);
+        }
+        settings
     }
 
     /// The first time of the schedule after `after_ms`.
     pub fn next_run_ms(&self, after_ms: u64) -> Option<u64> {
-        let after = DateTime::from_timestamp(i64::try_from(after_ms / 1000).ok()?, 0)?;
-        let next = self.schedule.as_ref()?.find_next_occurrence(&after, false).ok()?;
-        u64::try_from(next.timestamp_millis()).ok()
+        self.schedule.as_ref()?.next_run_ms(after_ms)
     }
 
+    /// Changes nothing if it fails.
     fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         match (key, value) {
-            ("skep.disconnect.wait", _) => self.disconnect_wait_ms = duration_or_never(value)?,
-            ("skep.update.deadline", _) => {
+            (WAIT_LABEL, _) => self.disconnect_wait_ms = duration::label_ms(value)?,
+            (DEADLINE_LABEL, _) => {
                 self.update_deadline_ms =
-                    Some(duration_or_never(value)?).filter(|ms| *ms > 0).ok_or("it must be above 0")?;
+                    Some(duration::label_ms(value)?).filter(|ms| *ms > 0).ok_or("it must be above 0")?;
             }
             ("skep.proxy-protocol", "v1") => self.proxy_protocol = Some(1),
             ("skep.proxy-protocol", "v2") => self.proxy_protocol = Some(2),
@@ -72,30 +82,42 @@ impl Settings {
             ("skep.dns.unready", _) => {
                 self.dns_lists_unready = value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")?;
             }
-            (SCHEDULE_LABEL, _) => {
-                let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
-                let cron = parser.parse(value).map_err(|error| format!("it must be five cron fields: {error}"))?;
-                self.schedule = Some(cron);
-                self.next_run_ms(0).ok_or("that time never comes")?;
-            }
+            (SCHEDULE_LABEL, _) => self.schedule = Some(Schedule::parse(value)?),
             _ => return Err("skep has no such setting".to_owned()),
         }
         Ok(())
     }
 }
 
+/// Refuses a label that a manager of the swarm's feature level cannot read. As leader, it would drop all of the settings.
+pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
+    let is_new = |(key, value): &(&str, &str)| is_duration_label(key) && !duration::is_read_at_level_3(value);
+    match own_labels(labels).find(is_new).filter(|_| feature_level < SHARED_DURATIONS_LEVEL) {
+        None => Ok(()),
+        Some((key, _)) => {
+            let message = format!("label {key}: this spelling needs feature level {SHARED_DURATIONS_LEVEL}");
+            Err(Status::new(Code::FailedPrecondition, message)
+                .with_hint("write whole numbers, such as 1h30m, or upgrade every manager"))
+        }
+    }
+}
+
+fn own_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    labels.iter().filter(|(key, _)| key.starts_with("skep.")).map(|(key, value)| (key.as_str(), value.trim()))
+}
+
+fn is_duration_label(key: &str) -> bool {
+    matches!(key, WAIT_LABEL | DEADLINE_LABEL)
+}
+
+/// From this level on, labels take every duration that flags take.
+const SHARED_DURATIONS_LEVEL: u32 = 4;
+const WAIT_LABEL: &str = "skep.disconnect.wait";
+const DEADLINE_LABEL: &str = "skep.update.deadline";
 pub const SCHEDULE_LABEL: &str = "skep.schedule";
 /// The labels, for hints.
 pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
                           skep.proxy-protocol=v1|v2, skep.dns.unready=true";
-
-fn duration_or_never(text: &str) -> Result<u64, String> {
-    if text.eq_ignore_ascii_case("never") {
-        return Ok(u64::MAX);
-    }
-    let duration = humantime::parse_duration(text).map_err(|_| "it must be a duration such as 10m, or never")?;
-    Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
-}
 
 /// A time span for people, in its largest unit: `4m`.
 pub fn short_duration(ms: u64) -> String {
@@ -238,6 +260,22 @@ mod tests {
         ] {
             assert!(parse(key, value).is_err_and(|error| error.contains(key)), "{key}={value}");
         }
+    }
+
+    #[test]
+    fn a_stored_label_that_cannot_be_read_leaves_the_others_in_effect() {
+        let mut spec = ServiceSpec::default();
+        let labels = [("skep.a", "x"), (WAIT_LABEL, "1s"), (DEADLINE_LABEL, "0")];
+        spec.annotations.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let settings = Settings::of(&spec);
+        assert_eq!((settings.disconnect_wait_ms, settings.update_deadline_ms), (1000, 600_000));
+    }
+
+    #[test]
+    fn a_duration_that_older_managers_cannot_read_waits_for_the_level() {
+        let is_allowed = |value: &str, level| check_level(&[(WAIT_LABEL.into(), value.into())].into(), level).is_ok();
+        assert!(["1.5h", "1h 30m", "1M", "Never"].iter().all(|value| is_allowed(value, 3)));
+        assert!(!is_allowed(".5h", 3) && is_allowed(".5h", 4));
     }
 
     #[test]

@@ -11,9 +11,11 @@ use super::args::WriteArgs;
 use super::commands::{ids, pairs};
 use super::context::CommandContext;
 use super::exit::{DONE, Ended, Failure};
+use super::output::warn;
 use super::service::cannot;
 use super::service::rows::SHORT_ID;
 use super::{parse, several};
+use crate::settings;
 use crate::types::Code;
 use crate::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
 use crate::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
@@ -22,6 +24,7 @@ use crate::types::workload::wire::WorkloadWrite;
 pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended {
     match command {
         NetworkCommand::Create(args) => {
+            settings::warnings::of_network(&spec(args)).iter().for_each(|warning| warn(context.out.json, warning));
             let names = std::slice::from_ref(&args.name);
             several::write_each(context, names, &args.write, "create network", |context, _| {
                 context.write_workload(&args.write, WorkloadWrite::CreateNetwork(spec(args).into())).map(Some)

@@ -229,3 +229,12 @@ fn a_member_needs_its_token_file_no_more() {
     std::fs::write(dir.path().join("node.json"), r#"{"phase":"member"}"#).unwrap();
     assert_eq!(parsed(&flags).unwrap().token, None);
 }
+
+#[test]
+fn a_profile_that_comes_too_late_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let is_ignored = |profile, joins| ignored_profile(profile, joins, dir.path()).is_some();
+    assert!(!is_ignored(Profile::Wan, false) && is_ignored(Profile::Wan, true) && !is_ignored(Profile::Lan, true));
+    std::fs::write(dir.path().join("node.json"), r#"{"profile": "wan"}"#).unwrap();
+    assert!(!is_ignored(Profile::Wan, true) && is_ignored(Profile::Sdcard, false));
+}

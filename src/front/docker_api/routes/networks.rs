@@ -61,8 +61,9 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
         return call.engine().map(|_| Reply::PassThrough).ok_or_else(|| ApiError::new(501, message));
     }
     let spec = request.into_stored()?;
+    let warning = crate::settings::warnings::of_network(&spec).join("; ");
     let written = call.manager()?.create_network(spec, TIMEOUT)?;
-    Ok(Reply::json(201, &json!({ "Id": written.id, "Warning": "" })))
+    Ok(Reply::json(201, &json!({ "Id": written.id, "Warning": warning })))
 }
 
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {

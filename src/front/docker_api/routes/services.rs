@@ -7,8 +7,9 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::super::model::service::{Service, ServiceSpec, ServiceStatus};
 use super::super::model::task::{CONTAINER_RUNTIME, runtime_name};
-use super::{created, host_cidr};
+use super::host_cidr;
 use crate::constraint;
+use crate::settings;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::types::api::Filter;
 use crate::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
@@ -54,12 +55,18 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
     if spec.annotations.name.is_empty() {
         spec.annotations.name = format!("service_{:08x}", OsEntropy.next_u64() as u32);
     }
-    Ok(created(call.manager()?.create_service(spec, TIMEOUT)?))
+    let warnings = warnings_of(&spec);
+    let mut body = json!({ "ID": call.manager()?.create_service(spec, TIMEOUT)?.id });
+    if let Some(warnings) = warnings {
+        body["Warnings"] = warnings.into();
+    }
+    Ok(Reply::json(201, &body))
 }
 
 pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let current = find(call)?.service;
     let (id, version) = (current.id.to_string(), call.expect_version(current.meta.version)?);
+    let mut warnings = None;
     match call.query.get("rollback").unwrap_or_default() {
         "previous" => call.manager()?.rollback_service(&id, TIMEOUT)?,
         "" | "none" => {
@@ -73,11 +80,12 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             if spec.mode.name() != current.spec.mode.name() {
                 return Err(ApiError::new(501, "service mode change is not allowed"));
             }
+            warnings = warnings_of(&spec);
             call.manager()?.update_service(&id, spec, Some(version), TIMEOUT)?
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
     };
-    Ok(Reply::json(200, &json!({ "Warnings": null })))
+    Ok(Reply::json(200, &json!({ "Warnings": warnings })))
 }
 
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {
@@ -97,6 +105,11 @@ pub fn allows_runtime(filters: &Filters, spec: &stored::TaskSpec) -> bool {
         [] => runtime_name(spec) == CONTAINER_RUNTIME,
         _ => filters.allows_exactly("runtime", runtime_name(spec)),
     }
+}
+
+/// Docker sends no empty list.
+fn warnings_of(spec: &stored::ServiceSpec) -> Option<Vec<String>> {
+    Some(settings::warnings::of_service(spec)).filter(|warnings| !warnings.is_empty())
 }
 
 fn read_spec(call: &mut Call<'_>) -> Result<stored::ServiceSpec> {

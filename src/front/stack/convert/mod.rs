@@ -4,6 +4,7 @@ mod deploy;
 mod mounts;
 mod objects;
 mod service;
+mod unused;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,7 @@ use super::fields::{self, Fields};
 use super::node::{Location, Node, Warnings};
 use super::{DataDefinition, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack};
 use crate::control::workload::check_network;
+use crate::settings;
 use crate::types::object::VolumeOptions;
 use crate::types::{Code, Kind, Status};
 
@@ -31,6 +33,7 @@ pub fn stack(
         volumes: BTreeMap::new(),
         data: BTreeMap::new(),
         used: BTreeSet::new(),
+        data_bytes: 0,
     };
     // The top-level keys first: a misspelt section would otherwise show as a missing declaration.
     let services = fields::read(&project.root, |fields| converter.sections(fields))?;
@@ -39,6 +42,7 @@ pub fn stack(
     }
     super::check_service_count(services.iter().map(|(_, node)| *node))?;
     let services = services.into_iter().map(|(key, node)| converter.service(key, node)).collect::<Result<_, _>>()?;
+    converter.warn_of_unused_declarations();
     converter.finish(services)
 }
 
@@ -53,11 +57,14 @@ struct Converter<'a> {
     data: BTreeMap<(Kind, String), DataDefinition>,
     /// The keys of the declarations that services refer to.
     used: BTreeSet<(Kind, String)>,
+    /// The data of the secrets and configs that were read so far.
+    data_bytes: usize,
 }
 
 struct VolumeDefinition {
     name: String,
     options: VolumeOptions,
+    is_used: bool,
 }
 
 impl<'a> Converter<'a> {
@@ -68,6 +75,9 @@ impl<'a> Converter<'a> {
         fields.text("name")?;
         for (key, node) in fields.named("networks")? {
             let network = self.network(key, node)?;
+            for warning in network.spec.iter().flat_map(settings::warnings::of_network) {
+                self.warnings.add(&node.location, warning);
+            }
             self.networks.insert(key.clone(), network);
         }
         for (key, node) in fields.named("volumes")? {

@@ -1,6 +1,8 @@
 //! What a service sees as files: its `volumes`, `secrets` and `configs`.
 
 use super::{Converter, undeclared};
+use crate::codec::envelope;
+use crate::settings::limits::MAX_SPEC_BYTES;
 use crate::stack::fields::{self, Fields};
 use crate::stack::node::Node;
 use crate::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
@@ -9,7 +11,21 @@ use crate::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptio
 use crate::types::{Kind, Status};
 
 impl Converter<'_> {
-    pub(super) fn mount(&self, node: &Node) -> Result<Mount, Status> {
+    /// Each mount copies the options of its volume, so the size is checked while the list grows.
+    pub(super) fn mounts(&mut self, service: &mut Fields) -> Result<Vec<Mount>, Status> {
+        let mut bytes = 0;
+        service.list("volumes", |item| {
+            let mount = self.mount(item)?;
+            bytes += envelope::encoded_len(&mount);
+            if bytes > MAX_SPEC_BYTES {
+                let why = format!("the mounts alone exceed the limit of {MAX_SPEC_BYTES} bytes for a spec");
+                return Err(item.error(why).with_hint("use fewer mounts, labels and driver options"));
+            }
+            Ok(mount)
+        })
+    }
+
+    fn mount(&mut self, node: &Node) -> Result<Mount, Status> {
         fields::read(node, |fields| {
             let kind = fields.require("type")?;
             let mut source = fields.text("source")?;
@@ -33,14 +49,18 @@ impl Converter<'_> {
     }
 
     /// Also replaces the key in `source` by the volume's name. An anonymous volume has neither.
-    fn volume_options(&self, at: &Node, source: &mut String, fields: &mut Fields) -> Result<VolumeOptions, Status> {
+    fn volume_options(&mut self, at: &Node, source: &mut String, fields: &mut Fields) -> Result<VolumeOptions, Status> {
         let own = fields.nested("volume", |fields| Ok((fields.flag("nocopy")?, fields.text("subpath")?)))?;
         if source.is_empty() {
+            if own.is_some_and(|(no_copy, subpath)| no_copy || !subpath.is_empty()) {
+                self.warnings.add(&at.location, "nocopy and subpath have no effect on a volume without a name");
+            }
             return Ok(VolumeOptions::default());
         }
-        let volume = self.volumes.get(source).ok_or_else(|| {
+        let volume = self.volumes.get_mut(source).ok_or_else(|| {
             undeclared(at, "volume", source).with_hint("add it to the top-level volumes, or begin a path with ./")
         })?;
+        volume.is_used = true;
         source.clone_from(&volume.name);
         let (no_copy, subpath) = own.unwrap_or_default();
         Ok(VolumeOptions { no_copy, subpath, ..volume.options.clone() })

@@ -39,11 +39,12 @@ impl Converter<'_> {
             let (name, is_external) = self.identity(key, fields)?;
             let driver = Some(driver(fields)?).filter(|driver| *driver != Driver::default());
             let options = VolumeOptions { labels: self.labels(fields)?, driver, ..VolumeOptions::default() };
-            Ok(VolumeDefinition { name, options: if is_external { VolumeOptions::default() } else { options } })
+            let options = if is_external { VolumeOptions::default() } else { options };
+            Ok(VolumeDefinition { name, options, is_used: false })
         })
     }
 
-    pub(super) fn secret_or_config(&self, kind: Kind, key: &str, node: &Node) -> Result<DataDefinition, Status> {
+    pub(super) fn secret_or_config(&mut self, kind: Kind, key: &str, node: &Node) -> Result<DataDefinition, Status> {
         let (name, is_external, labels, templating, sources) = fields::read(node, |fields| {
             let hint = "give its data with file or environment";
             fields.refuse(&[("driver", hint), ("driver_opts", hint)])?;
@@ -70,6 +71,11 @@ impl Converter<'_> {
         };
         if let Some(files) = self.files {
             spec.data = Sensitive(self.read_data(kind, source_key, source, files)?);
+            self.data_bytes += spec.data.0.len();
+            if self.data_bytes > MAX_DATA_BYTES {
+                let why = format!("the secrets and configs of a stack hold at most {} MiB", MAX_DATA_BYTES >> 20);
+                return Err(node.error(why).with_hint("declare a file once, and name it in each service"));
+            }
             checks::check_data(kind, &spec.annotations, spec.templating.as_ref(), &spec.data.0)
                 .map_err(refused_at(&location))?;
         }
@@ -133,3 +139,5 @@ fn ipam(fields: &mut Fields) -> Result<Ipam, Status> {
         configs: fields.list("config", |item| fields::read(item, config))?,
     })
 }
+
+const MAX_DATA_BYTES: usize = 256 << 20;

@@ -27,6 +27,7 @@ impl Converter<'_> {
             Ok((spec, networks))
         })?;
         checks::check_service(&spec).map_err(refused_at(&node.location))?;
+        self.warn_of_unused_values(node, &spec);
         Ok(ServiceDefinition { location: node.location.clone(), spec, networks })
     }
 
@@ -39,7 +40,7 @@ impl Converter<'_> {
         (spec.annotations.name, spec.annotations.labels) = (self.scoped(key), labels);
         if let Some(node) = fields.get("restart") {
             let policy = deploy::restart(node)?;
-            if spec.task.restart.is_some() || policy.is_none() {
+            if spec.task.restart.is_some() || policy.is_none() && !node.text()?.is_empty() {
                 self.warnings.add(&node.location, "has no effect here; deploy.restart_policy decides");
             }
             spec.task.restart = spec.task.restart.or(policy);
@@ -77,7 +78,7 @@ impl Converter<'_> {
             read_only: fields.flag("read_only")?,
             stop_signal: fields.text("stop_signal")?,
             stop_grace_period_ms: fields.duration_ms("stop_grace_period")?,
-            mounts: fields.list("volumes", |item| self.mount(item))?,
+            mounts: self.mounts(fields)?,
             secrets: self.references(Kind::Secret, "secrets", fields)?.into_iter().map(secret).collect(),
             configs: self.references(Kind::Config, "configs", fields)?.into_iter().map(config).collect(),
             hosts: fields.list("extra_hosts", |item| item.parse(values::host))?,
@@ -222,7 +223,7 @@ fn ulimit(name: &str, node: &Node) -> Result<Ulimit, Status> {
 const DEFAULT_NETWORK: &str = "default";
 
 /// Keys that `docker stack deploy` accepts and does not send, and keys that only steer Compose itself.
-const IGNORED_KEYS: &[&str] = &[
+pub(super) const IGNORED_KEYS: &[&str] = &[
     "attach",
     "build",
     "cgroup_parent",

@@ -17,6 +17,11 @@ secrets: {key: {file: key}, token: {environment: SET, name: a-token}}
 configs: {motd: {content: hello $SET}}
 ";
 
+/// The warnings, without those for the `DECLARATIONS` that the service leaves unused.
+fn warnings(files: &[&str]) -> Vec<String> {
+    load(files).unwrap().1.into_iter().filter(|warning| !warning.ends_with("no service uses it")).collect()
+}
+
 /// `path` is a JSON pointer into the spec of the first service; `~` stands for the container.
 #[track_caller]
 fn check_files(files: &[&str], path: &str, expected: Value) {
@@ -164,6 +169,11 @@ fn an_error_names_its_line_and_key() {
         ("stop_grace_period: 10", "1, line 4: stop_grace_period: expected numbers"),
         ("ports:\n- 80\n- 127.0.0.1:80:80", "1, line 6: ports: a port is published on each node's own address"),
         ("ports: [1-65535]", "1, line 4: ports: a service publishes at most 256 ports"),
+        ("ports: [80: 80]", "1, line 4: ports: a space or line break after a colon makes this a mapping"),
+        ("ports: [{published: 80}]", "1, line 4: ports: target is missing"),
+        ("ports: [{target: 70000}]", "1, line 4: target: 70000 is out of range; it must be from 0 to 65535"),
+        ("volumes:\n- data: /d", "1, line 5: volumes: a space or line break after a colon makes this a mapping"),
+        ("deploy: {replicas: 200001}", "1, line 2: web: replicas: 200001 tasks exceed the swarm's limit of 200000"),
         ("volumes:\n- nowhere:/d", "1, line 5: volumes: the volume nowhere is not declared"),
         ("volumes:\n- /a:/b:r0", "1, line 5: volumes: unknown option r0"),
         ("networks:\n- back", "1, line 5: networks: the network back is not declared"),
@@ -209,12 +219,87 @@ fn aliases_of_short_forms_are_refused_before_they_fill_the_memory() {
 #[test]
 fn keys_without_effect_and_surprising_values_are_listed() {
     let keys = "x-note: a\nprivileged: true\nenvironment: {V: 1.10}\nsecrets: [{source: key, mode: 400}]\nrestart: no\ncommand: a\u{a0}b";
-    let (_, warnings) = load(&[&file(keys)]).unwrap();
+    let warnings = warnings(&[&file(keys)]);
     let places: BTreeSet<&str> = warnings.iter().map(|warning| warning.rsplit_once(": ").unwrap().0).collect();
     assert_eq!(
         places,
         ["1, line 5: privileged", "1, line 6: V", "1, line 7: mode", "1, line 8: restart", "1, line 9"].into()
     );
+}
+
+#[test]
+fn a_value_without_effect_is_reported_at_its_line() {
+    for (keys, start) in [
+        ("environment: [A = hunter2]", "4: environment: the white space in \"A \" is part of the name"),
+        ("environment:\n- A=hunter2\n- A=2", "6: environment: A is given more than once"),
+        ("environment: [UNSET]", "4: environment: UNSET has no value"),
+        ("environment: [A hunter2]", "4: environment: a variable has no value"),
+        ("user: ${UNSET:-}", "4: user: is empty, so the default applies"),
+        ("entrypoint: ''", "4: entrypoint: is empty"),
+        ("deploy:\n  resources:\n    limits:\n      memory:", "7: memory: is empty"),
+        ("deploy: {update_config: {monitor: 0s}}", "4: monitor: 0 means the default"),
+        ("deploy: {mode: global-job}\nrestart: always", "5: restart: means on-failure"),
+        ("deploy: {labels: [com.docker.stack.namespace=t]}", "4: labels: com.docker.stack.namespace is replaced"),
+        ("labels: [skep.schedule=x]", "2: web: container-label skep.schedule has no effect"),
+        ("cap_add: [chown]\ncap_drop: [CHOWN]", "5: cap_drop: has no effect"),
+        ("volumes: ['/a:/a:Z']", "4: volumes: the option Z has no effect"),
+        ("volumes: [{type: volume, target: /a, volume: {nocopy: true}}]", "4: volumes: nocopy and subpath"),
+    ] {
+        let warnings = warnings(&[&file(keys)]);
+        let is_right = warnings.len() == 1 && warnings[0].starts_with(&format!("1, line {start}"));
+        assert!(is_right && !warnings[0].contains("hunter2"), "{keys}: {warnings:?}");
+    }
+    let keys =
+        "labels: [a, b=, b=]\nnetworks: {front: }\ncommand: [a, '']\nports: []\nlogging: {options: {max-file: 2}}";
+    assert_eq!(warnings(&[&file(keys)]), [""; 0]);
+    check(keys, "/task/log_driver", json!({ "name": "", "options": { "max-file": "2" } }));
+}
+
+#[test]
+fn a_declaration_without_effect_is_reported() {
+    let text = "services: {a: {image: i, networks: [n, e], volumes: ['v:/v']}}
+networks:
+  n: {driver_opts: {mtu: 1400}}
+  e: {external: true, attachable: true}
+  idle:
+volumes: {v: , w: }";
+    let (_, warnings) = load(&[text]).unwrap();
+    let places: Vec<&str> = warnings.iter().map(|it| it.split(" has no effect").next().unwrap()).collect();
+    assert_eq!(places, ["1, line 3: n: option mtu", "1, line 4: attachable:", "1, line 5: idle:", "1, line 6: w:"]);
+}
+
+#[test]
+fn an_empty_value_in_a_later_file_that_removes_nothing_is_reported() {
+    let later = "services:\n  web:\n    ports: []\n    user:\n    networks: [front]";
+    let said = ["3: ports", "4: user"]
+        .map(|at| format!("2, line {at}: is empty, and does not remove the value of an earlier file"));
+    assert_eq!(warnings(&[&file("ports: [80]\nuser: a\nnetworks: {front: {aliases: [a]}}"), later]), said);
+}
+
+#[test]
+fn an_env_file_counts_once_at_its_last_place_and_all_uses_have_a_limit() {
+    check("env_file: [vars, more]", "~/env", json!(["A=more", "B=file"]));
+    check(&format!("env_file: [{}more, vars]", "large, vars, ".repeat(10_000)), "~/env", json!(["A=file", "B=file"]));
+    let paths: Vec<String> = (0..1000).map(|number| format!("{number}/large")).collect();
+    let error = load(&[&file(&format!("env_file: [{}]", paths.join(", ")))]).err().unwrap();
+    assert!(error.contains("more than 1000000 variables or 64 MiB"), "{error}");
+}
+
+#[test]
+fn copies_of_a_large_declaration_are_refused_with_the_limit() {
+    let (mounts, label) = ("'v:/a', ".repeat(20_000), "x".repeat(100_000));
+    let text = format!("services: {{a: {{image: i, volumes: [{mounts}]}}}}\nvolumes: {{v: {{labels: [a={label}]}}}}");
+    assert!(load(&[&text]).is_err_and(|error| error.contains("the mounts alone exceed the limit of 131072")));
+    let configs: String = (0..3000).map(|number| format!("  c{number}: {{file: large}}\n")).collect();
+    let text = format!("services: {{a: {{image: i}}}}\nconfigs:\n{configs}");
+    assert!(load(&[&text]).is_err_and(|error| error.contains("at most 256 MiB")));
+}
+
+#[test]
+fn a_profile_that_no_service_has_is_reported() {
+    let mut warnings = Warnings::default();
+    project(&[&file("profiles: [debug]")], &["debug", "debgu", "*"], &mut warnings).unwrap();
+    assert_eq!(warnings.messages(), ["--profile debgu has no effect: no service has that profile"]);
 }
 
 #[test]
@@ -230,15 +315,17 @@ fn a_profile_selects_its_services() {
 #[test]
 fn the_printed_file_has_the_same_meaning() {
     let keys = r#"command: sh -c 'echo $$HOME; no'
-environment: {A: '0440', B: 'yes', C: "a\nb\x85ü", D: '', E: , 'a b': 'x: y', F: 'null', G: 'a:'}
+environment: {A: '0440', B: 'yes', C: "a\nb\x85\u202eü", D: '', E: , 'a b': 'x: y', F: 'null', G: 'a:'}
 ports: [80-81]
 volumes: [./a:/a:ro]
 secrets: [{source: key, mode: 0400}]
 deploy: {replicas: $N, update_config: {}, placement: {constraints: []}}"#;
     let printed = project(&[&file(keys)], &[], &mut Warnings::default()).unwrap().to_yaml();
-    let ((first, _), (second, warnings)) = (load(&[&file(keys)]).unwrap(), load(&[&printed]).unwrap());
+    let ((first, _), (second, _)) = (load(&[&file(keys)]).unwrap(), load(&[&printed]).unwrap());
     assert_eq!(first.services[0].spec, second.services[0].spec, "{printed}");
-    assert_eq!(warnings, [""; 0]);
+    assert!(!printed.contains('\u{202e}'));
+    let warnings = warnings(&[&printed]);
+    assert!(warnings.len() == 1 && warnings[0].contains("E has no value"), "{warnings:?}");
 }
 
 proptest::proptest! {

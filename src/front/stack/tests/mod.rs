@@ -20,6 +20,8 @@ impl Files for Directory {
     fn data(&self, path: &Path, _: usize) -> Result<Vec<u8>, Status> {
         match path.to_str().unwrap() {
             "/srv/app/vars" => Ok(b"A=file\nB=file".to_vec()),
+            "/srv/app/more" => Ok(b"A=more".to_vec()),
+            large if large.ends_with("/large") => Ok(format!("A={}", "x".repeat(100_000)).into_bytes()),
             "/srv/app/key" => Ok(b"hunter2".to_vec()),
             other => Err(Status::new(Code::InvalidArgument, format!("cannot read {other}"))),
         }

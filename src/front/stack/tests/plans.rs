@@ -101,7 +101,14 @@ fn a_forced_update_and_a_pinned_digest_stay_and_a_paused_update_resumes() {
     container.image += "@sha256:0a";
     assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), [""; 0]);
     swarm.existing.services[0].update_status = Some(UpdateStatus { state: UpdateState::Paused, ..Default::default() });
-    assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), ["update s_a update_status"]);
+    assert_eq!(swarm.deploy("services: {a: {image: i}}").unwrap(), ["update s_a resumes the paused update"]);
+    let state = UpdateState::RollbackCompleted;
+    swarm.existing.services[0].update_status = Some(UpdateStatus { state, ..Default::default() });
+    assert_eq!(
+        swarm.deploy("services: {a: {image: i}}").unwrap(),
+        ["update s_a clears the status of the last rollback"]
+    );
+    assert_eq!(serde_json::json!(crate::stack::plan::Change::UpdateStatus(state)), "update_status");
     assert_eq!(swarm.deploy("services: {a: {image: 'i:2'}}").unwrap(), ["update s_a service_labels,image"]);
 }
 

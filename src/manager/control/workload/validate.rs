@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::super::validate::attributes;
-use crate::codec::envelope;
 use crate::constraint::{self, Constraint, Key};
 use crate::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
 use crate::settings::{self, Settings};
@@ -13,10 +12,6 @@ use crate::types::workload::process::{Rotation, ULIMITS, check_ulimits, signal_n
 use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::types::{Code, NodeId, Status};
 
-/// Every task holds a copy of the spec, and a service holds two.
-const MAX_SPEC_BYTES: usize = 128 << 10;
-/// Each takes room among the service's indices, and a socket on every node.
-const MAX_PORTS: usize = 256;
 const MAX_NAME_LENGTH: usize = 63;
 /// Sums of reservations must not overflow.
 const MAX_QUANTITY: i64 = 1 << 50;
@@ -40,9 +35,7 @@ pub(super) fn heartbeat(period_ms: u64) -> Checked {
 }
 
 pub(crate) fn service(spec: &ServiceSpec) -> Checked {
-    let bytes = envelope::encoded_len(spec);
-    let message = || format!("the spec has {bytes} bytes, and the limit is {MAX_SPEC_BYTES}");
-    demand(bytes <= MAX_SPEC_BYTES, message, "put large data into a config: `skep config create NAME FILE`")?;
+    settings::limits::check(spec)?;
     name(&spec.annotations.name)?;
     attributes([&spec.annotations.labels])?;
     let settings = Settings::parse(&spec.annotations.labels)
@@ -85,12 +78,6 @@ fn update_config(what: &str, config: Option<UpdateConfig>) -> Checked {
 }
 
 fn endpoint(endpoint: &EndpointSpec) -> Checked {
-    let message = || format!("publish: {} ports, and the limit is {MAX_PORTS} for a service", endpoint.ports.len());
-    demand(
-        endpoint.ports.len() <= MAX_PORTS,
-        message,
-        "publish fewer; a process can bind further ports of its node itself",
-    )?;
     let mut published = BTreeSet::new();
     for port in &endpoint.ports {
         let is_port = (1..=65_535).contains(&port.target_port) && port.published_port <= 65_535;
@@ -109,21 +96,21 @@ fn endpoint(endpoint: &EndpointSpec) -> Checked {
 fn resources(resources: &ResourceRequirements) -> Checked {
     let (limits, none) = (resources.limits.unwrap_or_default(), ResourceReservations::default());
     let reserved = resources.reservations.as_ref().unwrap_or(&none);
-    for (field, value, least, shown) in [
-        ("limit-cpu", limits.nano_cpus, MIN_NANO_CPUS, "0.001"),
-        ("reserve-cpu", reserved.nano_cpus, MIN_NANO_CPUS, "0.001"),
-        ("limit-memory", limits.memory_bytes, MIN_MEMORY_BYTES, "4MiB"),
-        ("reserve-memory", reserved.memory_bytes, MIN_MEMORY_BYTES, "4MiB"),
-        ("limit-pids", limits.pids, 1, "1"),
+    for (field, value, least, shown, most) in [
+        ("limit-cpu", limits.nano_cpus, MIN_NANO_CPUS, "0.001", "1125899"),
+        ("reserve-cpu", reserved.nano_cpus, MIN_NANO_CPUS, "0.001", "1125899"),
+        ("limit-memory", limits.memory_bytes, MIN_MEMORY_BYTES, "4MiB", "1024TiB"),
+        ("reserve-memory", reserved.memory_bytes, MIN_MEMORY_BYTES, "4MiB", "1024TiB"),
+        ("limit-pids", limits.pids, 1, "1", "2^50"),
     ] {
         demand(value == 0 || value >= least, || format!("{field} must be at least {shown}"), "0 means none")?;
-        demand(value <= MAX_QUANTITY, || format!("{field} is more than any node has"), "check its unit")?;
+        demand(value <= MAX_QUANTITY, || format!("{field} must be at most {most}"), "check its unit")?;
     }
     let mut kinds = BTreeSet::new();
     for resource in &reserved.generic {
         let is_valid = matches!(resource, GenericResource::Discrete { kind, value }
             if !kind.is_empty() && (1..=MAX_QUANTITY).contains(value) && kinds.insert(kind));
-        let message = || "generic-resource: a service asks for each kind once, with a count above 0".to_owned();
+        let message = || "generic-resource: a service asks for each kind once, with a count from 1 to 2^50".to_owned();
         demand(is_valid, message, "such as `--generic-resource gpu=1`")?;
     }
     Ok(())

@@ -8,6 +8,7 @@ use crate::codec::envelope;
 use crate::net::requests::Step;
 use crate::orchestrator::record::Record;
 use crate::orchestrator::update;
+use crate::settings;
 use crate::store::State;
 use crate::template;
 use crate::types::api::Answer;
@@ -186,6 +187,7 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
         spec.task.networks = deprecated;
     }
     validate::service(&spec)?;
+    settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
     if let Runtime::Container(container) = &mut spec.task.runtime {
         let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_id, &it.secret_name));
         let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_id, &it.config_name));

@@ -101,10 +101,10 @@ pub struct ProcessFlags {
 #[command(next_help_heading = "Replicas and resources")]
 pub struct SchedulingFlags {
     /// The number of tasks; for a job, of completions [default: 1]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = values::task_count)]
     pub replicas: Option<u64>,
     /// Tasks of a job that run at once [default: --replicas]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = values::task_count)]
     pub max_concurrent: Option<u64>,
     /// The most tasks on one node; 0 is no limit
     #[arg(long, value_name = "N")]

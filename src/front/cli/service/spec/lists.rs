@@ -6,10 +6,12 @@ use super::environment::{self, name_of};
 use super::flags::{Additions, Removals};
 use super::{container_of, edit};
 use crate::cli::exit::Failure;
+use crate::settings::limits;
+use crate::syntax::ports::Ports;
 use crate::syntax::values::{self, FileReference};
 use crate::types::ObjectId;
 use crate::types::object::{
-    ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement, PortConfig,
+    ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
 };
 
@@ -20,9 +22,10 @@ impl<const UPDATE: bool> Additions<UPDATE> {
     }
 
     pub(super) fn apply(&self, spec: &mut ServiceSpec, variables: &[String]) -> Result<(), Failure> {
+        limits::check_port_count(self.publish.iter().map(Ports::count).sum())?;
         spec.annotations.labels.extend(self.label.iter().cloned());
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
-            let ports = self.publish.iter().flat_map(|ports| ports.0.clone()).collect();
+            let ports = self.publish.iter().flat_map(Ports::iter).collect();
             replace(&mut endpoint.ports, ports, |old, new| {
                 let is_taken = new.published_port != 0 && old.published_port == new.published_port;
                 old == new || (is_taken && old.protocol == new.protocol)
@@ -107,9 +110,9 @@ impl Removals {
         let mut remover = Remover::default();
         remover.keys("label", &mut spec.annotations.labels, &self.label_rm);
         edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
-            for port in self.publish_rm.iter().flat_map(|ports| &ports.0) {
-                let hint = format!("{} (a port is named by its target, protocol and mode)", port.target_port);
-                remover.entries("publish", &mut endpoint.ports, &[hint], |old, _| names_port(port, old));
+            for ports in &self.publish_rm {
+                let hint = format!("{} (a port is named by its target, protocol and mode)", ports.target_text());
+                remover.entries("publish", &mut endpoint.ports, &[hint], |old, _| ports.contains(old));
             }
         });
         edit(&mut spec.task.placement, Placement::default(), |placement| {
@@ -198,11 +201,6 @@ fn replace<T>(list: &mut Vec<T>, entries: Vec<T>, clash: impl Fn(&T, &T) -> bool
     let kept = list.drain(..).zip(successors).filter_map(|(old, new)| new.map_or(Some(old), |at| entries[at].take()));
     *list = kept.collect();
     list.extend(entries.into_iter().flatten());
-}
-
-fn names_port(flag: &PortConfig, port: &PortConfig) -> bool {
-    (flag.target_port, flag.protocol, flag.publish_mode) == (port.target_port, port.protocol, port.publish_mode)
-        && (flag.published_port == 0 || flag.published_port == port.published_port)
 }
 
 /// Removes `NAME` or `NAME:IP` from the lines of a hosts file, which may have several names each. False if none had it.

@@ -3,7 +3,9 @@
 //! Names and syntax are Docker's. `create` is an edit of the default spec, so both commands share one grammar ([`flags`])
 //! and one way to apply it ([`settings`] for single values, [`lists`] for the `-add` and `-rm` forms).
 //!
-//! Not here: validation. The leader decides whether a spec can run.
+//! [`warnings`] names the flags that have no effect.
+//!
+//! Not here: validation, except of sizes. The leader decides whether a spec can run.
 
 pub mod environment;
 mod flags;
@@ -11,10 +13,12 @@ mod lists;
 pub mod networks;
 pub mod registry;
 mod settings;
+mod warnings;
 
 pub use flags::{CreateFlags, UpdateFlags};
 
 use crate::cli::exit::Failure;
+use crate::settings::limits;
 use crate::types::Code;
 use crate::types::object::{ContainerSpec, Runtime, ServiceSpec};
 
@@ -34,6 +38,8 @@ pub fn create(flags: &CreateFlags) -> Result<(ServiceSpec, Vec<String>), Failure
     container.args = args[skipped..].to_vec();
     flags.settings.apply(&mut spec)?;
     flags.additions.apply(&mut spec, &variables)?;
+    limits::check(&spec)?;
+    warnings.extend(warnings::of(&flags.settings, &flags.additions, &spec));
     Ok((spec, warnings))
 }
 
@@ -65,7 +71,8 @@ impl<'a> Edit<'a> {
         // Removals come first, so that `--secret-rm a --secret-add a` replaces an entry.
         let unmatched = flags.removals.apply(spec)?;
         flags.additions.apply(spec, &self.variables)?;
-        Ok([self.warnings.clone(), unmatched].concat())
+        limits::check(spec)?;
+        Ok([self.warnings.clone(), unmatched, warnings::of(&flags.settings, &flags.additions, spec)].concat())
     }
 }
 

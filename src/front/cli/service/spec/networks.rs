@@ -7,9 +7,9 @@ use crate::types::object::{NetworkAttachmentConfig, ServiceSpec};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkFlag {
-    name: String,
+    pub(super) name: String,
     /// Its target is not set.
-    attachment: NetworkAttachmentConfig,
+    pub(super) attachment: NetworkAttachmentConfig,
 }
 
 /// `NAME`, or `name=NAME[,alias=A]...[,driver-opt=K=V]...`.

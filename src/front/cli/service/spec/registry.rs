@@ -18,9 +18,30 @@ pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
     let registry = registry_of(image);
     let hint = format!("run `docker login {registry}` with a DOCKER_CONFIG that names no credential helper");
     let file = TextFile::read(&path, MAX_FILE_BYTES).map_err(|failure| failure.with_hint(&hint))?;
-    serde_json::from_str(&file.value()).ok().and_then(|config| find(&config, registry)).ok_or_else(|| {
-        invalid(format!("--with-registry-auth: {} holds no credentials for {registry}", path.display())).with_hint(hint)
-    })
+    read(&file.text(), registry)
+        .map_err(|why| invalid(format!("--with-registry-auth: {} {why}", path.display())).with_hint(hint))
+}
+
+/// The error continues a sentence that begins with the file's name, and quotes nothing of the file.
+fn read(text: &str, registry: &str) -> Result<Sensitive, String> {
+    let config: Value = serde_json::from_str(text).map_err(|error| match text.trim() {
+        "" => "is empty".to_owned(),
+        _ => format!("is not valid JSON at line {}, column {}", error.line(), error.column()),
+    })?;
+    let is_registry = |address: &str| {
+        let host = address.rsplit("://").next().and_then(|it| it.split('/').next());
+        host.is_some_and(|host| host.eq_ignore_ascii_case(registry))
+    };
+    let entries = |key: &str| config[key].as_object().into_iter().flatten().filter(|(address, _)| is_registry(address));
+    let has_login = |entry: &Value| entry["auth"].as_str().is_some_and(|auth| !auth.is_empty());
+    match entries("auths").find(|(_, entry)| has_login(entry)) {
+        Some((address, entry)) => encode(address, entry)
+            .ok_or_else(|| format!("has an `auth` for {registry} that is not USER:PASSWORD in base64")),
+        None if config["credsStore"].is_string() || entries("credHelpers").next().is_some() => {
+            Err(format!("leaves the credentials for {registry} to a credential helper, which skep does not run"))
+        }
+        None => Err(format!("holds no credentials for {registry}")),
+    }
 }
 
 fn registry_of(image: &str) -> &str {
@@ -30,11 +51,8 @@ fn registry_of(image: &str) -> &str {
     }
 }
 
-fn find(config: &Value, registry: &str) -> Option<Sensitive> {
-    let is_registry =
-        |address: &str| address.rsplit("://").next().and_then(|it| it.split('/').next()) == Some(registry);
-    let (address, entry) = config["auths"].as_object()?.iter().find(|(address, _)| is_registry(address))?;
-    let login = String::from_utf8(base64::decode(entry["auth"].as_str()?)?).ok()?;
+fn encode(address: &str, entry: &Value) -> Option<Sensitive> {
+    let login = String::from_utf8(base64::decode(entry["auth"].as_str()?.trim())?).ok()?;
     let (username, password) = login.split_once(':')?;
     let mut auth = json!({ "username": username, "password": password, "serveraddress": address });
     if let Some(token) = entry.get("identitytoken") {
@@ -58,12 +76,29 @@ mod tests {
             "helper.test": {},
         }});
         let user = |image| {
-            let auth = find(&config, registry_of(image))?;
+            let auth = read(&config.to_string(), registry_of(image)).ok()?;
             let auth: Value = serde_json::from_slice(&base64::decode(std::str::from_utf8(&auth.0).ok()?)?).ok()?;
             Some(format!("{} {}", auth["username"].as_str()?, auth["password"].as_str()?))
         };
         assert_eq!(user("team/app:1").as_deref(), Some("hub a:b"));
         assert_eq!(user("registry.test:5000/app").as_deref(), Some("own c"));
         assert_eq!((user("registry.test/app"), user("helper.test/app")), (None, None));
+    }
+
+    #[test]
+    fn a_file_that_gives_no_credentials_says_why() {
+        for (text, why) in [
+            ("\n", "is empty"),
+            ("{\n\n\"auths\": {},}", "is not valid JSON at line 3"),
+            (r#"{"auths": {"r.test": {"auth": "me:hunter2"}}}"#, "not USER:PASSWORD in base64"),
+            (r#"{"auths": {"r.test": {}}, "credsStore": "pass"}"#, "credential helper"),
+            (r#"{"credHelpers": {"r.test": "ecr"}}"#, "credential helper"),
+            (r#"{"credHelpers": {"other.test": "ecr"}}"#, "holds no credentials"),
+        ] {
+            assert!(
+                read(text, "r.test").is_err_and(|error| error.contains(why) && !error.contains("hunter2")),
+                "{text}"
+            );
+        }
     }
 }

@@ -131,10 +131,9 @@ impl ContainerFlags {
         if let Some(name) = &self.log_driver {
             spec.task.log_driver = (!name.is_empty()).then(|| Driver { name: name.clone(), ..Driver::default() });
         }
-        match &mut spec.task.log_driver {
-            Some(driver) => driver.options.extend(self.log_opt.iter().cloned()),
-            None if self.log_opt.is_empty() => {}
-            None => return Err(invalid("--log-opt needs a logging driver").with_hint("name one with --log-driver")),
+        if !self.log_opt.is_empty() {
+            // A driver without a name is the default one of the node's executor.
+            spec.task.log_driver.get_or_insert_default().options.extend(self.log_opt.iter().cloned());
         }
         let container = container_of(spec)?;
         set(&mut container.hostname, &self.hostname);

@@ -143,6 +143,11 @@ fn bad_values_are_refused_with_what_is_expected() {
         ("--no-healthcheck --health-cmd true", "cannot be used with"),
         ("--network alias=a", "expected NAME"),
         ("--entrypoint \"'\"", "not closed"),
+        ("-p 1-65535 -p 1-65535/udp", "131070 ports, and the limit is 256"),
+        ("--replicas 200001", "limit of 200000"),
+        ("--replicas 99999999999999999999", "from 0 to 200000"),
+        ("--stop-grace-period 300y", "at most 292 years"),
+        (&format!("-e A={}", "x".repeat(200_000)), "the limit is 131072"),
     ] {
         let error = created(&format!("{flags} host true")).unwrap_err();
         assert!(error.contains(expected), "{flags}: {error}");
@@ -155,6 +160,9 @@ fn an_update_gives_the_spec_that_a_create_with_the_result_would() {
     for (first, change, result) in [
         ("-e A=1 -e B=2", "--env-add A=3 --env-rm B --env-add C=4", "-e A=3 -e C=4"),
         ("-p 80:80 -p 81:81", "--publish-rm 81 --publish-add 80:90", "-p 80:90"),
+        ("-p 1:1 -p 2:2 -p 3:9 -p 4:4/udp", "--publish-rm 1-8", "-p 3:9 -p 4:4/udp"),
+        ("-p 80:90 -p 81:90 -p 82:90", "--publish-rm 80-81:90-91 --publish-rm 82-83:90", "-p 81:90"),
+        ("--log-driver local", "--log-opt max-file=2", "--log-driver local --log-opt max-file=2"),
         ("--secret src=v1,target=key", "--secret-add src=v2,target=key", "--secret src=v2,target=key"),
         ("--constraint 'a == b' --constraint c==d", "--constraint-rm a==b", "--constraint c==d"),
         ("-l a=1 -l b --host x:1.1.1.1", "--label-rm a --host-rm x", "-l b"),
@@ -183,4 +191,64 @@ fn a_removal_that_matches_nothing_is_reported() {
         assert_eq!(spec, created("host true").unwrap());
     }
     assert_eq!(updated("-p 8080:80", "--publish-rm 8080 --placement-pref-rm spread=a").1.len(), 2);
+}
+
+#[test]
+fn a_log_option_without_a_driver_is_for_the_default_one() {
+    check("--log-opt max-size=10m", "/task/log_driver", json!({"name": "", "options": {"max-size": "10m"}}));
+    assert_eq!(crate::control::workload::check_service(&created("--log-opt max-file=3 host true").unwrap()), Ok(()));
+}
+
+fn warnings_of(line: &str) -> Vec<String> {
+    let ServiceCommand::Create(args) = parse(&format!("create --name web {line}")).unwrap() else { panic!("{line}") };
+    create(&args.flags).unwrap().1
+}
+
+#[test]
+fn a_flag_without_effect_is_reported() {
+    for (line, start) in [
+        ("-l skep.disconnect.wait=1M app", "label skep.disconnect.wait: M means months"),
+        ("-l Skep.schedule=x app", "label \"Skep.schedule\" has no effect"),
+        ("-l skep.proxy-protocol=v2 -p 53/udp app", "label skep.proxy-protocol has no effect"),
+        ("-l skep.dns.unready=true app", "label skep.dns.unready has no effect"),
+        ("--mode global-job -l skep.update.deadline=1m app", "label skep.update.deadline has no effect"),
+        ("--mode global-job -l 'skep.schedule=0 0 30 2 */2' app", "label skep.schedule: no day matches"),
+        ("--mode global-job --update-parallelism 1 app", "the --update-* and --rollback-* flags"),
+        ("--mode global-job --restart-condition any app", "--restart-condition any means on-failure"),
+        ("--mode global --placement-pref spread=node.labels.a app", "placement-pref has no effect"),
+        ("--mode global --replicas-max-per-node 2 app", "replicas-max-per-node has no effect"),
+        ("--container-label skep.schedule=x app", "container-label skep.schedule has no effect"),
+        ("--restart-condition none --restart-delay 1s app", "restart-delay has no effect"),
+        ("--restart-condition none --restart-max-attempts 1 app", "restart-max-attempts has no effect"),
+        ("--restart-window 1m app", "restart-window has no effect"),
+        ("--update-parallelism 0 --update-delay 1s app", "update-delay has no effect"),
+        ("--rollback-failure-action continue --rollback-max-failure-ratio .5 app", "rollback-max-failure-ratio"),
+        ("--log-driver none --log-opt max-file=1 app", "log-opt has no effect"),
+        ("--network name=host,alias=a app", "alias has no effect"),
+        ("--network name=n,alias=a --network n app", "the network n is named more than once"),
+        ("--cap-add chown --cap-drop CAP_CHOWN app", "--cap-drop CAP_CHOWN has no effect"),
+        ("--mount type=tmpfs,src=/a,dst=/b app", "source of mount /b has no effect"),
+        ("--mount dst=/b,consistency=cached app", "consistency of mount /b has no effect"),
+        ("--health-cmd ' ' app", "health-cmd has no effect"),
+        ("--health-interval 1s host true", "the timing of the health check has no effect"),
+        ("--container-label a host true", "container-label has no effect"),
+        ("--with-registry-auth host true", "--with-registry-auth has no effect"),
+        ("-e PORT=80 -p 80 host true", "env PORT has no effect"),
+        ("-e SKEP_HOST=a host true", "env SKEP_HOST has no effect"),
+    ] {
+        let warnings = warnings_of(line);
+        assert!(warnings.len() == 1 && warnings[0].starts_with(start), "{line}: {warnings:?}");
+    }
+    assert!(updated("--no-healthcheck", "--health-retries 2").1[0].ends_with("the check is disabled"));
+}
+
+#[test]
+fn flags_that_have_an_effect_are_not_reported() {
+    for line in [
+        "--health-interval 1s --container-label a -e PORT=80 -p 80 -l skep.proxy-protocol=v2 app",
+        "--restart-window 1m --restart-max-attempts 2 -l skep.dns.unready=true --network n --network n app",
+        "-e PORT=80 -e SKEP_SOCKET=/a --restart-condition none -l skep.update.deadline=1.5m host true",
+    ] {
+        assert_eq!(warnings_of(line), [""; 0], "{line}");
+    }
 }

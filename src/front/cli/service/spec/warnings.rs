@@ -1,0 +1,46 @@
+//! The flags that leave no trace in the spec. [`crate::settings::warnings`] has those that are stored without effect.
+
+use std::collections::BTreeMap;
+
+use super::flags::{Additions, Settings};
+use crate::settings;
+use crate::types::ObjectId;
+use crate::types::object::{NetworkAttachmentConfig, RestartCondition, ServiceSpec};
+use crate::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
+
+/// `spec` is the result of the flags, without the networks that they name.
+pub(super) fn of<const UPDATE: bool>(flags: &Settings, lists: &Additions<UPDATE>, spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let (is_job, is_process) = (spec.mode.is_job(), spec.task.container().is_some_and(|it| it.is_host()));
+    if is_job && flags.restart.restart_condition == Some(RestartCondition::Any) {
+        warnings.push("--restart-condition any means on-failure for a job".to_owned());
+    }
+    // With other values than the defaults they are stored, and the leader refuses them.
+    if is_job && spec.update.or(spec.rollback).is_none() && has_update_flag(flags) {
+        warnings.push("the --update-* and --rollback-* flags have no effect: a job has no updates".to_owned());
+    }
+    if is_process && flags.container.with_registry_auth {
+        warnings.push("--with-registry-auth has no effect: the image host is in no registry".to_owned());
+    }
+    for name in lists.cap_drop.iter().filter(|name| lists.cap_add.contains(name)) {
+        warnings.push(format!("--cap-drop {name} has no effect: --cap-add names it too"));
+    }
+    let (mut spec, mut earlier) = (spec.clone(), BTreeMap::new());
+    for flag in &lists.network {
+        if earlier.insert(&flag.name, flag).is_some_and(|earlier| earlier != flag) {
+            warnings.push(format!("the network {} is named more than once; only its last aliases count", flag.name));
+        }
+        // The ids are looked up later. Here it matters only whether a network is an overlay.
+        let target = if flag.name == HOST_NETWORK { HOST_NETWORK_ID } else { ObjectId(u128::MAX) };
+        spec.task.networks.push(NetworkAttachmentConfig { target, ..flag.attachment.clone() });
+    }
+    [warnings, settings::warnings::of_service(&spec)].concat()
+}
+
+fn has_update_flag(Settings { update, rollback, .. }: &Settings) -> bool {
+    update.update_parallelism.or(update.update_delay).or(update.update_monitor).is_some()
+        || rollback.rollback_parallelism.or(rollback.rollback_delay).or(rollback.rollback_monitor).is_some()
+        || update.update_failure_action.or(rollback.rollback_failure_action).is_some()
+        || update.update_max_failure_ratio.or(rollback.rollback_max_failure_ratio).is_some()
+        || update.update_order.or(rollback.rollback_order).is_some()
+}

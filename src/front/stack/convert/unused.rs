@@ -1,0 +1,98 @@
+//! Warnings for the parts of a valid file that leave no trace in the specs.
+
+use std::collections::BTreeSet;
+
+use super::Converter;
+use super::service::IGNORED_KEYS;
+use crate::settings;
+use crate::stack::NAMESPACE_LABEL;
+use crate::stack::node::{Node, Value};
+use crate::syntax::values;
+use crate::types::Kind;
+use crate::types::object::ServiceSpec;
+
+impl Converter<'_> {
+    /// `spec` is what `service` was converted to.
+    pub(super) fn warn_of_unused_values(&mut self, service: &Node, spec: &ServiceSpec) {
+        self.warn_of_empty_values(service);
+        for warning in settings::warnings::of_service(spec) {
+            self.warnings.add(&service.location, warning);
+        }
+        let at = |path: &[&str]| path.iter().try_fold(service, |node, key| node.get(key));
+        for node in [at(&["labels", NAMESPACE_LABEL]), at(&["deploy", "labels", NAMESPACE_LABEL])].into_iter().flatten()
+        {
+            if node.text().is_ok_and(|name| name != self.stack) {
+                self.warnings.add(&node.location, format!("{NAMESPACE_LABEL} is replaced by the name of the stack"));
+            }
+        }
+        for node in ["update_config", "rollback_config"].iter().filter_map(|key| at(&["deploy", key, "monitor"])) {
+            if node.parse(values::duration_ms).is_ok_and(|ms| ms == 0) {
+                self.warnings.add(&node.location, "0 means the default of 5s, as in Docker; write 1ms");
+            }
+        }
+        let is_always = |node: &&Node| node.text().is_ok_and(|it| ["any", "always", "unless-stopped"].contains(&it));
+        let condition = at(&["deploy", "restart_policy", "condition"]).or(at(&["restart"]));
+        if let Some(node) = condition.filter(is_always).filter(|_| spec.mode.is_job()) {
+            self.warnings.add(&node.location, "means on-failure for a job");
+        }
+        let capabilities = |key| at(&[key]).and_then(|node| node.list().ok()).unwrap_or_default();
+        let added: BTreeSet<String> =
+            capabilities("cap_add").iter().flat_map(|it| it.parse(values::capability)).collect();
+        for node in capabilities("cap_drop") {
+            if node.parse(values::capability).is_ok_and(|name| added.contains(&name)) {
+                self.warnings.add(&node.location, "has no effect, because cap_add names it too");
+            }
+        }
+    }
+
+    fn warn_of_empty_values(&mut self, node: &Node) {
+        match &node.value {
+            Value::List(items) => items.iter().for_each(|item| self.warn_of_empty_values(item)),
+            Value::Map(map) => {
+                for (key, node) in map.iter().filter(|(key, _)| !key.starts_with("x-")) {
+                    let is_empty = match &node.value {
+                        Value::List(items) => {
+                            items.is_empty() && ["entrypoint", "command", "test"].contains(&key.as_str())
+                        }
+                        _ => node.is_null() || node.text().is_ok_and(str::is_empty),
+                    };
+                    if is_empty {
+                        self.warnings.add(&node.location, "is empty, so the default applies");
+                    } else if !NAMED_BY_USER.contains(&key.as_str()) && !IGNORED_KEYS.contains(&key.as_str()) {
+                        self.warn_of_empty_values(node);
+                    }
+                }
+            }
+            Value::Null | Value::Scalar { .. } => {}
+        }
+    }
+
+    /// Call it after the services are converted.
+    pub(super) fn warn_of_unused_declarations(&mut self) {
+        let project = self.project;
+        for section in ["networks", "volumes", "secrets", "configs"] {
+            for (key, node) in project.root.get(section).and_then(|node| node.map().ok()).into_iter().flatten() {
+                let is_used = match section {
+                    "networks" => self.used.contains(&(Kind::Network, key.clone())),
+                    "volumes" => self.volumes.get(key).is_some_and(|volume| volume.is_used),
+                    // The stack creates them in any case.
+                    _ => true,
+                };
+                // A service of an inactive profile may use it.
+                if !is_used && project.inactive.is_empty() && !key.starts_with("x-") {
+                    self.warnings.add(&node.location, "has no effect, because no service uses it");
+                }
+                let is_external =
+                    node.get("external").is_some_and(|it| it.map().is_ok() || it.boolean().unwrap_or(false));
+                for (key, value) in node.map().into_iter().flatten().filter(|_| is_external) {
+                    if !["external", "name"].contains(&key.as_str()) && !key.starts_with("x-") {
+                        self.warnings.add(&value.location, "has no effect on an external object");
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The mappings whose keys the user chooses. Their entries need no value.
+const NAMED_BY_USER: [&str; 5] = ["environment", "labels", "networks", "options", "sysctls"];

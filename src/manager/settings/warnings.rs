@@ -1,0 +1,159 @@
+//! What a valid spec says without effect. Flags, stack files and the Docker API all report it.
+//!
+//! These are warnings because released versions accepted such specs. A message names a field as the leader's refusals do,
+//! and never shows the value of a variable.
+
+use super::{DEADLINE_LABEL, SCHEDULE_LABEL, Settings, duration, is_duration_label, own_labels, ports};
+use crate::types::object::{
+    ContainerSpec, FailureAction, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol, PublishMode,
+    RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
+};
+use crate::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
+
+pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = Warnings::default();
+    warnings.labels(spec);
+    warnings.policies(spec);
+    warnings.task(spec);
+    if let Some(container) = spec.task.container() {
+        warnings.container(container);
+        if let Some(check) = &container.healthcheck {
+            warnings.health(check, container.is_host());
+        }
+        if container.is_host() {
+            warnings.process(container, spec);
+        }
+    }
+    warnings.0
+}
+
+pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
+    let options = spec.driver.iter().flat_map(|driver| driver.options.keys());
+    let unknown = options.filter(|key| ![MTU_OPTION, "encrypted"].contains(&key.as_str()));
+    unknown.map(|key| format!("option {key:.80} has no effect: an overlay has only {MTU_OPTION}")).collect()
+}
+
+#[derive(Default)]
+struct Warnings(Vec<String>);
+
+impl Warnings {
+    fn ignored_if(&mut self, is_ignored: bool, field: &str, why: &str) {
+        if is_ignored {
+            self.0.push(format!("{field:.120} has no effect: {why}"));
+        }
+    }
+
+    fn labels(&mut self, spec: &ServiceSpec) {
+        let (labels, settings) = (&spec.annotations.labels, Settings::of(spec));
+        for key in labels.keys() {
+            let is_misspelt = !key.starts_with("skep.") && key.trim().to_ascii_lowercase().starts_with("skep.");
+            self.ignored_if(is_misspelt, &format!("label {key:?}"), "a setting begins with skep. in lower case");
+        }
+        for (key, value) in own_labels(labels).filter(|(key, _)| is_duration_label(key)) {
+            self.0.extend(duration::surprise(value).map(|meaning| format!("label {key}: {meaning}")));
+        }
+        if settings.schedule.is_some_and(|schedule| schedule.is_relaxed) {
+            self.0.push(format!("label {SCHEDULE_LABEL}: no day matches both day fields, so it runs when one matches"));
+        }
+        let has_deadline = labels.contains_key(DEADLINE_LABEL);
+        self.ignored_if(has_deadline && spec.mode.is_job(), "label skep.update.deadline", "a job has no updates");
+        let is_proxied =
+            ports(spec).iter().any(|it| it.publish_mode == PublishMode::Ingress && it.protocol == Protocol::Tcp);
+        let why = "the service has no TCP port in ingress mode";
+        self.ignored_if(settings.proxy_protocol.is_some() && !is_proxied, "label skep.proxy-protocol", why);
+        let has_overlay = spec.task.networks.iter().chain(&spec.networks).any(|it| it.target != HOST_NETWORK_ID);
+        let why = "the service is on no overlay network";
+        self.ignored_if(settings.dns_lists_unready && !has_overlay, "label skep.dns.unready", why);
+    }
+
+    fn policies(&mut self, spec: &ServiceSpec) {
+        let restart = spec.task.restart.unwrap_or_default();
+        let (never, why) = (restart.condition == RestartCondition::None, "the restart condition is none");
+        let has_delay = ![0, RestartPolicy::default().delay_ms].contains(&restart.delay_ms);
+        self.ignored_if(never && has_delay, "restart-delay", why);
+        self.ignored_if(never && restart.max_attempts > 0, "restart-max-attempts", why);
+        let counts = !never && restart.max_attempts > 0;
+        let why = if never { why } else { "the number of attempts has no limit" };
+        self.ignored_if(restart.window_ms > 0 && !counts, "restart-window", why);
+        for (what, config) in [("update", spec.update), ("rollback", spec.rollback)] {
+            let Some(config) = config else { continue };
+            let why = "parallelism 0 replaces all tasks at once";
+            self.ignored_if(config.parallelism == 0 && config.delay_ms > 0, &format!("{what}-delay"), why);
+            let is_ignored = config.failure_action == FailureAction::Continue && config.max_failure_ratio > 0.0;
+            self.ignored_if(is_ignored, &format!("{what}-max-failure-ratio"), "the failure action is continue");
+        }
+    }
+
+    fn task(&mut self, spec: &ServiceSpec) {
+        let is_global = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
+        if let Some(placement) = spec.task.placement.as_ref().filter(|_| is_global) {
+            let why = "a global service has one task on each node";
+            self.ignored_if(!placement.preferences.is_empty(), "placement-pref", why);
+            // A limit of 1 keeps a start-first update from running two tasks on a node.
+            self.ignored_if(placement.max_replicas > 1, "replicas-max-per-node", why);
+        }
+        let is_ignored = spec.task.log_driver.as_ref().is_some_and(|it| it.name == "none" && !it.options.is_empty());
+        self.ignored_if(is_ignored, "log-opt", "the log driver is none");
+        let is_ignored = spec.task.networks.iter().any(|it| it.target == HOST_NETWORK_ID && !it.aliases.is_empty());
+        self.ignored_if(is_ignored, "alias", "the network host has no names");
+    }
+
+    fn container(&mut self, container: &ContainerSpec) {
+        for key in container.labels.keys().filter(|key| key.starts_with("skep.")) {
+            let why = "settings are labels of the service (--label, or deploy.labels)";
+            self.ignored_if(true, &format!("container-label {key}"), why);
+        }
+        for mount in &container.mounts {
+            let field = |name| format!("{name} of mount {}", mount.target);
+            let has_consistency = mount.consistency != MountConsistency::Default;
+            self.ignored_if(has_consistency, &field("consistency"), "it is an option of Docker Desktop");
+            let is_tmpfs = matches!(mount.kind, MountKind::Tmpfs(_));
+            self.ignored_if(is_tmpfs && !mount.source.is_empty(), &field("source"), "a tmpfs has none");
+        }
+    }
+
+    /// A container without a test of its own has that of its image.
+    fn health(&mut self, check: &HealthConfig, is_process: bool) {
+        let is_tuned = HealthConfig { test: Vec::new(), ..check.clone() } != HealthConfig::default();
+        let field = "the timing of the health check";
+        match check.test.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            [] => self.ignored_if(is_tuned && is_process, field, "the process has no health-cmd"),
+            ["NONE", ..] => self.ignored_if(is_tuned, field, "the check is disabled"),
+            ["CMD-SHELL", line] => {
+                self.ignored_if(line.trim().is_empty(), "health-cmd", "a blank command always passes")
+            }
+            _ => {}
+        }
+    }
+
+    fn process(&mut self, container: &ContainerSpec, spec: &ServiceSpec) {
+        let has_labels =
+            container.labels.keys().any(|key| !key.starts_with("com.docker.") && !key.starts_with("skep."));
+        self.ignored_if(has_labels, "container-label", "a process has no container; label the service");
+        let has_files = !container.secrets.is_empty() || !container.configs.is_empty();
+        for (name, _) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
+            let is_overridden = match name {
+                "PORT" => !ports(spec).is_empty(),
+                "SKEP_SECRETS_DIR" | "SKEP_CONFIGS_DIR" => has_files,
+                _ => match name.strip_prefix("SKEP_PORT_") {
+                    Some(target) => ports(spec).iter().any(|port| port.target_port.to_string() == target),
+                    None => PROCESS_VARIABLES.contains(&name),
+                },
+            };
+            self.ignored_if(is_overridden, &format!("env {name}"), "skep sets this variable for a process");
+        }
+    }
+}
+
+/// The shim sets these for every process.
+const PROCESS_VARIABLES: [&str; 9] = [
+    "SKEP_HOST",
+    "SKEP_NODE_ID",
+    "SKEP_NODE_NAME",
+    "SKEP_SCRATCH_DIR",
+    "SKEP_SERVICE_ID",
+    "SKEP_SERVICE_NAME",
+    "SKEP_TASK_ID",
+    "SKEP_TASK_NAME",
+    "SKEP_TASK_SLOT",
+];
