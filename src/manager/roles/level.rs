@@ -22,11 +22,11 @@ impl PeerLevels {
         self.lock().insert(node, level);
     }
 
-    /// The members other than `here` that have not shown the level of this build.
-    pub fn outdated(&self, state: &State, here: NodeId) -> Vec<NodeId> {
+    /// The members other than `here` that have not shown `needed`.
+    pub fn below(&self, state: &State, here: NodeId, needed: u32) -> Vec<NodeId> {
         let levels = self.lock();
         let members = state.members().values().map(|member| member.node_id);
-        members.filter(|node| *node != here && levels.get(node).is_none_or(|level| *level < FEATURE_LEVEL)).collect()
+        members.filter(|node| *node != here && levels.get(node).is_none_or(|level| *level < needed)).collect()
     }
 
     /// Forgets and returns the peers below the swarm's level. `swarm_level` is asked only if one of them is older than this build.
@@ -88,14 +88,15 @@ impl Service for LevelRaiser {
         let cluster = state.cluster().filter(|cluster| cluster.feature_level < FEATURE_LEVEL);
         // A hello is no change of the store.
         self.look_at_ms = cluster.map(|_| now_ms + LOOK_MS);
-        let Some(cluster) = cluster.filter(|_| !self.is_under_way && self.peers.outdated(state, here).is_empty())
-        else {
+        let Some(cluster) = cluster.filter(|_| !self.is_under_way) else { return Vec::new() };
+        let mut higher = (cluster.feature_level + 1..=FEATURE_LEVEL).rev();
+        let Some(level) = higher.find(|level| self.peers.below(state, here, *level).is_empty()) else {
             return Vec::new();
         };
-        log::info!("every manager understands feature level {FEATURE_LEVEL}: raising the swarm to it");
+        log::info!("every manager understands feature level {level}: raising the swarm to it");
         self.is_under_way = true;
         self.attempts += 1;
-        let raised = Cluster { feature_level: FEATURE_LEVEL, ..cluster.clone() };
+        let raised = Cluster { feature_level: level, ..cluster.clone() };
         let change = Change {
             id: ChangeId(digest128(&[b"feature level", &self.attempts.to_le_bytes()])),
             after: state.revision(),
@@ -139,11 +140,17 @@ mod tests {
         assert_eq!(look(&state), [], "the learner has not been heard");
         peers.note(NodeId(2), 2);
         assert_eq!(
-            (look(&state), peers.outdated(&state, NodeId(1)), admit(&state, 2)),
+            (look(&state), peers.below(&state, NodeId(1), 3), admit(&state, 2)),
             (vec![], vec![NodeId(2)], Ok(()))
         );
+        peers.note(NodeId(2), 3);
+        let mut partly = LevelRaiser::new(peers.clone());
+        let effects = partly.step(0, Event::Look { state: &state, here: NodeId(1), reachable: &[] });
+        let [Effect::Propose { change, .. }] = &effects[..] else { panic!("the level is not raised to 3") };
+        state.apply_change(change.clone(), Term(1));
+        assert_eq!(state.feature_level(), 3);
         peers.note(NodeId(2), FEATURE_LEVEL);
-        peers.note(NodeId(3), 2);
+        peers.note(NodeId(3), 3);
         let Some(Effect::Propose { change, .. }) = look(&state).pop() else { panic!("the level is not raised") };
         assert_eq!(peers.take_below(|| state.feature_level()), []);
         state.apply_change(change, Term(1));

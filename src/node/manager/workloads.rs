@@ -20,6 +20,7 @@ use crate::roles::level::PeerLevels;
 use crate::store::Store;
 use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::api::Call;
+use crate::types::workload::WORKLOAD_LEVEL;
 use crate::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
 use crate::types::{Code, NodeId, ObjectId, Outcome, Status};
 
@@ -78,7 +79,7 @@ impl Workloads {
             Call::Write => {
                 let state = store.snapshot();
                 control::workload::decide(&state, &decode(request)?, attempt, wall_ms(), || {
-                    self.levels.outdated(&state, here)
+                    self.levels.below(&state, here, WORKLOAD_LEVEL)
                 })
             }
             Call::Query => match decode(request)? {
