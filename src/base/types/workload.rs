@@ -11,6 +11,7 @@ use super::{NodeId, ObjectId};
 
 pub(crate) mod capabilities;
 pub(crate) mod change;
+pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;
 pub(crate) mod process;
@@ -269,19 +270,32 @@ pub enum LogStream {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LogLine {
-    /// When the node read it, in nanoseconds since 1970. Never decreases within a task.
+    /// When the node read it, in nanoseconds since 1970. It decreases within a task only if the node's clock was set back.
     pub time_ns: u64,
     /// Where the task wrote it.
     pub stream: LogStream,
     /// The bytes as the task wrote them, without the line break.
     #[serde(with = "serde_bytes")]
     pub text: Vec<u8>,
+    /// No line break follows: the next line of the same stream continues this one, or the task wrote no more.
+    #[serde(skip)]
+    pub is_partial: bool,
 }
 
 impl LogLine {
     /// A line without its line break.
     pub const fn new(time_ns: u64, stream: LogStream, text: Vec<u8>) -> Self {
-        Self { time_ns, stream, text }
+        Self { time_ns, stream, text, is_partial: false }
+    }
+
+    /// What the task wrote after `text`.
+    pub(crate) const fn line_break(&self) -> &'static [u8] {
+        if self.is_partial { b"" } else { b"\n" }
+    }
+
+    /// skep's own remark about the log, such as that output is missing here.
+    pub(crate) fn notice(time_ns: u64, text: &str) -> Self {
+        Self::new(time_ns, LogStream::Stderr, format!("skep: {text}").into_bytes())
     }
 }
 
@@ -312,12 +326,15 @@ pub struct LogPage {
     pub more: bool,
     /// The node's clock, which the agent sets.
     pub(crate) read_at_ns: u64,
+    /// A reader whose `next` has reached this has all that the log held when this page was read.
+    #[serde(skip)]
+    pub(crate) end: Option<u64>,
 }
 
 impl LogPage {
     /// A page that the next read continues at `next`.
     pub const fn new(lines: Vec<LogLine>, next: u64, more: bool) -> Self {
-        Self { lines, next, more, read_at_ns: 0 }
+        Self { lines, next, more, read_at_ns: 0, end: None }
     }
 }
 

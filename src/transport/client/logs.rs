@@ -2,6 +2,8 @@
 //!
 //! Logs stay on the nodes. The reader asks each node for pages through its manager and holds one page for each task, so a
 //! slow reader costs the swarm nothing. Following is a new round of reads every [`FOLLOW_PERIOD`].
+//!
+//! Nodes keep a long line in parts. The reader joins them, so that no other task's line comes between.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -11,10 +13,10 @@ use super::{Client, ClientError, GRACE};
 use crate::codec::frame::FrameKind;
 use crate::codec::{envelope, request};
 use crate::sys::time::{Instant, monotonic};
-use crate::types::api::Call;
+use crate::types::api::{Call, Filter};
 use crate::types::object::TaskState;
 use crate::types::workload::wire::{LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
-use crate::types::workload::{LogLine, LogPosition, TaskFilter};
+use crate::types::workload::{LogLine, LogPage, LogPosition, TaskFilter, log_details};
 use crate::types::{Code, NodeId, ObjectId, Status};
 
 /// Which lines to read.
@@ -43,7 +45,8 @@ pub enum LogEvent {
         name: String,
         /// The name of its node.
         node_name: String,
-        /// The line.
+        /// The line. It is partial if the task has written no line break after it, or if it is too long to hold: the
+        /// reader has 32 MiB for the long lines of all tasks together.
         line: LogLine,
     },
     /// A node did not answer, so its lines are missing. Reported once for each outage.
@@ -74,6 +77,8 @@ pub struct Logs {
     unavailable: BTreeMap<NodeId, Instant>,
     /// When the next round begins; `None` during a round.
     next_round: Option<Instant>,
+    /// The bytes of the lines that are being joined, or were joined and are not yielded yet.
+    joined_bytes: usize,
 }
 
 type NodeAnswer = (NodeId, Result<LogPages, Status>);
@@ -84,13 +89,81 @@ struct Source {
     node: NodeId,
     node_name: String,
     position: LogPosition,
-    lines: VecDeque<LogLine>,
+    /// Each with the bytes that it adds to [`Logs::joined_bytes`].
+    lines: VecDeque<(LogLine, usize)>,
+    /// For each stream, a line whose end has not been read.
+    unfinished: Vec<LogLine>,
     more: bool,
-    /// When the round's first page was read, by the node's clock. The round ends there, however fast the task writes.
-    until_ns: Option<u64>,
+    round_end: Option<RoundEnd>,
+    /// Earlier lines are left out. 0 after the first round: what is followed is new, whatever the node's clock says.
+    since_ns: u64,
     has_ended: bool,
     /// The task had ended before its last page was read.
     is_exhausted: bool,
+}
+
+/// The end of a task's log when the round's first page was read. The round ends there, however fast the task writes.
+#[derive(Clone, Copy, Debug)]
+enum RoundEnd {
+    Position(u64),
+    /// By the node's clock, for an executor that tells no position.
+    Time(u64),
+}
+
+impl Source {
+    fn take_page(&mut self, page: LogPage, is_following: bool, joined_bytes: &mut usize) {
+        let first_end = page.end.map_or(RoundEnd::Time(page.read_at_ns), RoundEnd::Position);
+        let is_within_round = match *self.round_end.get_or_insert(first_end) {
+            RoundEnd::Position(end) => page.next < end,
+            // A time that is still ahead comes from a clock that was set back since.
+            RoundEnd::Time(end_ns) => page
+                .lines
+                .last()
+                .is_some_and(|line| self.has_ended || line.time_ns <= end_ns || line.time_ns > page.read_at_ns),
+        };
+        self.more = page.more && is_within_round;
+        self.is_exhausted = self.has_ended && !page.more;
+        self.position = LogPosition::Resume(page.next);
+        let since_ns = self.since_ns;
+        for line in page.lines.into_iter().filter(|line| line.time_ns >= since_ns) {
+            self.join(line, joined_bytes);
+        }
+        if !self.more {
+            // A time that is still ahead applies to the next round too.
+            self.since_ns = if since_ns > page.read_at_ns { since_ns } else { 0 };
+            if self.is_exhausted || !is_following {
+                self.give_up_unfinished();
+            }
+        }
+    }
+
+    fn join(&mut self, part: LogLine, joined_bytes: &mut usize) {
+        let begun = self.unfinished.iter().position(|line| line.stream == part.stream);
+        if begun.is_none() && !part.is_partial {
+            return self.lines.push_back((part, 0));
+        }
+        *joined_bytes += part.text.len();
+        let mut line = match begun {
+            Some(index) => self.unfinished.remove(index),
+            None => LogLine::new(part.time_ns, part.stream, Vec::new()),
+        };
+        line.text.extend(part.text);
+        line.is_partial = part.is_partial;
+        if line.is_partial && *joined_bytes < MAX_JOINED_BYTES {
+            self.unfinished.push(line);
+        } else {
+            self.push_joined(line);
+        }
+    }
+
+    fn give_up_unfinished(&mut self) {
+        std::mem::take(&mut self.unfinished).into_iter().for_each(|line| self.push_joined(line));
+    }
+
+    fn push_joined(&mut self, line: LogLine) {
+        let bytes = line.text.len();
+        self.lines.push_back((line, bytes));
+    }
 }
 
 impl Client {
@@ -107,6 +180,7 @@ impl Client {
             notices: VecDeque::new(),
             unavailable: BTreeMap::new(),
             next_round: None,
+            joined_bytes: 0,
         };
         logs.begin_round(logs.options.tail)?;
         // A name may pass to another service while it is followed.
@@ -136,6 +210,7 @@ impl Logs {
                 result => result?,
             }
             self.options.follow &= self.filter.id_prefixes.is_empty() || !self.unread.is_empty() || self.awaits_start();
+            self.options.follow &= self.filter.labels.is_empty() || !self.sources.is_empty() || self.has_services();
         }
         while !self.unread.is_empty() {
             self.read_pages()?;
@@ -156,6 +231,12 @@ impl Logs {
         ended.is_ok_and(|ended| ended.contains(&false))
     }
 
+    /// Whether a service has the labels that are followed.
+    fn has_services(&mut self) -> bool {
+        let filter = Filter { labels: self.filter.labels.clone(), ..Filter::default() };
+        !self.client.services(&filter, true, self.timeout).is_ok_and(|services| services.is_empty())
+    }
+
     /// Lists the tasks and marks those that may have new lines. `tail` applies to tasks that are new to this reader.
     fn begin_round(&mut self, tail: Option<u64>) -> Result<(), ClientError> {
         let listed = self.client.tasks_as(&self.filter, self.options.stale, self.timeout, |summary| {
@@ -174,26 +255,30 @@ impl Logs {
                 node_name: if node_name.is_empty() { node.to_string() } else { node_name },
                 position: LogPosition::Start { tail, since_ns: self.options.since_ns },
                 lines: VecDeque::new(),
+                unfinished: Vec::new(),
                 more: false,
-                until_ns: None,
+                round_end: None,
+                since_ns: self.options.since_ns,
                 has_ended,
                 is_exhausted: false,
             });
-            (source.has_ended, source.until_ns) = (has_ended, None);
+            (source.has_ended, source.round_end) = (has_ended, None);
             if !source.is_exhausted && self.unavailable.get(&node).is_none_or(|retry_at| *retry_at <= now) {
                 self.unread.insert(id);
             }
             self.sources.insert(id, source);
         }
+        self.joined_bytes = self.sources.values().flat_map(|it| &it.unfinished).map(|line| line.text.len()).sum();
         Ok(())
     }
 
     fn take_earliest(&mut self) -> Option<LogEvent> {
         let Reverse((_, task)) = self.heads.pop()?;
         let source = self.sources.get_mut(&task)?;
-        let line = source.lines.pop_front()?;
+        let (line, joined_bytes) = source.lines.pop_front()?;
+        self.joined_bytes -= joined_bytes;
         match source.lines.front() {
-            Some(next) => self.heads.push(Reverse((next.time_ns, task))),
+            Some((next, _)) => self.heads.push(Reverse((next.time_ns, task))),
             None if source.more => drop(self.unread.insert(task)),
             None => {}
         }
@@ -243,7 +328,7 @@ impl Logs {
             let (header, body) = connection.receive(Some(deadline))?;
             let answer = match header.kind {
                 FrameKind::Answer => match envelope::decode_v2(&body).map_err(ClientError::undecodable)? {
-                    WorkloadAnswer::Logs(pages) => Ok(pages),
+                    WorkloadAnswer::Logs(pages) => Ok(log_details::detach(pages)),
                     _ => return Err(ClientError::garbled("an answer that holds no logs")),
                 },
                 FrameKind::Error => Err(ClientError::refusal(&body).into_status()),
@@ -261,19 +346,22 @@ impl Logs {
             if !self.unread.remove(&id) {
                 continue;
             }
-            self.heads.extend(page.lines.first().map(|line| Reverse((line.time_ns, id))));
-            let until_ns = *source.until_ns.get_or_insert(page.read_at_ns);
-            source.more =
-                page.more && page.lines.last().is_some_and(|line| source.has_ended || line.time_ns <= until_ns);
-            source.is_exhausted = source.has_ended && !page.more;
-            (source.lines, source.position) = (page.lines.into(), LogPosition::Resume(page.next));
+            source.take_page(page, self.options.follow, &mut self.joined_bytes);
+            match source.lines.front() {
+                Some((line, _)) => self.heads.push(Reverse((line.time_ns, id))),
+                None if source.more => drop(self.unread.insert(id)),
+                None => {}
+            }
         }
     }
 
     fn give_up(&mut self, node: NodeId, reason: String) {
         let mut node_name = String::new();
         for (id, source) in self.sources.iter_mut().filter(|(_, source)| source.node == node) {
-            self.unread.remove(id);
+            if self.unread.remove(id) && !self.options.follow {
+                source.give_up_unfinished();
+                self.heads.extend(source.lines.front().map(|(line, _)| Reverse((line.time_ns, *id))));
+            }
             source.more = false;
             node_name.clone_from(&source.node_name);
         }
@@ -291,3 +379,65 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_NODE: Duration = Duration::from_secs(5);
 /// Their answers together stay below what a manager queues for one connection.
 const NODES_AT_ONCE: usize = 32;
+const MAX_JOINED_BYTES: usize = 32 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::workload::LogStream::{self, Stderr, Stdout};
+
+    fn source() -> Source {
+        Source {
+            name: String::new(),
+            node: NodeId(1),
+            node_name: String::new(),
+            position: LogPosition::Resume(0),
+            lines: VecDeque::new(),
+            unfinished: Vec::new(),
+            more: false,
+            round_end: None,
+            since_ns: 0,
+            has_ended: false,
+            is_exhausted: false,
+        }
+    }
+
+    /// A text without a final line break is a part.
+    fn line(stream: LogStream, text: &str) -> LogLine {
+        LogLine { is_partial: !text.ends_with('\n'), ..LogLine::new(1, stream, text.trim_end().into()) }
+    }
+
+    #[track_caller]
+    fn check(source: &mut Source, is_following: bool, mut joined_bytes: usize, page: &[LogLine], expected: &[LogLine]) {
+        source.take_page(LogPage::new(page.to_vec(), 1, false), is_following, &mut joined_bytes);
+        assert_eq!(Vec::from_iter(source.lines.drain(..).map(|(line, _)| line)), expected);
+    }
+
+    #[test]
+    fn the_parts_of_a_line_are_joined_across_pages_and_around_the_other_stream() {
+        let source = &mut source();
+        check(source, true, 0, &[line(Stdout, "a"), line(Stderr, "x\n"), line(Stdout, "b")], &[line(Stderr, "x\n")]);
+        check(source, true, 0, &[line(Stdout, "c\n"), line(Stdout, "d")], &[line(Stdout, "abc\n")]);
+        check(source, false, 0, &[line(Stdout, "e")], &[line(Stdout, "de")]);
+    }
+
+    #[test]
+    fn a_line_that_is_too_long_to_hold_is_yielded_in_parts() {
+        let parts = [line(Stdout, "a"), line(Stdout, "b"), line(Stdout, "c\n")];
+        check(&mut source(), true, MAX_JOINED_BYTES - 2, &parts, &[line(Stdout, "ab"), line(Stdout, "c\n")]);
+    }
+
+    #[test]
+    fn a_round_ends_with_what_was_written_after_it_began_whatever_the_clock_did() {
+        let goes_on = |end: Option<u64>, time_ns: u64, next: u64| {
+            let mut source = source();
+            for (read_at_ns, time_ns, next) in [(100, 1, 1), (200, time_ns, next)] {
+                let lines = vec![LogLine::new(time_ns, Stdout, Vec::new())];
+                source.take_page(LogPage { read_at_ns, end, ..LogPage::new(lines, next, true) }, false, &mut 0);
+            }
+            source.more
+        };
+        assert!(goes_on(Some(9), 150, 8) && !goes_on(Some(9), 50, 9));
+        assert!(goes_on(None, 50, 8) && !goes_on(None, 150, 8) && goes_on(None, 9000, 8));
+    }
+}

@@ -1,7 +1,8 @@
 //! The log files of a task. The shim writes them, and the daemon reads them.
 //!
 //! A log is a series of files `log.OFFSET`, where `OFFSET` counts the bytes of all earlier files, deleted ones included.
-//! So an offset stays valid across rotation. Each line is `TIME_NS o|e TEXT`.
+//! So an offset stays valid across rotation. Each record is a line `TIME_NS o|e TEXT`. A record with `o+` or `e+` is a part of a
+//! line: the task wrote no line break after it.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -9,13 +10,16 @@ use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use bytesize::ByteSize;
+
 use crate::types::workload::process::Rotation;
 use crate::types::workload::{LogLine, LogPage, LogPosition, LogStream};
 
-/// Appends one line in the format of the files.
-pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8]) {
+/// Appends one record in the format of the files.
+pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8], is_partial: bool) {
     batch.extend_from_slice(time.as_bytes());
-    batch.extend_from_slice(if stream == LogStream::Stdout { b" o " } else { b" e " });
+    batch.extend_from_slice(if stream == LogStream::Stdout { b" o" } else { b" e" });
+    batch.extend_from_slice(if is_partial { b"+ " } else { b" " });
     batch.extend_from_slice(text);
     batch.push(b'\n');
 }
@@ -23,8 +27,9 @@ pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8]) {
 fn decode(line: &[u8]) -> Option<LogLine> {
     let mut fields = line.strip_suffix(b"\n")?.splitn(3, |byte| *byte == b' ');
     let time_ns = str::from_utf8(fields.next()?).ok()?.parse().ok()?;
-    let stream = if fields.next()? == b"o" { LogStream::Stdout } else { LogStream::Stderr };
-    Some(LogLine::new(time_ns, stream, fields.next()?.to_vec()))
+    let kind = fields.next()?;
+    let stream = if kind.starts_with(b"o") { LogStream::Stdout } else { LogStream::Stderr };
+    Some(LogLine { is_partial: kind.ends_with(b"+"), ..LogLine::new(time_ns, stream, fields.next()?.to_vec()) })
 }
 
 #[derive(Debug)]
@@ -39,20 +44,31 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Continues the log in `dir` after its last whole line. Also returns the time of that line.
-    pub fn open(dir: &Path, rotation: Rotation) -> io::Result<(Self, u64)> {
+    /// Continues the log in `dir` after its last whole record.
+    pub fn open(dir: &Path, rotation: Rotation) -> io::Result<Self> {
         let mut writer = Self { dir: dir.to_owned(), rotation, starts: starts(dir)?.into(), file: None, size_bytes: 0 };
-        let Some(&start) = writer.starts.back() else { return Ok((writer, 0)) };
+        let Some(&start) = writer.starts.back() else { return Ok(writer) };
         let file = File::options().read(true).write(true).open(path(dir, start))?;
-        writer.size_bytes = start_of_last_lines(&file, &mut 0)?;
+        writer.size_bytes = RecordEnds::new(&file)?.previous()?.unwrap_or(0);
         file.set_len(writer.size_bytes)?;
         writer.file = Some(file);
-        let last = read(dir, LogPosition::Start { tail: Some(1), since_ns: 0 }, 1)?;
-        Ok((writer, last.lines.first().map_or(0, |line| line.time_ns)))
+        Ok(writer)
     }
 
-    /// Appends whole lines. After an error the rest of them is dropped.
-    pub fn append(&mut self, mut lines: &[u8]) -> io::Result<()> {
+    /// Fails if the disk is too full for more of this log. The rest of the disk is for the daemon and for the tasks' records.
+    pub fn check_space(&self) -> io::Result<()> {
+        let disk = rustix::fs::statvfs(&self.dir)?;
+        let written_bytes = self.starts.back().map_or(0, |start| start + self.size_bytes);
+        let floor_bytes = floor_bytes(disk.f_blocks.saturating_mul(disk.f_frsize), written_bytes);
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < floor_bytes {
+            let message = format!("the node's disk has less than {} free", ByteSize(floor_bytes));
+            return Err(io::Error::new(io::ErrorKind::StorageFull, message));
+        }
+        Ok(())
+    }
+
+    /// Appends whole records. After an error, `lines` are those that were not written.
+    pub fn append(&mut self, lines: &mut &[u8]) -> io::Result<()> {
         while !lines.is_empty() {
             if self.file.is_none() || self.size_bytes >= self.rotation.file_bytes {
                 self.rotate()?;
@@ -67,7 +83,7 @@ impl LogWriter {
                 return Err(error);
             }
             self.size_bytes += part.len() as u64;
-            lines = rest;
+            *lines = rest;
         }
         Ok(())
     }
@@ -82,7 +98,20 @@ impl LogWriter {
     }
 }
 
-/// Reads a page of the log in `dir`. Lines that were rotated away are skipped.
+/// The free space below which a log stops growing. A task that has written little may go lower, so that one verbose task does
+/// not cost the others their last words.
+fn floor_bytes(disk_bytes: u64, written_bytes: u64) -> u64 {
+    let floor_bytes = FLOOR_BYTES.min(disk_bytes / 4);
+    if written_bytes < SMALL_LOG_BYTES { floor_bytes / 2 } else { floor_bytes }
+}
+
+/// The bytes of the task's output in these records.
+pub fn output_bytes(records: &[u8]) -> u64 {
+    let lines = records.split_inclusive(|byte| *byte == b'\n').filter_map(decode);
+    lines.map(|line| line.text.len() as u64 + line.line_break().len() as u64).sum()
+}
+
+/// Reads a page of the log in `dir`. A reader that rotation has overtaken gets a notice in place of what it missed.
 pub fn read(dir: &Path, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
     let starts = starts(dir)?;
     let (next, since_ns) = match from {
@@ -91,22 +120,30 @@ pub fn read(dir: &Path, from: LogPosition, limit_bytes: usize) -> io::Result<Log
         LogPosition::Resume(offset) => (offset, 0),
     };
     let mut page = LogPage::new(Vec::new(), next, false);
-    let (mut bytes, mut line) = (0, Vec::new());
+    let (mut bytes, mut line, mut missed_bytes) = (0, Vec::new(), 0);
     let first = starts.partition_point(|start| *start <= next).saturating_sub(1);
     for &start in &starts[first..] {
         let Some(mut file) = open(dir, start)? else { continue };
+        if matches!(from, LogPosition::Resume(_)) || !page.lines.is_empty() {
+            missed_bytes += start.saturating_sub(page.next);
+        }
         page.next = page.next.max(start);
         file.seek(SeekFrom::Start(page.next - start))?;
         let mut reader = BufReader::with_capacity(BLOCK_BYTES, file);
         while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
             if bytes >= limit_bytes.max(1) {
-                page.more = true;
+                (page.more, page.end) = (true, end_offset(dir, &starts)?);
                 return Ok(page);
             }
             page.next += line.len() as u64;
             if let Some(decoded) = decode(&line).filter(|decoded| decoded.time_ns >= since_ns) {
                 // With the prefix, so that a page of empty lines is bounded too.
                 bytes += line.len();
+                if missed_bytes > 0 {
+                    let missed = ByteSize(std::mem::take(&mut missed_bytes));
+                    let text = format!("{missed} of this log were rotated away before they were read");
+                    page.lines.push(LogLine::notice(decoded.time_ns, &text));
+                }
                 page.lines.push(decoded);
             }
             line.clear();
@@ -116,37 +153,69 @@ pub fn read(dir: &Path, from: LogPosition, limit_bytes: usize) -> io::Result<Log
     Ok(page)
 }
 
-/// The offset of the last `count` lines.
+fn end_offset(dir: &Path, starts: &[u64]) -> io::Result<Option<u64>> {
+    let Some(&start) = starts.last() else { return Ok(None) };
+    Ok(if_found(fs::metadata(path(dir, start)))?.map(|metadata| start + metadata.len()))
+}
+
+/// The offset of the last `count` lines. An unfinished last line counts as one.
 fn tail_offset(dir: &Path, starts: &[u64], mut count: u64) -> io::Result<u64> {
+    let mut is_last = true;
     for &start in starts.iter().rev() {
         let Some(file) = open(dir, start)? else { break };
-        let offset = start_of_last_lines(&file, &mut count)?;
-        if count == 0 {
-            return Ok(start + offset);
+        let mut ends = RecordEnds::new(&file)?;
+        let mut next_end = ends.previous()?;
+        while let Some(end) = next_end {
+            next_end = ends.previous()?;
+            if std::mem::take(&mut is_last) || !ends.is_partial_at(next_end.unwrap_or(0))? {
+                let Some(left) = count.checked_sub(1) else { return Ok(start + end) };
+                count = left;
+            }
         }
     }
     Ok(0)
 }
 
-/// Where the last `count` whole lines of a file start. Subtracts the lines that it found from `count`.
-fn start_of_last_lines(file: &File, count: &mut u64) -> io::Result<u64> {
-    let mut block = vec![0; BLOCK_BYTES];
-    let mut end = file.metadata()?.len();
-    let mut breaks = 0;
-    while end > 0 {
-        let start = end.saturating_sub(BLOCK_BYTES as u64);
-        let length = file.read_at(&mut block[..(end - start) as usize], start)?;
-        for (index, _) in block[..length].iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
-            if breaks == *count {
-                *count = 0;
-                return Ok(start + index as u64 + 1);
-            }
-            breaks += 1;
-        }
-        end = start;
+/// The offsets at which the records of a file end, from the last to the first.
+struct RecordEnds<'a> {
+    file: &'a File,
+    /// The bytes from `block_start` on, of which the first `unsearched` have not been looked at.
+    block: Vec<u8>,
+    block_start: u64,
+    unsearched: usize,
+}
+
+impl<'a> RecordEnds<'a> {
+    fn new(file: &'a File) -> io::Result<Self> {
+        Ok(Self { file, block: Vec::new(), block_start: file.metadata()?.len(), unsearched: 0 })
     }
-    *count -= breaks;
-    Ok(0)
+
+    fn previous(&mut self) -> io::Result<Option<u64>> {
+        loop {
+            if let Some(index) = self.block[..self.unsearched].iter().rposition(|byte| *byte == b'\n') {
+                self.unsearched = index;
+                return Ok(Some(self.block_start + index as u64 + 1));
+            }
+            if self.block_start == 0 {
+                return Ok(None);
+            }
+            let wanted = self.block_start.min(BLOCK_BYTES as u64) as usize;
+            self.block_start -= wanted as u64;
+            self.block.resize(wanted, 0);
+            self.unsearched = self.file.read_at(&mut self.block, self.block_start)?;
+        }
+    }
+
+    /// Whether the record that starts at `offset` is a part of a line.
+    fn is_partial_at(&self, offset: u64) -> io::Result<bool> {
+        let mut head = [0; HEAD_BYTES];
+        let index = (offset - self.block_start) as usize;
+        match self.block.get(index..index + HEAD_BYTES) {
+            Some(bytes) => head.copy_from_slice(bytes),
+            None => drop(self.file.read_at(&mut head, offset)?),
+        }
+        Ok(head.split(|byte| *byte == b' ').nth(1).is_some_and(|kind| kind.ends_with(b"+")))
+    }
 }
 
 fn starts(dir: &Path) -> io::Result<Vec<u64>> {
@@ -173,6 +242,11 @@ fn path(dir: &Path, start: u64) -> PathBuf {
 }
 
 const BLOCK_BYTES: usize = 32 << 10;
+/// A time of 20 digits, a space and a kind.
+const HEAD_BYTES: usize = 23;
+/// Twice what a manager needs to take writes again after its disk was full.
+const FLOOR_BYTES: u64 = 128 << 20;
+const SMALL_LOG_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -185,8 +259,8 @@ mod tests {
     /// Writes lines of 10 bytes whose time is their number, ten to a file, with a new writer.
     fn write(dir: &Path, numbers: Range<u64>) {
         let mut batch = Vec::new();
-        numbers.for_each(|number| encode(&mut batch, &format!("{number:03}"), LogStream::Stderr, b"a b"));
-        LogWriter::open(dir, Rotation { file_bytes: 100, files: 3 }).unwrap().0.append(&batch).unwrap();
+        numbers.for_each(|number| encode(&mut batch, &format!("{number:03}"), LogStream::Stderr, b"a b", false));
+        LogWriter::open(dir, Rotation { file_bytes: 100, files: 3 }).unwrap().append(&mut &batch[..]).unwrap();
     }
 
     #[track_caller]
@@ -224,7 +298,33 @@ mod tests {
         let page = check(dir.path(), LogPosition::Resume(page.next), 1000, 12..35);
         assert!(!page.more);
         write(dir.path(), 35..90);
-        check(dir.path(), LogPosition::Resume(page.next), 0, 60..61);
+        let page = read(dir.path(), LogPosition::Resume(page.next), 0).unwrap();
+        let notice = LogLine::notice(60, "250 B of this log were rotated away before they were read");
+        assert_eq!(page.lines, [notice, LogLine::new(60, LogStream::Stderr, b"a b".to_vec())]);
+        assert_eq!(page.end, Some(900));
+    }
+
+    #[test]
+    fn a_tail_counts_lines_and_not_their_parts() {
+        let (dir, mut batch) = (tempfile::tempdir().unwrap(), Vec::new());
+        for (text, is_partial) in [("a", false), ("b", true), ("c", true), ("d", false), ("e", true), ("f", true)] {
+            encode(&mut batch, "1", LogStream::Stdout, text.as_bytes(), is_partial);
+        }
+        let mut writer = LogWriter::open(dir.path(), Rotation { file_bytes: 10, files: 9 }).unwrap();
+        writer.append(&mut &batch[..]).unwrap();
+        assert_eq!(output_bytes(&batch), 8);
+        for (tail, expected) in [(0, ""), (1, "ef"), (2, "bcd\nef"), (3, "a\nbcd\nef"), (4, "a\nbcd\nef")] {
+            let page = read(dir.path(), LogPosition::Start { tail: Some(tail), since_ns: 0 }, 1000).unwrap();
+            let bytes = |line: LogLine| line.text.into_iter().chain((!line.is_partial).then_some(b'\n'));
+            assert_eq!(Vec::from_iter(page.lines.into_iter().flat_map(bytes)), expected.as_bytes());
+        }
+    }
+
+    #[test]
+    fn the_floor_is_lower_on_a_small_disk_and_for_a_small_log() {
+        assert_eq!(floor_bytes(1 << 40, 1 << 20), 128 << 20);
+        assert_eq!(floor_bytes(1 << 40, 0), 64 << 20);
+        assert_eq!(floor_bytes(64 << 20, 1 << 20), 16 << 20);
     }
 
     #[test]

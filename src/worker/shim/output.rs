@@ -2,6 +2,8 @@
 //!
 //! The streams are FIFOs that the task holds open for reading too. If the shim is killed, the task gets no `SIGPIPE`: it
 //! blocks when a FIFO is full, and the next shim reads on.
+//!
+//! Output that the disk has no room for is dropped, so that the task runs on. The log says where, and how much.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -9,24 +11,33 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytesize::ByteSize;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 
+use super::describe;
 use super::logs::{self, LogWriter};
 use super::user::Credentials;
-use crate::sys::time::Instant;
-use crate::types::workload::LogStream;
+use crate::sys::time::{Instant, monotonic};
 use crate::types::workload::process::Rotation;
+use crate::types::workload::{LogLine, LogStream};
 
 #[derive(Debug)]
 pub struct Output {
     sources: [Source; 2],
     writer: LogWriter,
-    last_time_ns: u64,
     /// A FIFO may have data.
     is_readable: bool,
     /// When the bytes logged so far are paid for at the allowed rate.
     paid_until: Instant,
-    has_failed: bool,
+    gap: Option<Gap>,
+}
+
+/// Output is being dropped.
+#[derive(Debug)]
+struct Gap {
+    dropped_bytes: u64,
+    /// The log is not tried again before, so that a disk at its floor does not fill the log with notices.
+    retry_at: Instant,
 }
 
 #[derive(Debug)]
@@ -35,6 +46,8 @@ struct Source {
     stream: LogStream,
     /// The start of a line whose end has not been read.
     partial: Vec<u8>,
+    /// The last record of this stream is a part of a line.
+    is_in_line: bool,
 }
 
 impl Output {
@@ -54,18 +67,11 @@ impl Output {
         let source = |name: &str, stream| -> io::Result<Source> {
             let fifo =
                 rustix::fs::open(dir.join(name), OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
-            Ok(Source { fifo: fifo.into(), stream, partial: Vec::new() })
+            Ok(Source { fifo: fifo.into(), stream, partial: Vec::new(), is_in_line: false })
         };
         let sources = [source(STDOUT, LogStream::Stdout)?, source(STDERR, LogStream::Stderr)?];
-        let (writer, last_time_ns) = LogWriter::open(dir, rotation)?;
-        Ok(Self {
-            sources,
-            writer,
-            last_time_ns,
-            is_readable: false,
-            paid_until: Instant::default(),
-            has_failed: false,
-        })
+        let writer = LogWriter::open(dir, rotation)?;
+        Ok(Self { sources, writer, is_readable: false, paid_until: Instant::default(), gap: None })
     }
 
     pub fn fifos(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -85,69 +91,119 @@ impl Output {
     /// Copies one block of each stream, unless the task is over its rate.
     pub fn pump(&mut self, now: Instant) {
         if self.deadline().is_some_and(|deadline| deadline <= now) {
-            let logged_bytes = self.copy(false) as u64;
+            let logged_bytes = self.copy(now, false) as u64;
             let cost = Duration::from_nanos(logged_bytes * 1_000_000_000 / BYTES_PER_SECOND);
             self.paid_until = self.paid_until.max(now) + cost;
         }
     }
 
-    /// Copies all that the FIFOs hold, and ends unfinished lines.
+    /// Copies all that the FIFOs hold, unfinished lines too.
     pub fn drain(&mut self) {
+        let now = monotonic();
+        self.gap.iter_mut().for_each(|gap| gap.retry_at = now);
         self.is_readable = true;
         for _ in 0..MAX_FIFO_BYTES / BLOCK_BYTES {
             if self.is_readable {
-                self.copy(false);
+                self.copy(now, false);
             }
         }
-        self.copy(true);
+        self.copy(now, true);
+        self.end_gap();
     }
 
-    /// Returns the bytes that were logged.
-    fn copy(&mut self, is_last: bool) -> usize {
-        let now_ns = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_nanos() as u64);
-        self.last_time_ns = self.last_time_ns.max(now_ns);
-        let time = self.last_time_ns.to_string();
+    /// Returns the bytes of the records that it made.
+    fn copy(&mut self, now: Instant, is_last: bool) -> usize {
+        let time = now_ns().to_string();
         let (mut block, mut batch) = ([0; BLOCK_BYTES], Vec::new());
+        let mut are_in_line = self.sources.each_ref().map(|source| source.is_in_line);
         self.is_readable = false;
-        for Source { fifo, stream, partial } in &mut self.sources {
+        for (Source { fifo, stream, partial, .. }, is_in_line) in self.sources.iter_mut().zip(&mut are_in_line) {
             // The only error of a FIFO that is open for writing too is that it is empty.
             let count = fifo.read(&mut block).unwrap_or(0);
             self.is_readable |= count == BLOCK_BYTES;
-            let mut emit = |text: &[u8]| logs::encode(&mut batch, &time, *stream, text);
+            let mut emit = |text: &[u8], is_partial| {
+                logs::encode(&mut batch, &time, *stream, text, is_partial);
+                *is_in_line = is_partial;
+            };
             split_lines(partial, &block[..count], &mut emit);
             if is_last && !partial.is_empty() {
-                emit(&std::mem::take(partial));
+                emit(&std::mem::take(partial), true);
             }
         }
-        if let Err(error) = self.writer.append(&batch)
-            && !std::mem::replace(&mut self.has_failed, true)
-        {
-            log::warn!("output of a task is dropped: cannot write its log: {error}");
+        if !batch.is_empty() && self.write(now, &batch) {
+            self.sources.iter_mut().zip(are_in_line).for_each(|(source, is_in_line)| source.is_in_line = is_in_line);
         }
         batch.len()
     }
+
+    /// False if records were dropped.
+    fn write(&mut self, now: Instant, mut records: &[u8]) -> bool {
+        if let Some(gap) = self.gap.as_mut().filter(|gap| now < gap.retry_at) {
+            gap.dropped_bytes += logs::output_bytes(records);
+            return false;
+        }
+        let written = self.writer.check_space().and_then(|()| {
+            self.end_gap();
+            self.writer.append(&mut records)
+        });
+        let Err(error) = written else { return true };
+        if self.gap.is_none() {
+            log::warn!("output of a task is dropped: {}", describe(&error));
+            self.write_notice(&format!("output is dropped from here on: {}", describe(&error)));
+        }
+        let dropped_bytes = self.gap.as_ref().map_or(0, |gap| gap.dropped_bytes) + logs::output_bytes(records);
+        self.gap = Some(Gap { dropped_bytes, retry_at: now + GAP_RETRY });
+        false
+    }
+
+    fn end_gap(&mut self) {
+        if let Some(Gap { dropped_bytes, .. }) = self.gap
+            && self.write_notice(&format!("{} of output were dropped", ByteSize(dropped_bytes)))
+        {
+            self.gap = None;
+        }
+    }
+
+    /// Ends unfinished lines first, so that no line spans a gap. A notice may go below the floor of free space.
+    fn write_notice(&mut self, text: &str) -> bool {
+        let (notice, mut batch) = (LogLine::notice(now_ns(), text), Vec::new());
+        let time = notice.time_ns.to_string();
+        for source in self.sources.iter().filter(|source| source.is_in_line) {
+            logs::encode(&mut batch, &time, source.stream, b"", false);
+        }
+        logs::encode(&mut batch, &time, notice.stream, &notice.text, false);
+        let is_written = self.writer.append(&mut &batch[..]).is_ok();
+        self.sources.iter_mut().for_each(|source| source.is_in_line &= !is_written);
+        is_written
+    }
 }
 
-/// Emits the lines that `bytes` completes, and keeps the rest in `partial`.
-fn split_lines(partial: &mut Vec<u8>, bytes: &[u8], emit: &mut impl FnMut(&[u8])) {
+/// Emits the lines that `bytes` completes and the parts of long lines, and keeps the rest in `partial`.
+fn split_lines(partial: &mut Vec<u8>, bytes: &[u8], emit: &mut impl FnMut(&[u8], bool)) {
     let mut pending = std::mem::take(partial);
     pending.extend_from_slice(bytes);
     let mut rest = pending.as_slice();
     loop {
-        let (length, consumed) = match rest.iter().take(MAX_LINE_BYTES + 1).position(|byte| *byte == b'\n') {
-            Some(length) => (length, length + 1),
-            None if rest.len() > MAX_LINE_BYTES => (MAX_LINE_BYTES, MAX_LINE_BYTES),
+        let (length, is_partial) = match rest.iter().take(MAX_LINE_BYTES + 1).position(|byte| *byte == b'\n') {
+            Some(length) => (length, false),
+            None if rest.len() > MAX_LINE_BYTES => (MAX_LINE_BYTES, true),
             None => break,
         };
-        emit(&rest[..length]);
-        rest = &rest[consumed..];
+        emit(&rest[..length], is_partial);
+        rest = &rest[length + usize::from(!is_partial)..];
     }
     *partial = rest.to_vec();
 }
 
+fn now_ns() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_nanos() as u64)
+}
+
 const STDOUT: &str = "stdout";
 const STDERR: &str = "stderr";
+/// A longer line is logged in parts.
 const MAX_LINE_BYTES: usize = 16 << 10;
+const GAP_RETRY: Duration = Duration::from_secs(1);
 const BLOCK_BYTES: usize = 16 << 10;
 /// The most that a task without privileges can make a FIFO hold.
 const MAX_FIFO_BYTES: usize = 1 << 20;
@@ -168,10 +224,36 @@ mod tests {
         let (mut partial, mut lengths) = (Vec::new(), Vec::new());
         let full = [b'x'; MAX_LINE_BYTES];
         for bytes in [&b"ab"[..], b"c\n\n", &full, b"\n", &full, b"yz\nrest"] {
-            split_lines(&mut partial, bytes, &mut |line| lengths.push(line.len()));
+            split_lines(&mut partial, bytes, &mut |line, is_partial| lengths.push((line.len(), is_partial)));
         }
-        assert_eq!(lengths, [3, 0, MAX_LINE_BYTES, MAX_LINE_BYTES, 2]);
+        assert_eq!(lengths, [(3, false), (0, false), (MAX_LINE_BYTES, false), (MAX_LINE_BYTES, true), (2, false)]);
         assert_eq!(partial, b"rest");
+    }
+
+    #[test]
+    fn the_log_says_how_much_was_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let (task, moved) = (dir.path().join("task"), dir.path().join("moved"));
+        std::fs::create_dir(&task).unwrap();
+        let owner = Credentials { uid: rustix::process::geteuid().as_raw(), ..Credentials::default() };
+        let mut stdout = Output::create_fifos(&task, &owner).unwrap().into_iter().map(File::from).next().unwrap();
+        let mut output = Output::open(&task, Rotation::of(None).unwrap().unwrap()).unwrap();
+        let mut print = |text: &str, seconds| {
+            stdout.write_all(text.as_bytes()).unwrap();
+            output.copy(Instant::default() + Duration::from_secs(seconds), true);
+        };
+        print("kept", 0);
+        // The free space of a directory that is gone cannot be read.
+        std::fs::rename(&task, &moved).unwrap();
+        print("12345\n", 0);
+        std::fs::rename(&moved, &task).unwrap();
+        print("789\n", 0);
+        print("kept too\n", 2);
+        let page = logs::read(&task, crate::types::workload::LogPosition::Resume(0), 1000).unwrap();
+        let lines = Vec::from_iter(page.lines.iter().map(|it| (str::from_utf8(&it.text).unwrap(), it.is_partial)));
+        let begun = "skep: output is dropped from here on: No such file or directory";
+        let ended = "skep: 10 B of output were dropped";
+        assert_eq!(lines, [("kept", true), ("", false), (begun, false), (ended, false), ("kept too", false)]);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::sys::wake::Wake;
 use crate::template::NodeFields;
 use crate::types::object::NodeDescription;
 use crate::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall};
-use crate::types::workload::{LogPage, LogPosition};
+use crate::types::workload::{LogPage, LogPosition, log_details};
 use crate::types::{Code, ObjectId, Status};
 
 /// The way to the manager that serves this node now.
@@ -374,7 +374,7 @@ fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
             break;
         }
     }
-    Ok(pages)
+    Ok(log_details::attach(pages))
 }
 
 /// The machine's clock. Unlike [`monotonic`] it goes on during a suspend, as the leader's count of a lease does.

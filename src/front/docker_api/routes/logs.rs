@@ -11,13 +11,15 @@ use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::{services, tasks};
 use crate::client::{Client, LogEvent, LogOptions, Logs};
-use crate::http::{Frame, Stream};
+use crate::http::{Frame, MAX_FRAME_BYTES, Stream};
 use crate::types::ObjectId;
 use crate::types::object::TaskSpec;
 use crate::types::workload::{LogLine, LogStream, TaskFilter};
 
 /// Lines are sent when so many bytes have gathered, or when there are no more for now.
 const BATCH_BYTES: usize = 32 << 10;
+/// Leaves room in a frame for a time and the details.
+const MAX_FRAME_TEXT_BYTES: usize = MAX_FRAME_BYTES - 1024;
 
 pub fn of_service(call: &mut Call<'_>) -> Result<Reply> {
     let service = services::find(call)?.service;
@@ -119,7 +121,14 @@ impl Format {
             _ => return,
         };
         let timestamp = self.timestamps.then(|| timestamp(line.time_ns)).flatten().unwrap_or_default();
-        self.frame(stream, [timestamp.as_bytes(), details.as_bytes(), &line.text, b"\n"].concat(), out);
+        let bytes = [timestamp.as_bytes(), details.as_bytes(), &line.text, line.line_break()].concat();
+        if self.details && !self.is_raw {
+            // The docker command expects the details in each frame, so a line that needs several frames repeats them.
+            let (head, text) = bytes.split_at(timestamp.len() + details.len());
+            text.chunks(MAX_FRAME_TEXT_BYTES).for_each(|part| self.frame(stream, [head, part].concat(), out));
+        } else {
+            self.frame(stream, bytes, out);
+        }
     }
 
     fn frame(&self, stream: Stream, payload: Vec<u8>, out: &mut Vec<u8>) {
