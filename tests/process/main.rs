@@ -20,6 +20,7 @@ mod damage;
 mod docker_api;
 mod doctor;
 mod engine;
+mod failures;
 mod flood;
 mod frozen;
 mod full;
@@ -32,6 +33,7 @@ mod leave;
 #[allow(dead_code)]
 mod linear;
 mod links;
+mod logs;
 mod lost_log;
 mod metrics;
 mod mounted;

@@ -22,6 +22,16 @@ pub enum Holdup {
     Leaving(String),
 }
 
+/// A slot whose tasks have ended by themselves lately, and that gets another task all the same.
+#[derive(Clone, Debug)]
+pub struct CrashLoop<'a> {
+    /// The slot's newest task.
+    pub task: &'a Task,
+    pub restarts: u64,
+    /// What became of the last such task, as a predicate, and how long ago. `None` if the history no longer has it.
+    pub last: Option<(String, u64)>,
+}
+
 /// The service with its counts.
 pub fn summary(now_ms: u64, state: &State, service: &Service) -> ServiceSummary {
     let view = View::new(now_ms, state, service);
@@ -83,6 +93,23 @@ pub fn holdups<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> Vec<(
         holdups.extend(stopping.map(|entry| (entry.task, Holdup::Leaving("is stopping".to_owned()))));
     }
     holdups
+}
+
+/// Each slot that was restarted lately. Such a slot looks well most of the time.
+pub fn crash_loops<'a>(now_ms: u64, state: &'a State, service: &'a Service) -> Vec<CrashLoop<'a>> {
+    let view = View::new(now_ms, state, service);
+    let crash_loop = |slot: &Slot<'a>| {
+        // The holdup of a first restart that has not begun says all there is.
+        let is_news = |it: &&Entry<'_>| it.record.restarts.count > u64::from(it.task.desired_state == TaskState::Ready);
+        let newest = slot.newest().filter(is_news).filter(|it| !it.task.status.state.is_terminal())?;
+        let last = slot.entries.iter().rev().find(|entry| restart::ended_by_itself(entry)).map(|entry| entry.task);
+        let ended = last.and_then(|task| task.status.applied_at).unwrap_or(newest.task.meta.created_at);
+        let ago_ms = now_ms.saturating_sub(ended.0);
+        let last = last.map(|task| (ending(&view, task), ago_ms));
+        let crash_loop = CrashLoop { task: newest.task, restarts: newest.record.restarts.count, last };
+        (ago_ms < CRASH_LOOP_MS || !newest.task.is_serving()).then_some(crash_loop)
+    };
+    view.slots().values().filter(|slot| is_counted(&view, slot)).filter_map(crash_loop).collect()
 }
 
 /// Whether the slot is one of those that the service should fill.
@@ -209,3 +236,6 @@ fn update_convergence<'s, 'a: 's>(
         Convergence::Converged
     }
 }
+
+/// A slot whose task has served for so long after a restart is well again.
+const CRASH_LOOP_MS: u64 = 10 * 60_000;

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use super::logs;
 use super::spec::{CreateFlags, UpdateFlags};
 use crate::cli::args::{LsArgs, VersionArg, WriteArgs};
+use crate::cli::exit::Failure;
 use crate::cli::parse::{self, FilterTerm};
 use crate::syntax::values;
 use crate::types::object::TaskState;
@@ -75,16 +76,15 @@ pub enum ServiceCommand {
         #[command(flatten)]
         options: LogArgs,
     },
-    /// Explain why tasks do not run, or why an update waits
+    /// Explain why tasks do not run or keep failing, or why an update waits
     Why(ServiceArg),
     /// Wait until services have converged; exits 4 after --timeout (here 15m by default), 7 if one has failed
     Wait {
         /// Names, ids, or unambiguous prefixes of ids
         #[arg(value_name = "SERVICE", required = true)]
         services: Vec<String>,
-        /// Show no progress
-        #[arg(short, long)]
-        quiet: bool,
+        #[command(flatten)]
+        wait: WaitArgs,
     },
 }
 
@@ -138,7 +138,7 @@ pub struct UpdateArgs {
 /// A rollback takes the previous spec as it is, so `--rollback` goes with no flag that changes a spec.
 fn exclude_rollback(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
-        "service" | "detach" | "quiet" | "change_id" | "rollback" => arg,
+        "service" | "detach" | "quiet" | "fail_fast" | "change_id" | "rollback" => arg,
         _ => arg.conflicts_with("rollback"),
     }
 }
@@ -149,11 +149,32 @@ pub struct ChangeArgs {
     /// Return at once; else the command waits, for 15m unless --timeout is given
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub detach: Option<bool>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+    #[command(flatten)]
+    pub write: WriteArgs,
+}
+
+/// The flags of a command that waits for tasks.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct WaitArgs {
     /// Show no progress
     #[arg(short, long)]
     pub quiet: bool,
-    #[command(flatten)]
-    pub write: WriteArgs,
+    /// Exit 7 when the first task fails, also within --update-monitor after all tasks run
+    #[arg(long)]
+    pub fail_fast: bool,
+}
+
+impl WaitArgs {
+    /// Refuses a flag that `--detach` would make void.
+    pub fn check(self, detach: Option<bool>) -> Result<(), Failure> {
+        if self.fail_fast && detach == Some(true) {
+            let hint = "leave out --detach, or follow the command with `skep service wait --fail-fast SERVICE`";
+            return Err(Failure::usage("--fail-fast has no effect with --detach").with_hint(hint));
+        }
+        Ok(())
+    }
 }
 
 impl ChangeArgs {

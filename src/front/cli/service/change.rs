@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
 use super::spec::{Edit, networks};
-use super::wait::{Goal, Waiter};
+use super::wait::{Goal, Target, Waiter};
 use super::{CommandError, cannot};
 use crate::cli::args::WriteArgs;
 use crate::cli::context::CommandContext;
@@ -36,11 +36,12 @@ fn network_id(context: &mut CommandContext, name: &str) -> Result<ObjectId, Fail
 
 pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<(), CommandError> {
     let name = &args.service.service;
-    let waiter = Waiter::new(context, args.change.quiet);
+    args.change.wait.check(args.change.detach)?;
+    let waiter = Waiter::new(context, args.change.wait);
     let written = write_edit(context, args, edit).map_err(cannot("update service", name))?;
     show(context, &[written], false)?;
-    let goal = Goal::OwnUpdate(written.revision);
-    if args.change.waits() { waiter.wait(context, &reference(name, written), &goal).map(drop) } else { Ok(()) }
+    let target = target(name, written, Goal::OwnUpdate(written.revision));
+    if args.change.waits() { waiter.wait(context, &[target]).map(drop) } else { Ok(()) }
 }
 
 /// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.
@@ -90,7 +91,7 @@ pub fn rebalance(
         .client
         .plan_rebalance(service, dry_run && context.stale, context.timeout)
         .map_err(cannot("rebalance service", service))?;
-    if moves.is_empty() && !context.out.json && !args.quiet {
+    if moves.is_empty() && !context.out.json && !args.wait.quiet {
         tell(&format!("{}: no task needs to move", clean(service)));
     }
     if dry_run {
@@ -124,21 +125,20 @@ fn write_and_wait(
     goal: &Goal,
     args: &ChangeArgs,
 ) -> Result<(), CommandError> {
-    let waiter = Waiter::new(context, args.quiet);
-    let services = write_each(context, action, writes, &args.write)?;
-    for service in services.iter().filter(|_| args.waits()) {
-        waiter.wait(context, service, goal)?;
-    }
-    Ok(())
+    args.wait.check(args.detach)?;
+    let waiter = Waiter::new(context, args.wait);
+    let written = write_each(context, action, writes, &args.write)?;
+    let targets = Vec::from_iter(written.into_iter().map(|(name, written)| target(name, written, goal.clone())));
+    if args.waits() { waiter.wait(context, &targets).map(drop) } else { Ok(()) }
 }
 
-/// Writes in order up to the first failure, and prints what was written. Returns a reference to each service.
-fn write_each(
+/// Writes in order up to the first failure, and prints what was written.
+fn write_each<'a>(
     context: &mut CommandContext,
     action: &str,
-    writes: Vec<(&str, WorkloadWrite)>,
+    writes: Vec<(&'a str, WorkloadWrite)>,
     args: &WriteArgs,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<(&'a str, Written)>, Failure> {
     let names: Vec<&str> = writes.iter().map(|(name, _)| *name).collect();
     let is_list = names.len() > 1;
     if is_list && args.change_id.is_some() {
@@ -158,7 +158,7 @@ fn write_each(
         }
         return Err(cannot(action, name)(failure));
     }
-    Ok(names.iter().zip(done).map(|(name, written)| reference(name, written)).collect())
+    Ok(names.into_iter().zip(done).collect())
 }
 
 /// Flushes, so that a script has the id even if the wait is interrupted.
@@ -172,7 +172,8 @@ fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result
     context.out.flush().map(drop)
 }
 
-/// The id, since the name may pass to another service. The answer to a repeated old change has no id.
-fn reference(name: &str, written: Written) -> String {
-    if written.id == ObjectId(0) { name.to_owned() } else { written.id.to_string() }
+/// By id, since the name may pass to another service. The answer to a repeated old change has no id.
+fn target(name: &str, written: Written, goal: Goal) -> Target {
+    let service = if written.id == ObjectId(0) { name.to_owned() } else { written.id.to_string() };
+    Target { service, goal, written: Some(written.revision) }
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::cannot;
 use super::wait::{Waiter, is_transient};
+use super::{WaitArgs, cannot};
 use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
 use crate::client::Client;
@@ -13,7 +13,7 @@ use crate::types::workload::TaskFilter;
 
 /// Waits until every task on the node has ended.
 pub fn wait(context: &mut CommandContext, node: &str) -> Result<(), Failure> {
-    let waiter = Waiter::new(context, false);
+    let waiter = Waiter::new(context, WaitArgs::default());
     let (mut poll, mut progress) = (waiter.poll(), waiter.progress());
     let states = TaskState::ALL.into_iter().filter(|state| !state.is_terminal()).collect();
     let filter = TaskFilter { nodes: vec![node.to_owned()], states, ..TaskFilter::default() };

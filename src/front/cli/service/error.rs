@@ -11,11 +11,11 @@ use crate::types::ObjectId;
 pub enum CommandError {
     /// With one of the exit codes 1 to 6.
     Failure(Failure),
-    /// The change was made, and the swarm has given up on it.
+    /// The change was made, and the swarm has given up on it, or `--fail-fast` has.
     ServiceFailed(ServiceFailure),
 }
 
-/// An update that was paused or rolled back, or a task or job that is not tried again.
+/// An update that was paused or rolled back, a task or job that is not tried again, or a task that has failed.
 #[derive(Debug)]
 pub struct ServiceFailure {
     pub service: String,
@@ -46,12 +46,7 @@ impl CommandError {
             Self::Failure(failure) => return failure.text(),
             Self::ServiceFailed(failure) => failure,
         };
-        let mut text = format!("skep: {}\n", clean(&failure.message()));
-        if let Some(task) = failure.task.filter(|_| !failure.log.is_empty()) {
-            text += &format!("last output of task {task}:\n");
-            text.extend(failure.log.iter().map(|line| format!("  | {line}\n")));
-        }
-        text + &format!("hint: {}\n", clean(&failure.hint()))
+        format!("skep: {}\n{}hint: {}\n", clean(&failure.message()), failure.last_output(), clean(&failure.hint()))
     }
 
     /// For scripts.
@@ -70,6 +65,12 @@ impl CommandError {
 }
 
 impl ServiceFailure {
+    /// Whole lines; empty if the task printed nothing.
+    pub fn last_output(&self) -> String {
+        let Some(task) = self.task.filter(|_| !self.log.is_empty()) else { return String::new() };
+        self.log.iter().fold(format!("last output of task {task}:\n"), |text, line| text + "  | " + line + "\n")
+    }
+
     fn message(&self) -> String {
         format!("service {} did not converge: {}", self.service, self.reason)
     }

@@ -1,4 +1,4 @@
-//! `skep service logs` and `skep task logs`.
+//! `skep service logs`, `skep task logs` and `skep stack logs`.
 //!
 //! A task's output is untrusted. Every line gets its task's prefix, and loses the characters with which it could move the
 //! cursor, begin another line or reorder the text. Only `--raw` to something other than a terminal passes the bytes on.
@@ -28,8 +28,8 @@ pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -
     let tail = args.tail.and_then(|tail| tail.0);
     let options = LogOptions { follow: args.follow, tail, since_ns: args.since.unwrap_or(0), stale: context.stale };
     let out = &mut context.out;
-    let printer =
-        Printer { args, stdout_is_terminal: stdout().is_terminal(), stderr_is_terminal: stderr().is_terminal() };
+    let mut printer =
+        Printer { args, are_terminals: [stdout().is_terminal(), stderr().is_terminal()], in_line: [None; 2] };
     for event in context.client.logs(filter, options, context.timeout)? {
         let written = match event? {
             LogEvent::Line { task, name, node_name, line } => printer.print(out, task, &name, &node_name, &line)?,
@@ -53,24 +53,33 @@ pub fn of_task(task: ObjectId) -> TaskFilter {
     TaskFilter { id_prefixes: vec![task.to_string()], ..TaskFilter::default() }
 }
 
-/// The end of a failed task's output; nothing if its node does not answer.
+/// The end of a task's output, for a report; nothing if its node does not answer.
 pub fn last_lines(client: &Client, task: ObjectId) -> Vec<String> {
-    let options = LogOptions { tail: Some(LAST_LINES), ..LogOptions::default() };
+    let options = LogOptions { tail: Some(LAST_LINES), stale: true, ..LogOptions::default() };
     let events =
         client.logs(of_task(task), options, Duration::from_secs(3)).into_iter().flatten().map_while(Result::ok);
-    let text = |event| if let LogEvent::Line { line, .. } = event { Some(sanitize(&line.text)) } else { None };
+    let text = |event| match event {
+        LogEvent::Line { line, .. } if line.text.len() > LAST_LINE_BYTES => {
+            let (shown, rest) = line.text.split_at(LAST_LINE_BYTES);
+            Some(format!("{} [{} more bytes]", sanitize(shown), rest.len()))
+        }
+        LogEvent::Line { line, .. } => Some(sanitize(&line.text)),
+        _ => None,
+    };
     events.filter_map(text).take(LAST_LINES as usize).collect()
 }
 
 struct Printer<'a> {
     args: &'a LogArgs,
-    stdout_is_terminal: bool,
-    stderr_is_terminal: bool,
+    /// For standard output and standard error.
+    are_terminals: [bool; 2],
+    /// For each of them, the task whose line was left without a line break.
+    in_line: [Option<ObjectId>; 2],
 }
 
 impl Printer<'_> {
     fn print(
-        &self,
+        &mut self,
         out: &mut Output,
         task: ObjectId,
         name: &str,
@@ -79,22 +88,29 @@ impl Printer<'_> {
     ) -> Result<Written, Failure> {
         if out.json {
             let (time, text) = (timestamp(line.time_ns), String::from_utf8_lossy(&line.text));
-            let record =
+            let mut record =
                 json!({ "time": time, "task": task, "name": name, "node": node, "stream": line.stream, "text": text });
+            if line.is_partial {
+                record["partial"] = true.into();
+            }
             return out.line(&escape_json(&record.to_string()));
         }
         let is_stderr = line.stream == LogStream::Stderr;
-        let is_terminal = if is_stderr { self.stderr_is_terminal } else { self.stdout_is_terminal };
-        let mut head = if self.args.timestamps { timestamp(line.time_ns) + " " } else { String::new() };
+        let is_exact = self.args.raw && !self.are_terminals[usize::from(is_stderr)];
+        let in_line =
+            std::mem::replace(&mut self.in_line[usize::from(is_stderr)], (is_exact && line.is_partial).then_some(task));
+        // No task continues the line of another.
+        let mut head = if in_line.is_some_and(|other| other != task) { "\n".to_owned() } else { String::new() };
+        if self.args.timestamps && in_line != Some(task) {
+            head += &(timestamp(line.time_ns) + " ");
+        }
         if !self.args.raw {
             head += &sanitize(format!("{name}.{}@{node} | ", &task.to_string()[..SHORT_ID]).as_bytes());
         }
-        let mut bytes = head.into_bytes();
-        match self.args.raw && !is_terminal {
-            true => bytes.extend(&line.text),
-            false => bytes.extend(sanitize(&line.text).bytes()),
-        }
-        bytes.push(b'\n');
+        let bytes = match is_exact {
+            true => [head.as_bytes(), &line.text, line.line_break()].concat(),
+            false => (head + &sanitize(&line.text) + "\n").into_bytes(),
+        };
         if !is_stderr {
             return out.bytes(&bytes);
         }
@@ -169,6 +185,7 @@ pub fn since_ns(text: &str) -> Result<u64, String> {
 
 /// The lines that the report of a failed service shows.
 const LAST_LINES: u64 = 10;
+const LAST_LINE_BYTES: usize = 2 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -7,14 +7,16 @@ mod args;
 mod change;
 pub mod drain;
 mod error;
-mod logs;
+mod failures;
+pub mod logs;
 mod progress;
 pub mod read;
 pub mod rows;
 pub mod spec;
 pub mod wait;
+mod why;
 
-pub use args::{ServiceCommand, TaskCommand, TaskListArgs};
+pub use args::{LogArgs, ServiceCommand, TaskCommand, TaskListArgs, WaitArgs};
 pub use error::CommandError;
 pub use read::node_ps;
 
@@ -48,7 +50,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         ServiceCommand::Rm { services, version, write } => {
             change::remove(&mut open()?, services, version.if_version, write)?;
         }
-        ServiceCommand::Wait { services, quiet } => wait::services(&mut open()?, services, *quiet)?,
+        ServiceCommand::Wait { services, wait } => wait::services(&mut open()?, services, *wait)?,
         ServiceCommand::Ls(args) => read::services(&mut open()?, args)?,
         ServiceCommand::Ps { services, list } => {
             read::tasks(&mut open()?, TaskFilter { services: services.clone(), ..TaskFilter::default() }, list)?;
@@ -56,7 +58,7 @@ pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result
         ServiceCommand::Inspect { services } => {
             return Ok(super::several::show(&mut open()?, services, read::service_document)?);
         }
-        ServiceCommand::Why(arg) => read::explain_service(&mut open()?, &arg.service)?,
+        ServiceCommand::Why(arg) => why::service(&mut open()?, &arg.service)?,
         ServiceCommand::Logs { service, options } => {
             logs::print(&mut open()?, TaskFilter::of_service(&service.service), options)
                 .map_err(cannot("read the logs of service", &service.service))?;
@@ -70,7 +72,7 @@ pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit,
     match command {
         TaskCommand::Ls(args) => read::tasks(context, TaskFilter::default(), args)?,
         TaskCommand::Inspect { tasks } => return super::several::show(context, tasks, read::task_document),
-        TaskCommand::Why(arg) => read::explain_task(context, &arg.task)?,
+        TaskCommand::Why(arg) => why::task(context, &arg.task)?,
         TaskCommand::Logs { task, options } => {
             let found = context.client.task(&task.task, context.stale, context.timeout).map_err(Failure::from);
             found

@@ -38,6 +38,13 @@ impl Progress {
         }
     }
 
+    /// Makes way for a message. The next state is drawn below it.
+    pub fn clear(&mut self) {
+        if let Style::Terminal { drawn_rows: rows @ 1.. } = &mut self.style {
+            let _ = write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows));
+        }
+    }
+
     /// Shows the last state.
     pub fn finish(&mut self, headline: &str, details: impl FnOnce() -> Vec<String>) {
         match &mut self.style {

@@ -1,4 +1,6 @@
-//! The commands that list, show and explain services and tasks.
+//! The commands that list and show services and tasks.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
@@ -9,10 +11,13 @@ use crate::cli::commands::ids;
 use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
 use crate::cli::nodes::resolve_self;
-use crate::cli::output::{clean, tree, word};
+use crate::cli::output::word;
 use crate::cli::parse;
 use crate::sys::time::wall_ms;
-use crate::types::workload::{Explanation, ServiceSummary, TaskFilter, TaskSummary};
+use crate::types::api::Filter;
+use crate::types::object::NodeState;
+use crate::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
+use crate::types::{Kind, NodeId, Object};
 
 pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
     let filter = parse::filters(&args.filter)?;
@@ -53,14 +58,20 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     let (json, now_ms) = (context.out.json, wall_ms());
     let take = |summary: TaskSummary| {
         let row = if json { rows::task(&summary) } else { task_for_people(&summary, args.no_trunc, now_ms) };
-        (rows::task_order(&summary), summary.task.id, row)
+        let live_on = summary.task.node_id.filter(|_| !summary.task.status.state.is_terminal());
+        (rows::task_order(&summary), summary.task.id, live_on, row)
     };
     let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
     let mut tasks = listed.map_err(cannot("list", "tasks"))?;
     tasks.sort_by(|a, b| a.0.cmp(&b.0));
     if args.quiet && !json {
-        ids(context, tasks.iter().map(|(_, id, _)| *id))?;
+        ids(context, tasks.iter().map(|(_, id, ..)| *id))?;
     } else {
+        let nodes = tasks.iter().filter_map(|(_, _, live_on, _)| *live_on).collect();
+        let down = down_nodes(context, &nodes).map_err(cannot("list", "tasks"))?;
+        let unconfirmed =
+            tasks.iter_mut().filter(|(_, _, live_on, _)| live_on.is_some_and(|node| down.contains(&node)));
+        unconfirmed.for_each(|(.., row)| mark_unconfirmed(row, json));
         context.out.rows(&TASK_COLUMNS, &tasks.into_iter().map(|(.., row)| row).collect::<Vec<_>>())?;
     }
     context.out.flush().map(drop)
@@ -85,12 +96,40 @@ fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Fai
         }
     }
     let common = parse::filters(&common)?;
-    Ok(TaskFilter {
-        id_prefixes: common.id_prefixes,
-        name_prefixes: common.name_prefixes,
-        labels: common.labels,
-        ..filter
-    })
+    for (key, value) in common.labels {
+        let wanted = filter.labels.entry(key.clone()).or_default();
+        if value.is_some() && wanted.is_some() && *wanted != value {
+            return Err(Failure::usage(format!(
+                "--filter label={key}= does not apply here; the command sets that label"
+            )));
+        }
+        *wanted = wanted.take().or(value);
+    }
+    Ok(TaskFilter { id_prefixes: common.id_prefixes, name_prefixes: common.name_prefixes, ..filter })
+}
+
+/// Those of the nodes that are down, and so cannot confirm the state of their tasks.
+fn down_nodes(context: &mut CommandContext, nodes: &BTreeSet<NodeId>) -> Result<BTreeSet<NodeId>, Failure> {
+    if nodes.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let named = nodes.iter().filter(|_| nodes.len() <= MAX_NAMED_NODES);
+    let filter = Filter { id_prefixes: named.map(NodeId::to_string).collect(), ..Filter::default() };
+    let is_down = |object| match object {
+        Object::Node(node) if node.status.state == NodeState::Down => Some(node.id),
+        _ => None,
+    };
+    let down = context.client.list_as(Kind::Node, &filter, true, context.timeout, is_down)?;
+    Ok(down.into_iter().flatten().collect())
+}
+
+fn mark_unconfirmed(row: &mut Value, json: bool) {
+    if json {
+        row["confirmed"] = false.into();
+    } else {
+        row["state"] = format!("{}?", word(&row["state"])).into();
+        row["error"] = "its node is down; this is the last state that it reported".into();
+    }
 }
 
 fn task_for_people(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
@@ -141,40 +180,6 @@ pub fn task_document(context: &mut CommandContext, task: &str) -> Result<Value, 
     Ok(document)
 }
 
-fn show_document(context: &mut CommandContext, document: &Value) -> Result<(), Failure> {
-    match context.out.json {
-        true => context.out.document(document)?,
-        false => context.out.text(&tree(document))?,
-    };
-    context.out.flush().map(drop)
-}
-
-pub fn explain_service(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
-    let read = context.client.explain_service(service, context.stale, context.timeout);
-    show_explanation(context, &read.map_err(cannot("explain service", service))?)
-}
-
-pub fn explain_task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
-    let read = context.client.explain_task(task, context.stale, context.timeout);
-    show_explanation(context, &read.map_err(cannot("explain task", task))?)
-}
-
-fn show_explanation(context: &mut CommandContext, explanation: &Explanation) -> Result<(), Failure> {
-    if context.out.json {
-        return show_document(context, &json!(explanation));
-    }
-    context.out.line(&clean(&explanation.summary))?;
-    for reason in &explanation.reasons {
-        let subject = match reason.count.saturating_sub(reason.tasks.len() as u64) {
-            _ if reason.tasks.is_empty() => String::new(),
-            0 => format!("{}: ", reason.tasks.join(", ")),
-            more => format!("{} and {more} more: ", reason.tasks.join(", ")),
-        };
-        context.out.line(&clean(&format!("  {subject}{}", reason.text)))?;
-    }
-    context.out.flush().map(drop)
-}
-
 const SERVICE_COLUMNS: [(&str, &str); 7] = [
     ("ID", "id"),
     ("NAME", "name"),
@@ -199,3 +204,26 @@ const TASK_COLUMNS: [(&str, &str); 9] = [
 
 /// The characters of an error that a table shows.
 const SHORT_ERROR: usize = 80;
+/// More nodes are not asked for by id, but listed.
+const MAX_NAMED_NODES: usize = 32;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::cli::parse::FilterTerm;
+
+    #[test]
+    fn a_filter_narrows_the_labels_of_the_scope_and_never_replaces_them() {
+        let label = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
+        let narrowed = |(key, value)| {
+            let scope = TaskFilter { labels: [label("stack", Some("one"))].into(), ..TaskFilter::default() };
+            narrow(scope, &[TaskFilterTerm::Common(FilterTerm::Label(key, value))])
+                .ok()
+                .map(|it| Vec::from_iter(it.labels))
+        };
+        assert_eq!(narrowed(label("tier", None)).unwrap(), [label("stack", Some("one")), label("tier", None)]);
+        assert_eq!(narrowed(label("stack", None)).unwrap(), [label("stack", Some("one"))]);
+        assert_eq!(narrowed(label("stack", Some("two"))), None);
+    }
+}

@@ -34,6 +34,7 @@ pub fn task(summary: &TaskSummary) -> Value {
         "slot": (!task.is_global()).then_some(task.slot),
         "node": (!node_name.is_empty()).then_some(node_name),
         "state": status.state.name(),
+        "confirmed": true,
         "desired_state": task.desired_state.name(),
         "message": status.message,
         "error": status.error,

@@ -6,17 +6,28 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::error::{CommandError, ServiceFailure};
+use super::failures::{self, FailureWatch};
 use super::progress::Progress;
-use super::{cannot, logs, rows};
+use super::{WaitArgs, cannot, logs, rows};
 use crate::cli::context::CommandContext;
 use crate::cli::exit::{Exit, Failure};
 use crate::client::{Client, ClientError};
+use crate::settings;
 use crate::sys::time::{Instant, monotonic};
 use crate::types::object::{Service, TaskState, UpdateState};
 use crate::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
 use crate::types::{Code, ObjectId, Revision};
 
+/// A service that a command waits for.
+pub struct Target {
+    pub service: String,
+    pub goal: Goal,
+    /// The revision of the command's write to the service, if it made one.
+    pub written: Option<Revision>,
+}
+
 /// What a command waits for.
+#[derive(Clone)]
 pub enum Goal {
     /// The tasks run, or the job has ended. An earlier update that failed does not matter.
     Tasks,
@@ -33,17 +44,22 @@ pub struct Waiter {
     limit: Duration,
     deadline: Instant,
     is_quiet: bool,
+    fails_fast: bool,
+}
+
+/// Looks for trouble in all services of a command, so that the failure of one is seen while the command waits for another.
+struct Watches<'a> {
+    services: Vec<(&'a Target, Option<FailureWatch>)>,
+    fails_fast: bool,
+    next_at: Instant,
 }
 
 /// `skep service wait`.
-pub fn services(context: &mut CommandContext, services: &[String], quiet: bool) -> Result<(), CommandError> {
-    let waiter = Waiter::new(context, quiet);
-    let mut converged = Vec::new();
-    for service in services {
-        converged.push(rows::service(&waiter.wait(context, service, &Goal::Update)?));
-    }
+pub fn services(context: &mut CommandContext, services: &[String], args: WaitArgs) -> Result<(), CommandError> {
+    let target = |service: &String| Target { service: service.clone(), goal: Goal::Update, written: None };
+    let converged = Waiter::new(context, args).wait(context, &Vec::from_iter(services.iter().map(target)))?;
     if context.out.json {
-        context.out.document(&Value::Array(converged))?;
+        context.out.document(&Value::from_iter(converged.iter().map(rows::service)))?;
     }
     context.out.flush()?;
     Ok(())
@@ -51,25 +67,65 @@ pub fn services(context: &mut CommandContext, services: &[String], quiet: bool) 
 
 impl Waiter {
     /// Starts the clock.
-    pub fn new(context: &CommandContext, quiet: bool) -> Self {
+    pub fn new(context: &CommandContext, args: WaitArgs) -> Self {
         let limit = if context.is_limited { context.timeout } else { DEFAULT_LIMIT };
         // With --json, standard error holds JSON objects only.
-        Self { limit, deadline: monotonic() + limit, is_quiet: quiet || context.out.json }
+        Self {
+            limit,
+            deadline: monotonic() + limit,
+            is_quiet: args.quiet || context.out.json,
+            fails_fast: args.fail_fast,
+        }
     }
 
     pub fn progress(&self) -> Progress {
         Progress::new(self.is_quiet)
     }
 
-    /// Polls until the service has reached the goal, has failed, or the time is up.
-    pub fn wait(
+    /// Polls until each service has reached its goal, one has failed, or the time is up.
+    pub fn wait(&self, context: &mut CommandContext, targets: &[Target]) -> Result<Vec<ServiceSummary>, CommandError> {
+        let services = targets.iter().map(|target| (target, None)).collect();
+        let mut watches = Watches { services, fails_fast: self.fails_fast, next_at: monotonic() };
+        let (mut converged, mut watch_until) = (Vec::new(), monotonic());
+        for target in targets {
+            let summary = self.wait_for(context, target, &mut watches)?;
+            watch_until = watch_until.max(monotonic() + self.aftermath(target, &summary));
+            converged.push(summary);
+        }
+        let (mut poll, mut progress) =
+            (Poll { deadline: watch_until.min(self.deadline), ..self.poll() }, self.progress());
+        while poll.pause() {
+            if self.fails_fast {
+                progress.show("watching that the tasks keep running", Vec::new);
+            }
+            watches.look_if_due(context, &mut progress)?;
+        }
+        watches.look(context, &mut progress, Duration::ZERO)?;
+        Ok(converged)
+    }
+
+    /// How long a service that has just converged is watched further.
+    fn aftermath(&self, target: &Target, summary: &ServiceSummary) -> Duration {
+        let spec = &summary.service.spec;
+        // An update has had its monitor period, and the tasks of a job have ended.
+        let is_proven = spec.mode.is_job()
+            || summary.running == 0
+            || target.written.is_some_and(|it| was_updated(&summary.service, it));
+        match self.fails_fast && !is_proven {
+            true => Duration::from_millis(settings::update_config(spec.update).monitor_ms.unwrap_or(0)),
+            false if target.written.is_some() && !settings::ports(spec).is_empty() => PORT_REPORTS,
+            false => Duration::ZERO,
+        }
+    }
+
+    fn wait_for(
         &self,
         context: &mut CommandContext,
-        service: &str,
-        goal: &Goal,
+        Target { service, goal, .. }: &Target,
+        watches: &mut Watches<'_>,
     ) -> Result<ServiceSummary, CommandError> {
         let (mut poll, mut progress) = (self.poll(), self.progress());
-        let (mut name, mut state) = (service.to_owned(), None);
+        let (mut name, mut state) = (service.clone(), None);
         loop {
             match observe(&mut context.client, service, goal, poll.read_timeout()) {
                 Ok((summary, convergence)) => {
@@ -95,6 +151,7 @@ impl Waiter {
                             } else {
                                 format!("{counts}; {obstacle}")
                             });
+                            watches.look_if_due(context, &mut progress)?;
                             progress.show(&format!("{name}: {state}"), || slots(&mut context.client, &summary));
                         }
                     }
@@ -107,6 +164,7 @@ impl Waiter {
                 Err(error) => return Err(cannot("wait for service", &name)(error).into()),
             }
             if !poll.pause() {
+                watches.look(context, &mut progress, Duration::ZERO)?;
                 let failure = self.timed_out(&format!("service {name} has not converged"), &state.unwrap_or_default());
                 let hint =
                     format!("the swarm keeps trying: see `skep service why {name}`, or `skep service wait {name}`");
@@ -122,6 +180,40 @@ impl Waiter {
     /// The failure with exit code 4.
     pub fn timed_out(&self, what: &str, state: &str) -> Failure {
         Failure::refused(Code::DeadlineExceeded, format!("{what} after {:?}: {state}", self.limit))
+    }
+}
+
+impl Watches<'_> {
+    fn look_if_due(&mut self, context: &mut CommandContext, progress: &mut Progress) -> Result<(), CommandError> {
+        if monotonic() >= self.next_at { self.look(context, progress, REASON_PATIENCE) } else { Ok(()) }
+    }
+
+    fn look(
+        &mut self,
+        context: &mut CommandContext,
+        progress: &mut Progress,
+        patience: Duration,
+    ) -> Result<(), CommandError> {
+        let began = monotonic();
+        for (target, watch) in &mut self.services {
+            if watch.is_none() {
+                // A manager that does not answer would cost this time for each service.
+                let Ok(summary) = context.client.service(&target.service, false, Duration::from_secs(1)) else { break };
+                *watch = Some(FailureWatch::new(summary.service, target));
+            }
+            let Some(watch) = watch else { continue };
+            while let Some(failure) = watch.next_failure(context) {
+                if self.fails_fast {
+                    return Err(CommandError::ServiceFailed(failure));
+                }
+                progress.clear();
+                failures::report(context.out.json, &failure);
+            }
+            watch.warn_of_reasons(context, progress, patience);
+        }
+        // Large services are looked at less often, so that watching them does not slow them down.
+        self.next_at = monotonic() + (10 * monotonic().since(began)).clamp(SHORTEST_LOOK_PAUSE, LONGEST_LOOK_PAUSE);
+        Ok(())
     }
 }
 
@@ -188,6 +280,11 @@ fn was_rolled_back(service: &Service, version: Revision) -> bool {
     state == Some(UpdateState::RollbackCompleted) && service.spec_version >= Some(version)
 }
 
+/// Whether an update has replaced the service's tasks since the write of `version`.
+fn was_updated(service: &Service, version: Revision) -> bool {
+    service.update_status.is_some() && service.meta.version > version
+}
+
 fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
     let ServiceSummary { running, desired, completed, up_to_date, .. } = summary;
     match goal {
@@ -225,4 +322,9 @@ fn wanted_states() -> Vec<TaskState> {
 const DEFAULT_LIMIT: Duration = Duration::from_secs(15 * 60);
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const SHORTEST_LOOK_PAUSE: Duration = Duration::from_millis(200);
+const LONGEST_LOOK_PAUSE: Duration = Duration::from_secs(2);
+const REASON_PATIENCE: Duration = Duration::from_secs(5);
+/// The time that nodes get to report a published port that they cannot open.
+const PORT_REPORTS: Duration = Duration::from_millis(300);
 const MAX_LISTED_SLOTS: u64 = 500;

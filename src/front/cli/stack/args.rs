@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::cli::args::LsArgs;
-use crate::cli::service::TaskListArgs;
+use crate::cli::service::{LogArgs, TaskListArgs, WaitArgs};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum StackCommand {
@@ -37,6 +37,13 @@ pub enum StackCommand {
         #[command(flatten)]
         list: TaskListArgs,
     },
+    /// Print the output of a stack's tasks, in time order
+    Logs {
+        /// The name of the stack
+        stack: String,
+        #[command(flatten)]
+        options: LogArgs,
+    },
     /// Remove the services, secrets, configs and networks of stacks; their tasks stop afterwards
     #[command(aliases = ["remove", "down"])]
     Rm {
@@ -64,9 +71,8 @@ pub struct DeployArgs {
     /// Return at once; else the command waits, for 15m unless --timeout is given
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub detach: Option<bool>,
-    /// Show no progress
-    #[arg(short, long)]
-    pub quiet: bool,
+    #[command(flatten)]
+    pub wait: WaitArgs,
     /// Send the registry credentials of `docker login` to the nodes
     #[arg(long)]
     pub with_registry_auth: bool,

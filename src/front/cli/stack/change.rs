@@ -8,9 +8,9 @@ use super::{tasks_of, with_warnings};
 use crate::cli::context::CommandContext;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{clean, warn};
-use crate::cli::service::CommandError;
 use crate::cli::service::spec::registry;
-use crate::cli::service::wait::{Goal, Waiter, is_transient};
+use crate::cli::service::wait::{Goal, Target, Waiter, is_transient};
+use crate::cli::service::{CommandError, WaitArgs};
 use crate::client::{ClientError, Written};
 use crate::stack::{Action, Plan, Stack, Step, Swarm, Warnings};
 use crate::types::object::Runtime;
@@ -40,7 +40,8 @@ pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure
 }
 
 pub fn deploy(context: &mut CommandContext, stack: &Stack, args: &DeployArgs) -> Result<(), CommandError> {
-    let waiter = Waiter::new(context, args.quiet);
+    args.wait.check(args.detach)?;
+    let waiter = Waiter::new(context, args.wait);
     let json = context.out.json;
     let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, args.prune, warnings))
         .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot deploy stack {}", stack.name)))?;
@@ -49,36 +50,34 @@ pub fn deploy(context: &mut CommandContext, stack: &Stack, args: &DeployArgs) ->
         plan.steps.iter().try_for_each(|step| report.add(context, step))?;
         return Ok(report.finish(context)?);
     }
-    let mut goals = Vec::new();
+    let mut targets = Vec::new();
     let applied = (0..plan.steps.len()).try_for_each(|index| {
         let written = apply(context, &mut plan, index)?;
-        goals.extend(goal(&plan.steps[index], written));
+        targets.extend(target(&plan.steps[index], written));
         report.add(context, &plan.steps[index])
     });
     report.finish(context)?;
     applied?;
     // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
-    goals.sort_by_key(|(_, goal)| !matches!(goal, Goal::OwnUpdate(_)));
-    for (service, goal) in goals.iter().filter(|_| args.detach != Some(true)) {
-        waiter.wait(context, service, goal)?;
-    }
-    Ok(())
+    targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
+    if args.detach == Some(true) { Ok(()) } else { waiter.wait(context, &targets).map(drop) }
 }
 
 /// The service of a step, and what to wait for.
-fn goal(step: &Step, written: Option<Written>) -> Option<(String, Goal)> {
+fn target(step: &Step, written: Option<Written>) -> Option<Target> {
     let goal = match (step.kind, step.action(), written) {
         (Kind::Service, Action::Create, _) => Goal::Tasks,
         (Kind::Service, Action::Update, Some(written)) => Goal::OwnUpdate(written.revision),
         (Kind::Service, Action::Keep, _) => Goal::Update,
         _ => return None,
     };
-    Some((step.id.map_or_else(|| step.name.clone(), |id| id.to_string()), goal))
+    let service = step.id.map_or_else(|| step.name.clone(), |id| id.to_string());
+    Some(Target { service, goal, written: written.map(|written| written.revision) })
 }
 
 /// Goes on after a refusal, such as of a network that another stack uses, and fails at the end.
 pub fn remove(context: &mut CommandContext, stacks: &[String], waits: bool) -> Result<(), Failure> {
-    let waiter = Waiter::new(context, false);
+    let waiter = Waiter::new(context, WaitArgs::default());
     let (mut report, mut refusals) = (Report::default(), Vec::new());
     let removed = stacks.iter().try_for_each(|name| {
         let attempted = || format!("cannot remove stack {}", clean(name));

@@ -14,7 +14,7 @@ use super::context::CommandContext;
 use super::exit::{Exit, Failure};
 use super::output::{Output, warn};
 use super::parse::FilterTerm;
-use super::service::{CommandError, read};
+use super::service::{CommandError, cannot, logs, read};
 use crate::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 use crate::types::Code;
 use crate::types::api::Filter;
@@ -43,6 +43,11 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
                 require(context, stack)?;
             }
             read::tasks(context, tasks_of(stack), list)?;
+        }
+        StackCommand::Logs { stack, options } => {
+            let context = &mut CommandContext::open(common, out)?;
+            require(context, stack)?;
+            logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
         }
         StackCommand::Rm { stacks, detach } => {
             change::remove(&mut CommandContext::open(common, out)?, stacks, *detach == Some(false))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::read::{node_name, short_name};
 use crate::allocator::{networks, port_name};
-use crate::orchestrator::progress::{self, Holdup};
+use crate::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
 use crate::settings::short_duration;
 use crate::store::State;
@@ -32,6 +32,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
     for (task, holdup) in progress::holdups(now_ms, state, service) {
         explainer.add_holdup(task, holdup);
     }
+    explainer.add_crash_loops(progress::crash_loops(now_ms, state, service));
     explainer.add_port_errors(service);
     explainer.add_missing_virtual_ips(service);
     explainer.finish(summary)
@@ -50,6 +51,8 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explanation {
     for (other, holdup) in holdups.into_iter().filter(|(other, _)| is_related(other)) {
         explainer.add_holdup(other, holdup);
     }
+    let crash_loops = service.map(|service| progress::crash_loops(now_ms, state, service)).unwrap_or_default();
+    explainer.add_crash_loops(crash_loops.into_iter().filter(|it| it.task.id == task.id).collect());
     let is_down = task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.status.state == NodeState::Down);
     let text = match status.state {
         _ if !explainer.reasons.is_empty() => String::new(),
@@ -86,6 +89,24 @@ impl<'a> Explainer<'a> {
             Holdup::Waiting(text) | Holdup::Failed(text) | Holdup::Leaving(text) => text,
         };
         self.add(Some(task), text);
+    }
+
+    /// One reason for each way in which tasks end.
+    fn add_crash_loops(&mut self, crash_loops: Vec<CrashLoop<'_>>) {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for crash_loop in &crash_loops {
+            groups.entry(crash_loop.last.as_ref().map(|(ending, _)| ending)).or_default().push(crash_loop);
+        }
+        for (ending, group) in groups {
+            let most = group.iter().map(|it| it.restarts).max().unwrap_or(0);
+            let bound = if group.iter().all(|it| it.restarts == most) { "" } else { "up to " };
+            let mut text = format!("was restarted {bound}{most} time{}", if most == 1 { "" } else { "s" });
+            let ago_ms = group.iter().filter_map(|it| Some(it.last.as_ref()?.1)).min();
+            if let Some((ending, ago_ms)) = ending.zip(ago_ms) {
+                text += &format!("; {} ago its task {ending}", short_duration(ago_ms));
+            }
+            group.iter().for_each(|it| self.add(Some(it.task), text.clone()));
+        }
     }
 
     fn add_port_errors(&mut self, service: &Service) {
