@@ -147,7 +147,7 @@ mod tests {
         let mut partly = LevelRaiser::new(peers.clone());
         let effects = partly.step(0, Event::Look { state: &state, here: NodeId(1), reachable: &[] });
         let [Effect::Propose { change, .. }] = &effects[..] else { panic!("the level is not raised to 3") };
-        state.apply_change(change.clone(), Term(1));
+        state.apply_change(Change { id: ChangeId(2), ..change.clone() }, Term(1));
         assert_eq!(state.feature_level(), 3);
         peers.note(NodeId(2), FEATURE_LEVEL);
         peers.note(NodeId(3), 3);
