@@ -14,6 +14,13 @@ use crate::types::workload::network::EndpointState;
 use crate::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
 use crate::types::{NodeId, Object, ObjectId, Selector};
 
+mod endings;
+mod routes;
+mod specs;
+mod timers;
+
+pub use specs::is_refused;
+
 /// A service, and the number or the node of a slot.
 type SlotId = (Option<ObjectId>, String);
 
@@ -23,7 +30,10 @@ pub struct Checker {
     /// Services that have ever had the order start-first.
     may_overlap: BTreeSet<ObjectId>,
     completed: BTreeSet<(SlotId, u64)>,
-    were_healthy: BTreeSet<ObjectId>,
+    pub endings: endings::Endings,
+    routes: routes::Routes,
+    pub specs: specs::Specs,
+    pub timers: timers::Timers,
     /// Secrets and the nodes that have had a task with them.
     entitled: BTreeSet<(NodeId, ObjectId)>,
     /// Nodes that have come back with less than their tasks hold.
@@ -34,13 +44,23 @@ fn slot(task: &Task) -> SlotId {
     (task.service_id, task.slot_name())
 }
 
-fn memory(task: &Task) -> i64 {
-    task.spec.resources.iter().flat_map(|resources| &resources.reservations).map(|reserved| reserved.memory_bytes).sum()
+/// The tasks of a service that a change has created or edited, each with what it was before.
+fn changed_tasks<'a>(before: &'a State, state: &'a State) -> impl Iterator<Item = (Option<&'a Task>, &'a Task)> {
+    let changed = state.all_tasks().filter(|task| task.service_id.is_some() && task.meta.version > before.revision());
+    changed.map(|task| (before.task(task.id), task))
+}
+
+/// The tasks in the slot of `task`, itself included.
+fn siblings<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a Task> + use<'a> {
+    let (service, own) = (task.service_id.unwrap_or_default(), slot(task));
+    state.tasks(Selector::Service(service)).filter(move |other| slot(other) == own)
 }
 
 impl Checker {
     /// After every change of the store.
-    pub fn committed(&mut self, before: &State, state: &State) {
+    pub fn committed(&mut self, now_ms: u64, before: &State, state: &State) {
+        self.timers.committed(now_ms, before, state, &self.endings);
+        self.endings.committed(before, state);
         let mut published = BTreeSet::new();
         for service in state.services() {
             if [service.spec.update, service.spec.rollback]
@@ -92,6 +112,7 @@ impl Checker {
     /// An executor was told to start a task.
     pub fn started(&mut self, task: &Task, state: &State, nodes: &[SimNode]) {
         assert!(self.started.insert(task.id), "promise 1: task {} is started a second time", task.full_name());
+        self.specs.started(task);
         let is_done = task.job_iteration.is_some_and(|iteration| self.completed.contains(&(slot(task), iteration)));
         assert!(!is_done, "promise 7: {} runs after its slot has completed", task.full_name());
         let others =
@@ -108,15 +129,10 @@ impl Checker {
         );
     }
 
-    pub fn routed(&mut self, node: &SimNode) {
-        self.were_healthy.extend(node.live().filter(|it| it.status.state == TaskState::Running).map(|it| it.task.id));
-        for backend in node.routes.iter().flat_map(|route| &route.backends) {
-            assert!(
-                self.were_healthy.contains(&backend.task),
-                "promise 8: traffic goes to {}, which was never healthy",
-                backend.task
-            );
-        }
+    /// A node has taken a step.
+    pub fn ran(&mut self, now_ms: u64, state: &State, node: &SimNode) {
+        self.endings.ran(node);
+        self.routes.ran(now_ms, state, node);
     }
 
     pub fn sent(&self, node: NodeId, record: &Assignment) {
@@ -130,7 +146,9 @@ impl Checker {
 
     /// Nothing has been written for a while.
     pub fn settled(&self, now_ms: u64, state: &State, nodes: &[SimNode]) {
-        let connected: Vec<&SimNode> = nodes.iter().filter(|node| node.cut_since_ms.is_none()).collect();
+        let connected: Vec<&SimNode> = nodes.iter().filter(|node| node.is_connected()).collect();
+        timers::settled(state);
+        self.endings.settled(state);
         for node in &connected {
             let running = state
                 .tasks(Selector::Node(node.id.into()))
@@ -223,9 +241,20 @@ fn knows_its_networks(state: &State, node: &SimNode) {
 }
 
 fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Task>) {
-    let (mut reserved, mut ports) = (0, BTreeSet::new());
+    let (mut reserved, mut nano_cpus, mut ports) = (0, 0, BTreeSet::new());
+    let mut free = units(&node.description.generic_resources);
     for task in tasks {
-        reserved += memory(task);
+        for wanted in task.spec.resources.iter().flat_map(|resources| &resources.reservations) {
+            reserved += wanted.memory_bytes;
+            nano_cpus += wanted.nano_cpus;
+            let held = units(&task.assigned_generic_resources);
+            let is_met = held.iter().map(|(kind, _)| kind).eq(units(&wanted.generic).iter().map(|(kind, _)| kind));
+            assert!(is_met, "promise 3: {} holds other generic resources than it has reserved", task.full_name());
+            for unit in held {
+                let index = free.iter().position(|other| *other == unit);
+                free.remove(index.unwrap_or_else(|| panic!("promise 3: {unit:?} is not free on {}", node.id)));
+            }
+        }
         for port in task.endpoint.iter().flat_map(|it| &it.spec.ports).filter(|it| it.publish_mode == PublishMode::Host)
         {
             assert!(
@@ -237,6 +266,20 @@ fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Ta
         }
     }
     assert!(reserved <= node.description.memory_bytes, "promise 3: {reserved} bytes are reserved on {}", node.id);
+    assert!(nano_cpus <= node.description.nano_cpus, "promise 3: {nano_cpus} nano-CPUs are reserved on {}", node.id);
+}
+
+/// Generic resources one by one, sorted: their kind, and their name if they have one.
+fn units(resources: &[GenericResource]) -> Vec<(&str, Option<&str>)> {
+    let mut units = Vec::new();
+    for resource in resources {
+        match resource {
+            GenericResource::Discrete { kind, value } => units.extend((0..*value).map(|_| (kind.as_str(), None))),
+            GenericResource::Named { kind, value } => units.push((kind.as_str(), Some(value.as_str()))),
+        }
+    }
+    units.sort_unstable();
+    units
 }
 
 /// Promises 1 and 5: `trouble` stops and starts no process.
@@ -267,8 +310,9 @@ mod broken {
     use crate::types::Operation;
     use crate::types::workload::wire::AssignedFile;
 
-    fn running(spec: &Spec) -> (World, Task) {
+    pub fn running(spec: &Spec) -> (World, Task) {
         let mut world = World::new(1, 1);
+        world.equip(1);
         world.create(spec);
         world.settle();
         let task = world.tasks("a").remove(0);
@@ -282,7 +326,7 @@ mod broken {
     #[test]
     #[should_panic(expected = "promise 1: a task was stopped")]
     fn a_restart_of_the_daemon_that_loses_its_tasks() {
-        replaces_nothing(&mut running(&Spec::replicated("a", 1)).0, 1, |world| world.reboot(1));
+        replaces_nothing(&mut running(&Spec::replicated("a", 1)).0, 1, |world| world.wipe(1));
     }
 
     #[test]
@@ -304,6 +348,34 @@ mod broken {
     fn an_assignment_beyond_the_memory_of_a_node() {
         let (mut world, task) = running(&Spec::replicated("a", 1).memory(3 * GIB));
         forge(&mut world, Task { slot: 2, ..task });
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 3: 6000000000 nano-CPUs")]
+    fn an_assignment_beyond_the_cpus_of_a_node() {
+        let (mut world, task) = running(&Spec::replicated("a", 1).cpus(3));
+        forge(&mut world, Task { slot: 2, ..task });
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 3: (\"licence\", None) is not free")]
+    fn an_assignment_beyond_the_countable_resources_of_a_node() {
+        let (mut world, task) = running(&Spec::replicated("a", 1).generic("licence", 2));
+        forge(&mut world, Task { slot: 2, ..task });
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 3: (\"gpu\", Some(\"x\")) is not free")]
+    fn a_named_resource_for_two_tasks() {
+        let (mut world, task) = running(&Spec::replicated("a", 1).generic("gpu", 1));
+        forge(&mut world, Task { slot: 2, ..task });
+    }
+
+    #[test]
+    #[should_panic(expected = "other generic resources than it has reserved")]
+    fn an_assignment_without_the_resources_that_were_reserved() {
+        let (mut world, task) = running(&Spec::replicated("a", 1).generic("gpu", 1));
+        forge(&mut world, Task { slot: 2, assigned_generic_resources: Vec::new(), ..task });
     }
 
     #[test]
@@ -334,19 +406,18 @@ mod broken {
     }
 
     #[test]
+    #[should_panic(expected = "runs after its slot has completed")]
+    fn a_thawed_node_that_starts_a_job_which_has_completed_elsewhere() {
+        let (mut world, task) = running(&Spec::job("a", 1, 1));
+        world.checker.started(&Task { id: ObjectId(1), ..task }, &world.state(), &world.nodes);
+    }
+
+    #[test]
     #[should_panic(expected = "promise 7")]
     fn a_completed_slot_whose_task_is_deleted() {
         let (mut world, task) = running(&Spec::job("a", 1, 1));
         world.commit(vec![Operation::Remove { kind: crate::types::Kind::Task, id: task.id, version: None }]);
         world.settle();
-    }
-
-    #[test]
-    #[should_panic(expected = "promise 8")]
-    fn a_route_to_a_task_that_was_never_healthy() {
-        let (mut world, _) = running(&Spec::replicated("a", 1).publish(PublishMode::Ingress, 80));
-        world.node(1).routes[0].backends[0].task = ObjectId(1);
-        world.run(1);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::check::{replaces_nothing, updates_have_ended};
+use super::check::{is_refused, replaces_nothing, updates_have_ended};
 use super::spec::{GIB, Program, SERVE, Spec};
 use super::world::{DOWN_AFTER_MS, World};
 use crate::types::Kind;
@@ -13,6 +13,8 @@ use crate::types::workload::wire::WorkloadWrite;
 const NODES: u64 = 4;
 /// The first one runs out of addresses.
 const NETWORKS: [&str; 2] = ["small", "large"];
+
+const CLOCK_STEPS_MS: [i64; 6] = [-172_800_000, -120_000, -7000, 7000, 10_800_000, 172_800_000];
 
 fn pick<T: Copy>(world: &mut World, choices: &[T]) -> T {
     choices[world.random.below(choices.len() as u64) as usize]
@@ -44,10 +46,12 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
         &[RestartCondition::Any, RestartCondition::Any, RestartCondition::OnFailure, RestartCondition::None],
     );
     spec = spec.restart(condition, pick(world, &[0, 1000]), 3).label("skep.update.deadline", "10s");
+    let window_ms = pick(world, &[0, 0, 60_000]);
+    spec = spec.with(|spec| spec.task.restart.iter_mut().for_each(|policy| policy.window_ms = window_ms));
     for _ in 0..2 {
         let network = world.state().by_name(Kind::Network, pick(world, &NETWORKS)).map(|stored| stored.object.id());
         let network = network.filter(|id| spec.0.task.networks.iter().all(|it| it.target != *id));
-        spec = match world.random.below(13) {
+        spec = match world.random.below(16) {
             0 => spec.memory(pick(world, &[GIB, 3 * GIB])),
             1 => spec.constraint("node.labels.disk==ssd"),
             2 => spec.placement(|placement| placement.max_replicas = 1),
@@ -56,6 +60,9 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
             5 => spec.secret("key"),
             6 => spec.label("skep.disconnect.wait", "10s"),
             7..=10 => network.into_iter().fold(spec, |spec, network| spec.network(network).in_container()),
+            11 => spec.cpus(pick(world, &[1, 3])),
+            12 => spec.generic(pick(world, &["gpu", "licence"]), pick(world, &[1, 2])),
+            13 => spec.label("skep.disconnect.wait", "10s"),
             _ => spec,
         };
     }
@@ -66,6 +73,9 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
 fn random_write(world: &mut World, specs: &mut BTreeMap<&'static str, Spec>) {
     let name = pick(world, &["web", "web", "strict", "strict", "global", "job", "global-job"]);
     let (service, spec) = (name.to_owned(), random_spec(world, name));
+    if world.random.below(10) == 0 {
+        refuse_a_part(world, &spec, specs.contains_key(name));
+    }
     let write = match world.random.below(10) {
         _ if !specs.contains_key(name) => WorkloadWrite::CreateService(spec.0.clone().into()),
         0 => WorkloadWrite::RemoveService { service, if_version: None },
@@ -84,6 +94,21 @@ fn random_write(world: &mut World, specs: &mut BTreeMap<&'static str, Spec>) {
     }
 }
 
+/// Writes the spec with a setting that skep cannot honour.
+fn refuse_a_part(world: &mut World, spec: &Spec, exists: bool) {
+    let (spec, field) = match world.random.below(3) {
+        0 => (spec.clone().label("skep.unknown", "1"), "skep.unknown"),
+        1 => (spec.clone().constraint("node.unknown==1"), "node.unknown"),
+        _ => (spec.clone().memory(1000), "reserve-memory"),
+    };
+    let (service, spec) = (spec.0.annotations.name.clone(), spec.0.into());
+    let write = match exists {
+        true => WorkloadWrite::UpdateService { service, spec, if_version: None },
+        false => WorkloadWrite::CreateService(spec),
+    };
+    is_refused(world, write, field);
+}
+
 /// Removes a network if no service uses it, and creates it again.
 fn renew_network(world: &mut World, name: &str) {
     let _in_use = world.try_write(WorkloadWrite::RemoveNetwork { network: name.to_owned() });
@@ -95,13 +120,14 @@ fn random_fault(world: &mut World) {
     let availability =
         pick(world, &[Availability::Active, Availability::Active, Availability::Pause, Availability::Drain]);
     let (outage_ms, disk) = (pick(world, &[0, 50, 5000]), pick(world, &["ssd", "hdd"]));
-    match world.random.below(12) {
+    let step_ms = pick(world, &CLOCK_STEPS_MS);
+    match world.random.below(23) {
         0 | 1 => world.change_leader(outage_ms),
         2 => world.cut(number),
-        3 | 4 => world.reconnect(number),
+        3 | 4 | 12 | 13 => world.reconnect(number),
         5 => world.restart_daemon(number),
         // A task that never reported its start cannot be told from one that never started.
-        6 if world.nodes[number - 1].processes.keys().all(|id| has_reported(world, *id)) => world.reboot(number),
+        6 if world.nodes[number - 1].processes.keys().all(|id| has_reported(world, *id)) => world.wipe(number),
         7 => world.change_node(number, |node| node.spec.availability = availability),
         8 => world.change_node(number, |node| drop(node.spec.annotations.labels.insert("disk".into(), disk.into()))),
         9 => {
@@ -109,8 +135,27 @@ fn random_fault(world: &mut World) {
             victim.into_iter().for_each(|task| world.node(number).kill(task));
         }
         10 => world.run(DOWN_AFTER_MS + 1000),
+        14 => world.reboot(number),
+        15 | 16 => partition(world, number),
+        17 | 18 => world.step_clock(step_ms),
+        19 => {
+            world.step_clock(step_ms);
+            world.change_leader(outage_ms);
+        }
+        20 => world.node(number).clock_error_ms += step_ms,
+        21 => {
+            world.freeze(number);
+            world.run(DOWN_AFTER_MS + 5000);
+            world.reconnect(number);
+        }
         _ => NETWORKS.into_iter().for_each(|name| renew_network(world, name)),
     }
+}
+
+/// Separates a node from the managers, in one direction or in both.
+fn partition(world: &mut World, number: usize) {
+    let faults: [fn(&mut World, usize); 4] = [World::cut, World::cut_incoming, World::cut_outgoing, World::freeze];
+    pick(world, &faults)(world, number);
 }
 
 fn has_reported(world: &World, task: crate::types::ObjectId) -> bool {
@@ -121,7 +166,9 @@ fn has_reported(world: &World, task: crate::types::ObjectId) -> bool {
 fn passing_troubles(world: &mut World) {
     for _ in 0..5 {
         let number = 1 + world.random.below(NODES) as usize;
-        world.cut(number);
+        partition(world, number);
+        let step_ms = pick(world, &CLOCK_STEPS_MS);
+        world.step_clock(step_ms);
         world.run(DOWN_AFTER_MS / 2);
         world.change_leader(2 * DOWN_AFTER_MS);
         world.restart_daemon(1 + number % NODES as usize);
@@ -139,12 +186,13 @@ fn explore(seed: u64) {
         if_version: None,
     };
     world.try_write(history).unwrap();
+    (1..=NODES as usize).for_each(|number| world.equip(number));
     world.create_secret("key");
     NETWORKS.into_iter().for_each(|name| renew_network(&mut world, name));
     world.trouble = pick(&mut world, &[0, 5, 20]);
     let mut specs = BTreeMap::new();
-    for _ in 0..60 {
-        if world.random.below(2) == 0 {
+    for _ in 0..75 {
+        if world.random.below(5) < 2 {
             random_write(&mut world, &mut specs)
         } else {
             random_fault(&mut world)

@@ -26,8 +26,15 @@ pub struct SimNode {
     pub stream: Option<(u64, Vec<u8>)>,
     /// Its stream has something to send.
     pub is_woken: bool,
+    /// What its stream has sent, and it has not read.
+    pub unread: Vec<u8>,
     /// It cannot reach a manager, since this time.
     pub cut_since_ms: Option<u64>,
+    /// Nothing from the managers reaches it.
+    pub is_deaf: bool,
+    pub is_frozen: bool,
+    /// How far its wall clock is ahead of the true time.
+    pub clock_error_ms: i64,
 }
 
 pub struct Process {
@@ -36,6 +43,9 @@ pub struct Process {
     /// Its next state, and when.
     next: Option<(u64, TaskState)>,
     is_removed: bool,
+    is_stopping: bool,
+    /// Its program has run to its end, and exited with 0.
+    pub has_finished: bool,
     /// The swarm gave its node up while it ran.
     pub was_given_up: bool,
 }
@@ -50,13 +60,27 @@ impl SimNode {
             overlays: Vec::new(),
             stream: None,
             is_woken: false,
+            unread: Vec::new(),
             cut_since_ms: None,
+            is_deaf: false,
+            is_frozen: false,
+            clock_error_ms: 0,
         };
         node.restart_daemon();
         node
     }
 
+    pub const fn is_connected(&self) -> bool {
+        self.cut_since_ms.is_none() && !self.is_deaf
+    }
+
+    /// Whether assignments reach it without delay.
+    pub const fn is_informed(&self) -> bool {
+        self.stream.is_some() && !self.is_deaf && self.unread.is_empty()
+    }
+
     pub fn restart_daemon(&mut self) {
+        self.is_frozen = false;
         self.machine = machine(self.id);
         let all = self.processes.keys().copied().collect::<Vec<_>>();
         self.report(&all, Some(Ok(())));
@@ -77,11 +101,18 @@ impl SimNode {
 
     /// Ends a process from outside.
     pub fn kill(&mut self, task: ObjectId) {
-        self.processes.get_mut(&task).unwrap().next = Some((0, TaskState::Failed));
+        self.kill_as(task, TaskState::Failed);
     }
 
-    pub fn end_by_reboot(&mut self, now_ms: u64) {
-        self.fail_all(now_ms, ENDED_BY_REBOOT);
+    /// Ends a process from outside, and has the executor report `state`.
+    pub fn kill_as(&mut self, task: ObjectId, state: TaskState) {
+        let process = self.processes.get_mut(&task).unwrap();
+        (process.next, process.is_stopping) = (Some((0, state)), true);
+    }
+
+    /// Returns the tasks that ran.
+    pub fn end_by_reboot(&mut self, now_ms: u64) -> Vec<ObjectId> {
+        self.fail_all(now_ms, ENDED_BY_REBOOT)
     }
 
     pub fn run_out_of_memory(&mut self, now_ms: u64) {
@@ -116,17 +147,18 @@ impl SimNode {
 
     /// Lets time pass, and carries out what the task manager asks. Returns the tasks that it started.
     pub fn run(&mut self, now_ms: u64) -> Vec<Task> {
-        let mut changed = Vec::new();
+        let (wall_ms, mut changed) = (now_ms.saturating_add_signed(self.clock_error_ms), Vec::new());
         for (id, process) in &mut self.processes {
             if let Some((_, state)) = process.next.take_if(|(at_ms, _)| *at_ms <= now_ms) {
                 process.enter(now_ms, state);
+                process.status.timestamp = Timestamp(wall_ms);
                 changed.push(*id);
             }
         }
         self.report(&changed, None);
         self.processes.retain(|_, process| !(process.is_removed && process.status.state.is_terminal()));
         let mut started = Vec::new();
-        for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), now_ms) {
+        for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms) {
             match effect {
                 Effect::Start(_, launch) => {
                     for attachment in crate::allocator::networks::overlays_of(&launch.task) {
@@ -149,7 +181,12 @@ impl SimNode {
     }
 
     pub fn next_deadline(&self) -> Option<u64> {
-        self.processes.values().filter_map(|process| process.next).map(|(at_ms, _)| at_ms).min()
+        self.processes
+            .values()
+            .filter_map(|process| process.next)
+            .map(|(at_ms, _)| at_ms)
+            .min()
+            .filter(|_| !self.is_frozen)
     }
 }
 
@@ -161,12 +198,21 @@ impl Process {
             Program::Healthy { .. } | Program::Unhealthy { .. } | Program::Hang => TaskState::Starting,
         };
         let status = TaskStatus { state: TaskState::Accepted, ..TaskStatus::default() };
-        Self { task, status, next: Some((now_ms, first)), is_removed: false, was_given_up: false }
+        Self {
+            task,
+            status,
+            next: Some((now_ms, first)),
+            is_removed: false,
+            is_stopping: false,
+            has_finished: false,
+            was_given_up: false,
+        }
     }
 
     fn enter(&mut self, now_ms: u64, state: TaskState) {
         let ports = self.task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
         let ports = ports.map(|port| PortConfig { published_port: 20_000, ..port.clone() }).collect();
+        self.has_finished = state == TaskState::Complete && !self.is_stopping;
         let has_degraded = state == TaskState::Running && self.status.state == state;
         let error = if state >= TaskState::Failed || has_degraded { "it is broken" } else { "" }.to_owned();
         self.status = TaskStatus { timestamp: Timestamp(now_ms), state, error, ports, ..TaskStatus::default() };
@@ -183,8 +229,10 @@ impl Process {
 
     fn stop(&mut self, now_ms: u64) {
         let stop_ms = if let Program::Serve { stop_ms } = Program::of(&self.task) { stop_ms } else { 0 };
-        if !self.status.state.is_terminal() && !matches!(self.next, Some((_, TaskState::Shutdown))) {
-            self.next = Some((now_ms + stop_ms, TaskState::Shutdown));
+        if !self.status.state.is_terminal() && !std::mem::replace(&mut self.is_stopping, true) {
+            // Half of the jobs exit with 0 at the signal, and their executor takes that for a completion.
+            let exits_with_0 = self.task.job_iteration.is_some() && self.task.id.0.is_multiple_of(2);
+            self.next = Some((now_ms + stop_ms, if exits_with_0 { TaskState::Complete } else { TaskState::Shutdown }));
         }
     }
 }

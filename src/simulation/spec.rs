@@ -119,6 +119,14 @@ impl Spec {
         self.reserve(|reserved| reserved.memory_bytes = bytes)
     }
 
+    pub fn cpus(self, count: i64) -> Self {
+        self.reserve(|reserved| reserved.nano_cpus = count * 1_000_000_000)
+    }
+
+    pub fn generic(self, kind: &str, value: i64) -> Self {
+        self.reserve(|reserved| reserved.generic = vec![GenericResource::Discrete { kind: kind.to_owned(), value }])
+    }
+
     pub fn restart(self, condition: RestartCondition, delay_ms: u64, max_attempts: u64) -> Self {
         self.with(|spec| spec.task.restart = Some(RestartPolicy { condition, delay_ms, max_attempts, window_ms: 0 }))
     }

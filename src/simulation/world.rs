@@ -18,14 +18,14 @@ use crate::net::requests::Step;
 use crate::orchestrator::{EventLog, controllers, progress};
 use crate::store::{State, Store};
 use crate::sys::entropy::{Entropy as _, SeededEntropy};
-use crate::sys::time::Instant;
-use crate::tasks::LeaseRequest;
 use crate::term::Ended;
 use crate::types::log::Command;
 use crate::types::object::*;
 use crate::types::workload::ServiceSummary;
 use crate::types::workload::wire::{WorkloadAnswer, WorkloadRead, WorkloadWrite, WorkloadWriteRequest};
 use crate::types::*;
+
+mod sessions;
 
 /// Six heartbeat periods.
 pub const DOWN_AFTER_MS: u64 = 30_000;
@@ -35,6 +35,8 @@ pub struct World {
     pub now_ms: u64,
     /// How far the leader's wall clock is ahead of the true time.
     pub clock_error_ms: i64,
+    /// A fault for the tests of the checkers: the leader reads its wall clock in place of the monotonic one.
+    pub lacks_monotonic_clock: bool,
     /// What the leaders have logged about workloads.
     pub log: Arc<Mutex<Vec<String>>>,
     pub random: SeededEntropy,
@@ -67,6 +69,7 @@ impl World {
         let mut world = Self {
             now_ms: 1_800_000_000_000,
             clock_error_ms: 0,
+            lacks_monotonic_clock: false,
             log: Arc::default(),
             random: SeededEntropy::new(seed),
             trouble: 0,
@@ -101,7 +104,8 @@ impl World {
     }
 
     fn clocks(&self) -> Now {
-        Now { wall_ms: self.wall_ms(), monotonic_ms: self.now_ms }
+        let wall_ms = self.wall_ms();
+        Now { wall_ms, monotonic_ms: if self.lacks_monotonic_clock { wall_ms } else { self.now_ms } }
     }
 
     pub fn step_clock(&mut self, by_ms: i64) {
@@ -117,6 +121,16 @@ impl World {
         EXECUTORS.into_iter().for_each(|executor| node.description.add_executor(executor, None));
         self.nodes.push(SimNode::new(node.id));
         self.commit(vec![Operation::Create(node.into())]);
+    }
+
+    /// Gives a node 4 CPUs, 3 of the resource `licence`, and the `gpu`s x and y.
+    pub fn equip(&mut self, number: usize) {
+        let gpu = |name: &str| GenericResource::Named { kind: "gpu".to_owned(), value: name.to_owned() };
+        let licences = GenericResource::Discrete { kind: "licence".to_owned(), value: 3 };
+        self.change_node(number, |node| {
+            node.description.nano_cpus = 4_000_000_000;
+            node.description.generic_resources = vec![licences, gpu("x"), gpu("y")];
+        });
     }
 
     /// Nodes count from 1.
@@ -135,36 +149,6 @@ impl World {
         self.cut(number);
         self.node(number).processes.clear();
         self.commit(vec![Operation::Remove { kind: Kind::Node, id: ObjectId(number as u128), version: None }]);
-    }
-
-    pub fn cut(&mut self, number: usize) {
-        let now_ms = self.now_ms;
-        self.node(number).cut_since_ms.get_or_insert(now_ms);
-        self.close_stream(number - 1);
-    }
-
-    pub fn reconnect(&mut self, number: usize) {
-        if self.state().node(NodeId(number as u128)).is_some() {
-            self.node(number).cut_since_ms = None;
-        }
-    }
-
-    pub fn restart_daemon(&mut self, number: usize) {
-        self.close_stream(number - 1);
-        self.node(number).restart_daemon();
-    }
-
-    /// The executors keep their records, and report what the reboot has ended.
-    pub fn reboot(&mut self, number: usize) {
-        let now_ms = self.now_ms;
-        self.node(number).end_by_reboot(now_ms);
-        self.restart_daemon(number);
-    }
-
-    /// The node loses its processes, and its records of them.
-    pub fn wipe(&mut self, number: usize) {
-        self.node(number).processes.clear();
-        self.restart_daemon(number);
     }
 
     /// Some of the old leader's proposals are committed, and the others arrive in the new term.
@@ -199,6 +183,7 @@ impl World {
         match workload::decide::<()>(&state, &request, 0, self.wall_ms(), Vec::new) {
             Step::Propose(change) => {
                 self.commit(change.operations);
+                self.checker.specs.accepted(&request.write, &self.state());
                 Ok(())
             }
             Step::Refuse(status) | Step::RefuseIfConfirmed(status) => Err(status),
@@ -320,7 +305,7 @@ impl World {
             let before = self.writes;
             self.run_watching(15_000, &mut watch);
             if self.writes == before && self.nodes.iter().all(|node| node.next_deadline().is_none()) {
-                self.checker.settled(self.now_ms, &self.state(), &self.nodes);
+                self.checker.settled(self.wall_ms(), &self.state(), &self.nodes);
                 self.change_leader(0);
                 self.run(1000);
                 return assert_eq!(
@@ -350,7 +335,7 @@ impl World {
         let entry = Entry { index: before.applied().index.0 + 1, term: self.term.0, data: command, ..Entry::default() };
         let apply::Effect::Outcome(outcome) = self.leader.apply(&entry).unwrap() else { panic!("it is a change") };
         self.follower_backlog.push_back(entry);
-        self.checker.committed(&before, &self.state());
+        self.checker.committed(self.now_ms, &before, &self.state());
         outcome
     }
 
@@ -372,6 +357,7 @@ impl World {
     }
 
     fn step_leader(&mut self) {
+        self.checker.timers.leads(self.term, self.now_ms, self.clock_error_ms);
         while let Some((_, token, command)) =
             self.proposals.front().filter(|(at_ms, ..)| *at_ms <= self.now_ms).cloned()
         {
@@ -406,98 +392,9 @@ impl World {
         }
     }
 
-    fn step_liveness(&mut self) {
-        let state = self.state();
-        for number in 1..=self.nodes.len() {
-            let Some(stored) = state.node(NodeId(number as u128)) else { continue };
-            let state = match self.nodes[number - 1].cut_since_ms {
-                None => NodeState::Ready,
-                Some(since_ms) if since_ms + DOWN_AFTER_MS <= self.now_ms => NodeState::Down,
-                Some(_) => continue,
-            };
-            if stored.status.state != state {
-                self.node(number).processes.values_mut().for_each(|process| process.was_given_up = true);
-                self.change_node(number, |node| node.status.state = state);
-            }
-        }
-    }
-
     fn catch_follower_up(&mut self) {
         self.follower.apply_all(self.follower_backlog.make_contiguous().iter(), |_, _| {}).unwrap();
         self.follower_backlog.clear();
         self.assignments.route_events(self.follower.store());
-    }
-
-    fn step_node(&mut self, index: usize, has_leader: bool) -> bool {
-        let id = self.nodes[index].id;
-        if self.nodes[index].stream.is_none() && self.nodes[index].cut_since_ms.is_none() && has_leader {
-            // The linearizable read.
-            self.catch_follower_up();
-            self.streams += 1;
-            self.assignments.open(self.streams, id, self.follower.store());
-            self.nodes[index].machine.connected();
-            self.nodes[index].stream = Some((self.streams, Vec::new()));
-            self.nodes[index].is_woken = true;
-        }
-        let mut is_busy = self.deliver_assignments(index);
-        for task in self.nodes[index].run(self.now_ms) {
-            self.checker.started(&task, &self.state(), &self.nodes);
-            is_busy = true;
-        }
-        self.checker.routed(&self.nodes[index]);
-        let now = Instant::from_nanos(self.now_ms * 1_000_000);
-        is_busy |= has_leader && self.serve_lease(index, now);
-        while self.nodes[index].stream.is_some()
-            && let Some(report) = self.nodes[index].machine.take_report(now)
-        {
-            if has_leader && self.random.below(100) >= self.trouble {
-                self.statuses.accept(&self.state(), NodeId(1), id, report).unwrap();
-                is_busy = true;
-            }
-        }
-        is_busy
-    }
-
-    /// Returns whether the node asked for anything.
-    fn serve_lease(&mut self, index: usize, now: Instant) -> bool {
-        let (id, Some((key, _))) = (self.nodes[index].id, &self.nodes[index].stream) else { return false };
-        let key = *key;
-        match self.nodes[index].machine.take_lease_request(now) {
-            Some(LeaseRequest::Grant(request)) => {
-                let is_up = self.state().node(id).is_some_and(|node| node.status.state != NodeState::Down);
-                self.nodes[index].machine.lease_answered(request, is_up);
-            }
-            Some(LeaseRequest::Confirm(request)) => {
-                // The linearizable read.
-                self.catch_follower_up();
-                self.assignments.confirm(id, |stream| stream == key, request, self.follower.store());
-            }
-            None => return false,
-        }
-        true
-    }
-
-    /// A stream is pulled only after the dispatcher has said that it has something.
-    fn deliver_assignments(&mut self, index: usize) -> bool {
-        let woken = self.assignments.take_woken();
-        self.nodes
-            .iter_mut()
-            .for_each(|node| node.is_woken |= node.stream.as_ref().is_some_and(|(key, _)| woken.contains(key)));
-        let node = &mut self.nodes[index];
-        let Some((key, _)) = node.stream.as_ref().filter(|_| node.is_woken) else { return false };
-        let room = 1 + self.random.below(100_000) as usize;
-        let part = self.assignments.pull(*key, &self.follower.store().snapshot(), room);
-        node.is_woken = part.is_some();
-        for record in node.receive(&part.unwrap_or_default()) {
-            self.checker.sent(node.id, &record);
-            node.machine.assignment(record).unwrap();
-        }
-        node.is_woken
-    }
-
-    fn close_stream(&mut self, index: usize) {
-        if let Some((key, _)) = self.nodes[index].stream.take() {
-            self.assignments.close(key);
-        }
     }
 }

@@ -84,3 +84,21 @@ fn a_schedule_runs_a_job_once_for_each_time_and_once_for_all_that_it_missed() {
     world.run_watching(390_000, |world| assert!(world.serving("a").len() <= 1));
     assert_eq!(runs(&world), 9);
 }
+
+#[test]
+fn a_node_that_was_frozen_at_any_point_of_a_start_does_not_repeat_a_job_that_has_completed_elsewhere() {
+    let mut moved = 0;
+    for after_ms in 0..40 {
+        let mut world = World::new(after_ms, 2);
+        world.run(100);
+        world.create(&Spec::job("a", 1, 1));
+        world.run(after_ms);
+        world.freeze(1);
+        world.run(DOWN_AFTER_MS + 5000);
+        assert_eq!(world.summary("a").completed, 1);
+        moved += usize::from(world.tasks("a").len() == 2 && world.nodes[0].processes.is_empty());
+        world.reconnect(1);
+        world.settle();
+    }
+    assert!(moved > 1, "the frozen node had the assignment and no process in {moved} runs");
+}

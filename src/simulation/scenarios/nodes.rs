@@ -120,3 +120,25 @@ fn a_drain_with_nowhere_to_go_empties_the_node_and_start_first_waits_for_its_dea
         assert_eq!(world.spread("a"), [0]);
     }
 }
+
+#[test]
+fn a_node_that_is_heard_and_hears_nothing_keeps_its_tasks_and_nothing_overlaps_them() {
+    let spec = Spec::replicated("a", 1).publish(PublishMode::Ingress, 80);
+    let mut world = settled(2, &spec);
+    let before = world.serving("a");
+    world.cut_incoming(1);
+    world.update(&spec.env("V=2"));
+    world.run(2 * DOWN_AFTER_MS);
+    assert_eq!(world.serving("a"), before);
+    world.reconnect(1);
+    world.settle();
+    assert_eq!(update_status(&world).state, UpdateState::Completed);
+}
+
+#[test]
+fn a_node_that_hears_and_is_not_heard_is_down_and_stops_its_tasks() {
+    let mut world = settled(2, &Spec::replicated("a", 2));
+    world.cut_outgoing(1);
+    world.run(DOWN_AFTER_MS + 1000);
+    assert_eq!(world.spread("a"), [0, 2]);
+}

@@ -1,0 +1,83 @@
+//! Promise 8: where a node sends traffic, at every step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::simulation::node::SimNode;
+use crate::store::State;
+use crate::types::object::TaskState;
+use crate::types::workload::Route;
+use crate::types::{NodeId, ObjectId};
+
+#[derive(Default)]
+pub(super) struct Routes {
+    were_healthy: BTreeSet<ObjectId>,
+    /// For each informed node, its backends that should get no traffic, and since when.
+    stale_since_ms: BTreeMap<NodeId, BTreeMap<ObjectId, u64>>,
+    /// The routes that the nodes which hear nothing had at their last step.
+    kept: BTreeMap<NodeId, Vec<Route>>,
+}
+
+impl Routes {
+    pub fn ran(&mut self, now_ms: u64, state: &State, node: &SimNode) {
+        self.were_healthy.extend(node.live().filter(|it| it.status.state == TaskState::Running).map(|it| it.task.id));
+        let (former, mut stale) = (self.stale_since_ms.remove(&node.id).unwrap_or_default(), BTreeMap::new());
+        for id in node.routes.iter().flat_map(|route| &route.backends).map(|backend| backend.task) {
+            assert!(self.were_healthy.contains(&id), "promise 8: traffic goes to {id}, which was never healthy");
+            if node.is_informed() && !state.task(id).is_some_and(|task| task.is_wanted() && task.is_serving()) {
+                let since_ms = *stale.entry(id).or_insert(former.get(&id).copied().unwrap_or(now_ms));
+                assert!(now_ms - since_ms < DRAIN_MS, "promise 8: node {} is too slow to take {id} out", node.id);
+            }
+        }
+        self.stale_since_ms.insert(node.id, stale);
+        if node.stream.is_some() && !node.is_deaf {
+            self.kept.remove(&node.id);
+        } else {
+            let kept = self.kept.entry(node.id).or_insert_with(|| node.routes.clone());
+            assert!(*kept == node.routes, "promise 8: node {} is cut off, and has not kept its routes", node.id);
+        }
+    }
+}
+
+/// The longest time that a node waits for a task's connections before the stop signal. By then no other node may send new ones.
+const DRAIN_MS: u64 = 2000;
+
+mod broken {
+    use super::super::broken::running;
+    use super::*;
+    use crate::simulation::spec::Spec;
+    use crate::simulation::world::World;
+    use crate::types::object::PublishMode;
+
+    fn published() -> World {
+        running(&Spec::replicated("a", 1).publish(PublishMode::Ingress, 80)).0
+    }
+
+    #[test]
+    #[should_panic(expected = "never healthy")]
+    fn a_route_to_a_task_that_was_never_healthy() {
+        let mut world = published();
+        world.node(1).routes[0].backends[0].task = ObjectId(1);
+        world.run(1);
+    }
+
+    #[test]
+    #[should_panic(expected = "is too slow to take")]
+    fn a_route_to_a_task_that_was_stopped() {
+        let mut world = published();
+        let routes = world.node(1).routes.clone();
+        world.scale("a", 0);
+        world.run(1000);
+        world.node(1).routes = routes;
+        world.run(3000);
+    }
+
+    #[test]
+    #[should_panic(expected = "has not kept its routes")]
+    fn a_node_that_drops_its_routes_when_it_is_cut_off() {
+        let mut world = published();
+        world.cut(1);
+        world.run(1);
+        world.node(1).routes.clear();
+        world.run(1);
+    }
+}

@@ -1,0 +1,172 @@
+//! The nodes' sessions with the managers, and what can happen to a node.
+
+use super::{DOWN_AFTER_MS, World};
+use crate::sys::time::Instant;
+use crate::tasks::LeaseRequest;
+use crate::types::NodeId;
+use crate::types::object::NodeState;
+
+impl World {
+    pub fn cut(&mut self, number: usize) {
+        self.cut_outgoing(number);
+        self.close_stream(number - 1);
+    }
+
+    /// Nothing that the node sends arrives. Its stream stays open.
+    pub fn cut_outgoing(&mut self, number: usize) {
+        let now_ms = self.now_ms;
+        self.node(number).cut_since_ms.get_or_insert(now_ms);
+    }
+
+    /// The managers hear the node, and what they send is held up until it reconnects.
+    pub fn cut_incoming(&mut self, number: usize) {
+        self.node(number).is_deaf = true;
+    }
+
+    /// The node stands still until it reconnects, and then reads what has waited in its socket.
+    pub fn freeze(&mut self, number: usize) {
+        self.cut_outgoing(number);
+        self.cut_incoming(number);
+        self.node(number).is_frozen = true;
+    }
+
+    /// Ends a cut or a freeze.
+    pub fn reconnect(&mut self, number: usize) {
+        if self.state().node(NodeId(number as u128)).is_some() {
+            let node = self.node(number);
+            (node.cut_since_ms, node.is_deaf, node.is_frozen) = (None, false, false);
+        }
+    }
+
+    pub fn restart_daemon(&mut self, number: usize) {
+        self.close_stream(number - 1);
+        self.node(number).restart_daemon();
+    }
+
+    /// The executors keep their records, and report what the reboot has ended.
+    pub fn reboot(&mut self, number: usize) {
+        let now_ms = self.now_ms;
+        let ended = self.node(number).end_by_reboot(now_ms);
+        self.checker.endings.rebooted(ended);
+        self.restart_daemon(number);
+    }
+
+    /// The node loses its processes, and its records of them.
+    pub fn wipe(&mut self, number: usize) {
+        let forgotten = std::mem::take(&mut self.node(number).processes);
+        self.checker.endings.forgotten(forgotten.keys());
+        self.restart_daemon(number);
+    }
+
+    pub(super) fn step_liveness(&mut self) {
+        let state = self.state();
+        for number in 1..=self.nodes.len() {
+            let Some(stored) = state.node(NodeId(number as u128)) else { continue };
+            let state = match self.nodes[number - 1].cut_since_ms {
+                None => NodeState::Ready,
+                Some(since_ms) if since_ms + DOWN_AFTER_MS <= self.now_ms => NodeState::Down,
+                Some(_) => continue,
+            };
+            if stored.status.state != state {
+                self.node(number).processes.values_mut().for_each(|process| process.was_given_up = true);
+                self.change_node(number, |node| node.status.state = state);
+            }
+        }
+    }
+
+    /// Returns whether something is under way.
+    pub(super) fn step_node(&mut self, index: usize, has_leader: bool) -> bool {
+        let id = self.nodes[index].id;
+        if self.nodes[index].stream.is_none() && self.nodes[index].is_connected() && has_leader {
+            // The linearizable read.
+            self.catch_follower_up();
+            self.streams += 1;
+            self.assignments.open(self.streams, id, self.follower.store());
+            self.nodes[index].machine.connected();
+            self.nodes[index].stream = Some((self.streams, Vec::new()));
+            self.nodes[index].is_woken = true;
+        }
+        let mut is_busy = self.deliver_assignments(index);
+        if self.nodes[index].is_frozen {
+            return is_busy;
+        }
+        for task in self.nodes[index].run(self.now_ms) {
+            self.checker.started(&task, &self.state(), &self.nodes);
+            is_busy = true;
+        }
+        self.checker.ran(self.now_ms, &self.state(), &self.nodes[index]);
+        let is_heard = has_leader && self.nodes[index].cut_since_ms.is_none();
+        let now = Instant::from_nanos(self.now_ms * 1_000_000);
+        is_busy |= is_heard && self.serve_lease(index, now);
+        while self.nodes[index].stream.is_some()
+            && let Some(report) = self.nodes[index].machine.take_report(now)
+        {
+            if is_heard && self.random.below(100) >= self.trouble {
+                self.statuses.accept(&self.state(), NodeId(1), id, report).unwrap();
+                is_busy = true;
+            }
+        }
+        is_busy
+    }
+
+    /// Returns whether the node asked for anything.
+    fn serve_lease(&mut self, index: usize, now: Instant) -> bool {
+        let (id, Some((key, _))) = (self.nodes[index].id, &self.nodes[index].stream) else { return false };
+        let key = *key;
+        match self.nodes[index].machine.take_lease_request(now) {
+            Some(LeaseRequest::Grant(request)) => {
+                let is_up = self.state().node(id).is_some_and(|node| node.status.state != NodeState::Down);
+                if !self.nodes[index].is_deaf {
+                    self.nodes[index].machine.lease_answered(request, is_up);
+                }
+            }
+            Some(LeaseRequest::Confirm(request)) => {
+                // The linearizable read.
+                self.catch_follower_up();
+                self.assignments.confirm(id, |stream| stream == key, request, self.follower.store());
+            }
+            None => return false,
+        }
+        true
+    }
+
+    /// A stream is pulled only after the dispatcher has said that it has something.
+    fn deliver_assignments(&mut self, index: usize) -> bool {
+        let woken = self.assignments.take_woken();
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.is_woken |= node.stream.as_ref().is_some_and(|(key, _)| woken.contains(key)));
+        let node = &mut self.nodes[index];
+        let Some((key, _)) = node.stream else { return false };
+        if !node.is_woken && node.unread.is_empty() {
+            return false;
+        }
+        // What was held up arrives in small parts, so that the node acts on it before it has read the rest.
+        let room = 1 + self.random.below(if node.unread.is_empty() { 100_000 } else { 1000 }) as usize;
+        if node.is_woken {
+            let part = self.assignments.pull(
+                key,
+                &self.follower.store().snapshot(),
+                if node.unread.is_empty() { room } else { 100_000 },
+            );
+            node.is_woken = part.is_some();
+            node.unread.extend(part.iter().flat_map(|part| part.iter()));
+        }
+        if node.is_deaf {
+            return node.is_woken;
+        }
+        let part: Vec<u8> = node.unread.drain(..room.min(node.unread.len())).collect();
+        for record in node.receive(&part) {
+            self.checker.sent(node.id, &record);
+            node.machine.assignment(record).unwrap();
+        }
+        node.is_woken || !node.unread.is_empty()
+    }
+
+    fn close_stream(&mut self, index: usize) {
+        self.nodes[index].unread.clear();
+        if let Some((key, _)) = self.nodes[index].stream.take() {
+            self.assignments.close(key);
+        }
+    }
+}
