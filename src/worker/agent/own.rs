@@ -1,5 +1,6 @@
 //! The certificate, key and roots that a node uses now, for everybody in the process who makes or takes connections.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::client::TlsTarget;
@@ -15,6 +16,8 @@ pub struct Own(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     identity: NodeIdentity,
+    /// The last few before it, oldest first. They are not on disk.
+    former: VecDeque<NodeIdentity>,
     roots: String,
     roots_end_ms: u64,
     /// What the socket loop uses; kept in step.
@@ -22,6 +25,22 @@ struct Inner {
     renews_at_ms: u64,
     trouble: String,
 }
+
+impl Inner {
+    /// A certificate that was issued while the clocks were ahead is refused once they are corrected, also for its own renewal. The
+    /// node then shows a former one that is in force.
+    fn to_show(&self, now_ms: u64) -> &NodeIdentity {
+        let current = self.identity.identity();
+        let stands_in = |former: &&NodeIdentity| {
+            let former = former.identity();
+            former.role == current.role && former.not_before_ms <= now_ms && !former.is_expired(now_ms)
+        };
+        self.former.iter().rfind(stands_in).filter(|_| now_ms < current.not_before_ms).unwrap_or(&self.identity)
+    }
+}
+
+/// A clock that is ahead causes one renewal for each of its steps.
+const MAX_FORMER: usize = 3;
 
 fn end_of(roots: &str) -> u64 {
     // Roots that cannot be read are no use to anybody, which is told elsewhere.
@@ -32,7 +51,15 @@ impl Own {
     /// What was read from the disk.
     pub fn new(identity: NodeIdentity, roots: String) -> Self {
         let roots_end_ms = end_of(&roots);
-        let inner = Inner { identity, roots, roots_end_ms, credentials: None, renews_at_ms: 0, trouble: String::new() };
+        let inner = Inner {
+            identity,
+            former: VecDeque::new(),
+            roots,
+            roots_end_ms,
+            credentials: None,
+            renews_at_ms: 0,
+            trouble: String::new(),
+        };
         Self(Arc::new(Mutex::new(inner)))
     }
 
@@ -80,8 +107,9 @@ impl Own {
     /// When the certificate or the roots cannot be used.
     pub fn target(&self, addr: &str, now_ms: u64, hello: impl FnOnce() -> Hello) -> Result<TlsTarget, PkiError> {
         let inner = self.lock();
-        let config = pki::client_config(Some(&inner.identity), Trust::Roots(inner.roots.clone()))?;
-        let identity = inner.identity.identity();
+        let shown = inner.to_show(now_ms);
+        let config = pki::client_config(Some(shown), Trust::Roots(inner.roots.clone()))?;
+        let identity = shown.identity();
         let greets = identity.role == Role::Manager && !identity.is_expired(now_ms);
         drop(inner);
         let hello = greets.then(hello);
@@ -98,7 +126,11 @@ impl Own {
         if let Some(credentials) = &inner.credentials {
             credentials.replace(settings);
         }
-        inner.identity = identity;
+        let former = std::mem::replace(&mut inner.identity, identity);
+        inner.former.push_back(former);
+        if inner.former.len() > MAX_FORMER {
+            inner.former.pop_front();
+        }
         Ok(())
     }
 
@@ -139,5 +171,38 @@ impl Own {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::pki::RootCa;
+    use crate::sys::entropy::SeededEntropy;
+    use crate::types::{ClusterId, NodeId};
+
+    const DAY_MS: u64 = 86_400_000;
+    const NOW_MS: u64 = 20_000 * DAY_MS;
+
+    #[test]
+    fn a_certificate_from_a_clock_that_was_ahead_gives_way_to_a_former_one() {
+        let entropy = &mut SeededEntropy::new(5);
+        let root = RootCa::generate(NOW_MS, entropy).unwrap();
+        let mut issue = |day: u64| {
+            let (key, life) = (pki::generate_key(entropy), Duration::from_millis(90 * DAY_MS));
+            let (request, signed_ms) = (pki::signing_request(&key).unwrap(), NOW_MS + day * DAY_MS);
+            let chain = root.sign_request(&request, NodeId(9), Role::Worker, ClusterId(1), signed_ms, life, entropy);
+            NodeIdentity::new(&chain.unwrap(), key).unwrap()
+        };
+        let issued = [issue(0), issue(70), issue(400)];
+        let own = Own::new(issued[0].clone(), root.certificate_pem().to_owned());
+        issued[1..].iter().for_each(|next| own.renew(next.clone()).unwrap());
+        // On day 200 none is in force.
+        for (day, expected) in [(400, 2), (200, 2), (80, 1), (1, 0)] {
+            assert_eq!(own.lock().to_show(NOW_MS + day * DAY_MS).identity(), issued[expected].identity(), "{day}");
+        }
     }
 }
