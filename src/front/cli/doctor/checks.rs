@@ -547,7 +547,8 @@ fn log_size(facts: &Facts) -> Vec<Found> {
 }
 
 const JOIN_ANEW: &str = "with a majority of the others alive, remove this member there (`skep node rm --force \
-     NODE`), move the data directory aside and join again with `skep run --join HOST:PORT --token-file FILE`";
+     NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory aside and join \
+     again with `skep run --join HOST:PORT --token-file FILE`";
 
 /// The log on disk. While a manager writes it only its surroundings are judged.
 fn log(facts: &Facts) -> Vec<Found> {
@@ -555,7 +556,8 @@ fn log(facts: &Facts) -> Vec<Found> {
     let member = matches!(&dir.node, Some(Ok(phase)) if phase == "member");
     // A worker that was a manager may still have its former log there, and one that manages again has another.
     if let Some(retired) = dir.retired.as_ref().filter(|_| member && !dir.has_log) {
-        let hint = "to join again, move the whole directory aside and start with --join and a token";
+        let hint = "to join again, stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole \
+             directory aside and start with --join and a token";
         return fail(format!("this node left the swarm or was removed; its log was moved to {retired}"), hint);
     }
     if let Some(what) = &dir.damage {
@@ -615,15 +617,18 @@ fn directory(facts: &Facts) -> Vec<Found> {
         None => fail(format!("{path} holds no manager"), "give a node's data directory with --data-dir"),
         Some(Err(why)) => damage(
             format!("{path}/node.json: {why}"),
-            "restore the file from a backup, or move the whole directory aside and join again; if this was the last \
-             manager, use `skep recover`",
+            "restore the file from a backup, or stop the node's tasks (`skep shim --stop --data-dir DIR`), move the \
+             whole directory aside and join again; if this was the last manager, use `skep recover`",
         ),
         Some(Ok(phase)) => {
             let joined = phase == "member" || phase == "worker";
             if let Some(name) = missing.filter(|_| joined) {
                 let hint = match name {
                     "pki/root.crt" => "copy the file from any other manager; it is the same on all",
-                    _ => "restore the file from a backup, or move the directory aside and join again",
+                    _ => {
+                        "restore the file from a backup, or stop the node's tasks (`skep shim --stop --data-dir \
+                         DIR`), move the directory aside and join again"
+                    }
                 };
                 return damage(format!("{path}/{name} is missing"), hint);
             }
