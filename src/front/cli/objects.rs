@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use crate::dispatcher::presence::is_awaited;
 use crate::roles;
 use crate::types::api::MemberReport;
 use crate::types::object::{Kind, Node, NodeState, TokenEnd};
@@ -156,7 +155,7 @@ pub fn shown_state(node: &Node, members: &[MemberReport]) -> NodeState {
     let is_unreachable = members.iter().any(|member| member.node_id == node.id && !member.reachable);
     match node.status.state {
         NodeState::Ready | NodeState::Unknown if is_unreachable && !is_led => NodeState::Disconnected,
-        NodeState::Ready if is_awaited(node) => NodeState::Unknown,
+        NodeState::Ready if node.is_awaited() => NodeState::Unknown,
         stored => stored,
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::store::Store;
 use crate::sys::time::Instant;
-use crate::types::object::NodeState;
+use crate::types::object::{Node, NodeState};
 use crate::types::{Code, NodeId, Status};
 
 /// After so long without a leader a manager keeps no sessions.
@@ -83,7 +83,7 @@ impl Attendance {
 
     /// A worker has completed a handshake. After a recovery it does so for a while without opening a session.
     pub(crate) fn connected(&self, store: &Store, node_id: NodeId) {
-        if store.view(|state| state.node(node_id).is_some_and(super::presence::is_awaited)) {
+        if store.view(|state| state.node(node_id).is_some_and(Node::is_awaited)) {
             self.lists().returning.insert(node_id);
         }
     }

@@ -154,7 +154,7 @@ impl Presence {
 
     fn is_spared(&self, now_ms: u64, node: &Node) -> bool {
         // The former leader may have granted a lease just before this term.
-        let after_start = if is_awaited(node) { RECOVERY_GRACE } else { LEASE };
+        let after_start = if node.is_awaited() { RECOVERY_GRACE } else { LEASE };
         self.spared_until_ms.contains_key(&node.id)
             || self.began_ms.is_some_and(|began_ms| now_ms.saturating_sub(began_ms) < after_start.as_millis() as u64)
     }
@@ -192,7 +192,7 @@ impl Presence {
                 self.silent.push(node.id);
             }
             match is_ready {
-                true if is_there && is_awaited(node) => {
+                true if is_there && node.is_awaited() => {
                     self.spared_until_ms.entry(node.id).and_modify(|until_ms| {
                         *until_ms = now_ms.saturating_add(LEASE.as_millis() as u64);
                     });
@@ -274,11 +274,6 @@ pub(crate) fn heartbeat(state: &State) -> Duration {
     state.cluster().map_or(VOUCH, |cluster| Duration::from_millis(cluster.spec.heartbeat_period_ms.max(1)))
 }
 
-/// Whether a node was ready before a recovery or restore, and has had no session since.
-pub(crate) fn is_awaited(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.status.message == AWAITED
-}
-
 /// A node that has not reported yet has no state to lose.
 fn is_watched(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Ready | NodeState::Down)
@@ -290,8 +285,6 @@ const LOOKS_PER_ROUND: u64 = 5;
 /// A node's state, and why for people.
 type Says = (NodeState, &'static str);
 
-/// Stored by a recovery, so that every later leader knows which nodes to wait for.
-pub(crate) const AWAITED: &str = "it has not reconnected since the swarm was recovered or restored";
 const SILENT: &str = "no manager has a session with it";
 const TWO_MACHINES: &str = "two machines use its certificate, as when a disk was copied: stop one of them, remove \
      its data directory, and join it again";

@@ -6,7 +6,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::dispatcher::presence::AWAITED;
 use crate::node::datadir::replace::{LOG, exists};
 pub use crate::node::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
 use crate::pki::Keyring;
@@ -94,7 +93,7 @@ pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy:
     }
     let is_worker = |node: &&Node| node.id != node_id && dropped.iter().all(|member| member.node_id != node.id);
     for mut node in state.nodes().filter(is_worker).filter(|node| node.status.state == NodeState::Ready).cloned() {
-        AWAITED.clone_into(&mut node.status.message);
+        Node::AWAITED.clone_into(&mut node.status.message);
         operations.push(Operation::Update(Object::Node(Box::new(node))));
     }
     if let (Some(key), Some(cluster)) = (lock, state.cluster()) {
@@ -326,7 +325,7 @@ mod tests {
         let change = Change { id: ChangeId(2), after: Revision(0), time: Timestamp(2), term: None, operations };
         assert!(matches!(state.apply_change(change, Term(1)).0, Outcome::Committed(_)));
         let (state, _) = succeed(state, Lineage(2), heir(), 9, random().as_mut());
-        let awaited = state.nodes().filter(|node| crate::dispatcher::presence::is_awaited(node));
+        let awaited = state.nodes().filter(|node| node.is_awaited());
         assert_eq!(awaited.map(|node| node.id).collect::<Vec<_>>(), [NodeId(20)]);
     }
 

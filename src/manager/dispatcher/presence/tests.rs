@@ -314,7 +314,7 @@ fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
 fn after_a_recovery_a_worker_is_awaited_for_as_long_as_it_keeps_connecting() {
     let awaiting = || {
         let mut bench = Bench::new(1);
-        bench.set_node(10, |node| AWAITED.clone_into(&mut node.status.message));
+        bench.set_node(10, |node| Node::AWAITED.clone_into(&mut node.status.message));
         bench.look();
         bench
     };
