@@ -117,8 +117,8 @@ impl Daemon for Node {
                 reason: "this node is no longer a member of the swarm: it left the swarm or was removed from it"
                     .to_owned(),
                 hint: format!(
-                    "to join again, stop the node's tasks (`skep shim --stop --data-dir {0}`), move {0} away and \
-                     start with --join HOST:PORT and a token",
+                    "to join again, move {0} away and start with --join HOST:PORT and a token; run `skep shim --stop \
+                     --data-dir {0}` before the move",
                     self.data_dir().display()
                 ),
                 exit: Exit::Refused,

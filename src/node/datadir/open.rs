@@ -96,9 +96,9 @@ pub(in crate::node) fn member_keys(
         if let Some(aside) = dir.retired() {
             let why = format!("this node left the swarm or was removed from it; its log was moved to {aside}");
             let hint = format!(
-                "to join again, stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory \
-                 aside and start with --join HOST:PORT and a token; if no other manager is left, move {aside} back \
-                 to raft and run `skep recover`"
+                "to join again, move the whole directory aside and start with --join HOST:PORT and a token; run `skep \
+                 shim --stop --data-dir DIR` before the move; if no other manager is left, move {aside} back to \
+                 raft and run `skep recover`"
             );
             return Err(StartError::refused(what(), why, hint));
         }
