@@ -55,7 +55,10 @@ fn unused_flags(command: &Command, matches: &ArgMatches, path: &[&str]) -> Vec<S
     let reads_no_state = is_write
         || matches!(
             path,
-            ["run" | "shim" | "recover" | "wal" | "snapshot", ..] | ["stack", "deploy" | "config" | "rm"]
+            ["run" | "shim" | "recover" | "wal" | "snapshot" | "leave" | "unlock", ..]
+                | ["stack", "deploy" | "config" | "rm"]
+                | ["raft", "transfer" | "snapshot" | "rotate-key"]
+                | ["backup", "inspect" | "restore"]
         );
     let is_list = matches!(path, [.., "ls" | "ps" | "services"]);
     let unused = [
@@ -157,6 +160,7 @@ mod tests {
             ("network create --subnet= n", "--subnet is empty"),
             ("run --name ''", "--name is empty"),
             ("--stale service remove a", "--stale has no effect"),
+            ("raft snapshot --stale", "--stale has no effect"),
             ("run --timeout 1s", "--timeout has no effect"),
             ("--json service list -q", "--quiet has no effect"),
         ] {
