@@ -19,9 +19,8 @@
 //!
 //! Invariants: a task's record is written before its container is created, and says `Starting` before the container is
 //! started, so no task starts twice. A reboot ends every task, whatever the engine says of its container.
-//! A container is touched only if a record names it, or if it has this node's id in its
-//! labels and its task's id in its name. No named volume is deleted.
-//! Secrets and registry credentials are in no record, status or log.
+//! A container is touched only if a record names it, or if it has this node's id in its labels and its task's id in its name.
+//! No named volume is deleted. Secrets and registry credentials are in no record, status or log.
 
 mod boot;
 mod create;

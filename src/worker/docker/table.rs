@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::boot::Boot;
-use super::engine::Engine;
+use super::engine::{Engine, EngineError};
 use super::log_limits::LogLimits;
 use super::networks::Networks;
 use super::pool::{Limits, Pool, lock};
@@ -158,7 +158,14 @@ impl Shared {
         let Some((step, is_stale)) = self.begin_step(id) else { return };
         task.is_stale |= is_stale;
         let next = task.advance(&step).unwrap_or_else(|error| {
-            log::debug!("task {id} is tried again: {error}");
+            match error {
+                // An outage is logged once for all tasks.
+                EngineError::Refused { message, .. } if message != task.refusal => {
+                    log::warn!("the engine refuses a request for task {id}, which is repeated: {message}");
+                    task.refusal = message;
+                }
+                error => log::debug!("task {id} is tried again: {error}"),
+            }
             task.is_stale = true;
             Next::after(RETRY_PAUSE)
         });

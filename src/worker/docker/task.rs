@@ -24,6 +24,8 @@ pub struct Task {
     pub record: Record,
     /// The container must be inspected before anything else is done.
     pub is_stale: bool,
+    /// The engine's last refusal, which was logged.
+    pub refusal: String,
     /// The daemon or the engine was away since the container was last seen alive.
     was_unobserved: bool,
     /// Until the container is created.
@@ -37,8 +39,8 @@ pub struct Task {
     probe: Option<Latest<Outcome>>,
     /// Since when the task is out of the proxy and waits for its connections to close.
     draining_since: Option<Instant>,
-    /// When an exit with 0 on Podman is believed.
-    complete_at: Option<Instant>,
+    /// When the exit of its container on Podman is reported.
+    exit_report_at: Option<Instant>,
 }
 
 /// What the task manager wants of a task.
@@ -89,6 +91,7 @@ impl Task {
             id,
             record,
             is_stale: true,
+            refusal: String::new(),
             was_unobserved: true,
             launch: None,
             pull: None,
@@ -97,7 +100,7 @@ impl Task {
             health: None,
             probe: None,
             draining_since: None,
-            complete_at: None,
+            exit_report_at: None,
         }
     }
 
@@ -139,7 +142,7 @@ impl Task {
         if self.has_ended() {
             return self.clean_up(step);
         }
-        if let Some(time) = self.complete_at {
+        if let Some(time) = self.exit_report_at {
             self.is_stale = true;
             return Ok(Next::At(time));
         }
@@ -247,12 +250,13 @@ impl Task {
             self.record.stop_error = Some(ENDED_BY_REBOOT.to_owned());
             return Ok(true);
         }
-        if !container.is_some_and(|it| it.exit_code == 0 && !it.was_never_started()) {
-            return Ok(true);
-        }
+        let Some(container) = container.filter(|it| !it.was_never_started()) else { return Ok(true) };
         let now = monotonic();
-        if step.engine.is_podman && now < *self.complete_at.get_or_insert(now + PODMAN_COMPLETION_DELAY) {
+        if step.engine.is_podman && now < *self.exit_report_at.get_or_insert(now + PODMAN_EXIT_DELAY) {
             return Ok(false);
+        }
+        if container.exit_code != 0 {
+            return Ok(true);
         }
         let ending =
             if step.was_signalled { Ending::Signalled } else { ending::of(&step.engine, &self.record.container)? };
@@ -294,7 +298,7 @@ impl Task {
                 None => self.report(step, TaskState::Running, "started", ""),
             }
         }
-        (self.container, self.was_unobserved, self.complete_at) = (container, false, None);
+        (self.container, self.was_unobserved, self.exit_report_at) = (container, false, None);
         if self.record.api_inode.is_some_and(|inode| api_inode(&step.shared.node) != Some(inode)) {
             self.begin_stop(step, "its Docker socket was lost when the node's shim ended");
         }
@@ -356,7 +360,7 @@ impl Task {
                 if health.is_unhealthy(&check) {
                     // A check also fails in a container that has just exited.
                     self.observe(step)?;
-                    if !self.has_ended() && self.complete_at.is_none() {
+                    if !self.has_ended() && self.exit_report_at.is_none() {
                         self.begin_stop(step, &format!("unhealthy: {output}"));
                     }
                 } else if let Some(message) = health.starting_message(now, self.record.message(), &output) {
@@ -469,7 +473,7 @@ impl Task {
 const STOPPED_FROM_OUTSIDE: &str = "its container was stopped from outside";
 /// At a shutdown, systemd signals Podman's containers and this daemon at the same time, and Podman has no event for that. The
 /// wait leaves the verdict to the next boot. Podman's `stop` may also come after its `die`.
-const PODMAN_COMPLETION_DELAY: Duration = Duration::from_secs(1);
+const PODMAN_EXIT_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// In case the event of a container's end is lost.

@@ -8,7 +8,7 @@ use super::{Fixture, launch, name};
 use crate::docker::has_records;
 use crate::docker::record::Record;
 use crate::executor::Executor as _;
-use crate::sys::time::wall_ms;
+use crate::sys::time::{monotonic, wall_ms};
 use crate::types::ObjectId;
 use crate::types::object::{ContainerSpec, HealthConfig, TaskState};
 use crate::types::workload::status::ENDED_BY_REBOOT;
@@ -106,6 +106,16 @@ fn podman_stop_completes_no_task_even_if_its_event_comes_last() {
     });
     assert_eq!(it.reach(1, TaskState::Failed), "its container was stopped from outside");
     it.reach(2, TaskState::Complete);
+}
+
+#[test]
+fn an_exit_on_podman_is_not_reported_before_a_shutdown_has_had_time_to_stop_the_daemon() {
+    let mut it = Fixture::start_with(|state| state.is_podman = true);
+    it.run(1);
+    let before = monotonic();
+    it.engine.change(|state| state.exit(&name(1), 143));
+    assert_eq!(it.reach(1, TaskState::Failed), "non-zero exit (143)");
+    assert!(monotonic().since(before).as_secs() >= 1);
 }
 
 #[test]
