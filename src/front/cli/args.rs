@@ -200,7 +200,7 @@ pub struct RunArgs {
     /// The address to listen on for other nodes
     #[arg(long, value_name = "ADDR", default_value = "0.0.0.0:4242")]
     pub listen: String,
-    /// The address at which other nodes reach this manager [default: the listen address; for 0.0.0.0, the machine's
+    /// The address at which other nodes reach this node [default: the listen address; for 0.0.0.0, the machine's
     /// only routable address, or the one used at the first start]
     #[arg(long, value_name = "ADDR")]
     pub advertise: Option<String>,

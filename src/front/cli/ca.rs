@@ -66,7 +66,7 @@ fn rotate(context: &mut CommandContext, args: &RotateArgs, root: NewRoot) -> End
     if !args.skip.is_empty() && !context.out.json {
         tell(
             "hint: a skipped node without a new certificate is cut off when the rotation ends; it must join again, \
-             with an empty data directory and a new token",
+             with an empty data directory and a new token, after `skep shim --stop --data-dir DIR`",
         );
     }
     // What was asked for may have been asked for before under the same id, with another root: the store tells.

@@ -333,8 +333,9 @@ fn quorum(facts: &Facts) -> Vec<Found> {
         let hint = if status.warnings.iter().any(|warning| warning.starts_with(OUTLIVED)) {
             // Recovering this one too would make yet another swarm.
             format!(
-                "another swarm rejects this manager (see warnings above): to use that swarm, stop this manager, move \
-                 {} away and join with `skep run --join HOST:PORT --token-file FILE`; otherwise stop that swarm's \
+                "another swarm rejects this manager (see warnings above): to use that swarm, stop this manager and \
+                 its tasks (`skep shim --stop --data-dir {0}`), move {0} away \
+                 and join with `skep run --join HOST:PORT --token-file FILE`; otherwise stop that swarm's \
                  managers and restart those of this one",
                 facts.dir.path.display()
             )
