@@ -7,7 +7,9 @@ use std::io::Write;
 use std::path::Path;
 
 use super::mounted::Mounted;
+use super::shim::{await_lines, await_state, create};
 use super::swarm::{Swarm, eventually};
+use super::workloads::{Cluster, is_alive, pids, signal};
 use super::writers::Writers;
 
 /// Three segments, the reserve, and some.
@@ -24,7 +26,7 @@ impl SmallDisk {
 
     /// Takes what is left.
     fn fill(&self) {
-        let mut filler = File::create(self.0.outside("filler")).unwrap();
+        let mut filler = File::options().create(true).append(true).open(self.0.outside("filler")).unwrap();
         while filler.write_all(&[7; 4096]).is_ok() {}
     }
 
@@ -108,4 +110,75 @@ fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
     swarm.votes(0);
     writers.wait_for(40);
     writers.finish().check(&swarm);
+}
+
+#[test]
+fn a_manager_that_restarts_on_a_full_disk_takes_removals() {
+    let Some((mut swarm, disk)) = swarm() else { return };
+    swarm.managers[0].create_config("unwanted", b"x");
+    disk.fill();
+    swarm.managers[0].stop();
+    disk.fill();
+    swarm.managers[0].start();
+    swarm.votes(0);
+    let manager = &swarm.managers[0];
+    eventually("the old segment is gone, and the reserve has its space", || {
+        let names = std::fs::read_dir(disk.0.outside("raft")).unwrap().map(|entry| entry.unwrap().file_name());
+        let segments = names.filter(|name| name.to_string_lossy().starts_with("wal-")).count();
+        (segments == 1 && std::fs::metadata(disk.0.outside("raft/reserve")).ok()?.len() > 17 << 20).then_some(())
+    });
+    eventually("a removal is taken", || {
+        disk.fill();
+        (manager.skep(&["config", "rm", "unwanted", "--timeout", "1s"]).code == Some(0)).then_some(())
+    });
+}
+
+#[test]
+fn a_worker_on_a_full_disk_restarts_keeps_its_tasks_and_their_exit_codes_and_rejects_new_ones() {
+    if !super::needs::condition(rustix::process::geteuid().is_root(), "root") {
+        return;
+    }
+    // Outlives the cluster, whose worker stops its shim inside the namespace if it finds `shim` outside.
+    #[allow(clippy::needless_late_init)]
+    let disk;
+    let mut cluster = Cluster::start(1, 0);
+    let dir = cluster.swarm.path().join("w1");
+    let mount = "mount -t tmpfs -o mode=0700,size=1m small \"$0\"";
+    disk = SmallDisk(Mounted::at(&dir, false, mount, &[&dir]).unwrap());
+    std::fs::create_dir(dir.join("shim")).unwrap();
+    let mut worker = super::swarm::Manager::new(cluster.swarm.path(), "w1");
+    let token = cluster.swarm.token_file(&cluster.run("token show --role worker").ok());
+    worker.arguments = ["--join", &cluster.manager().addr, "--token-file", &token].map(String::from).to_vec();
+    disk.0.carry(&mut worker);
+    worker.spawn();
+    cluster.workers.push(worker);
+    // The variable makes the record outgrow its first page.
+    let there = format!("--constraint node.role==worker --health-cmd true -e PAD={}", "x".repeat(1500));
+    create(&cluster, "job", &there, "echo $PPID >$D/shim; until [ -e $D/go ]; do sleep 0.02; done");
+    create(&cluster, "kept", &there, "exec sleep 1000");
+    let kept = pids(&cluster.await_running("kept", 1));
+    cluster.await_running("job", 1);
+    let shim = await_lines(&cluster, "shim", 1)[0].parse().unwrap();
+
+    cluster.node_mut("w1").kill();
+    disk.fill();
+    std::fs::write(cluster.shared_dir().join("go"), "").unwrap();
+    eventually("the end of the job is saved", || {
+        let mut tasks = std::fs::read_dir(disk.0.outside("shim/tasks")).unwrap().flatten();
+        tasks
+            .any(|task| std::fs::read_to_string(task.path().join("record")).unwrap().contains("finished"))
+            .then_some(())
+    });
+    signal(shim, rustix::process::Signal::KILL);
+    std::fs::write(disk.0.outside("shim/lock"), "").unwrap();
+    disk.fill();
+    cluster.node_mut("w1").spawn();
+    await_state(&cluster, "job", "complete");
+    disk.fill();
+    create(&cluster, "new", &there, "exec sleep 1000");
+    let task = await_state(&cluster, "new", "rejected");
+    assert!(task["error"].as_str().unwrap().contains("free space on the disk"), "{task}");
+    assert!(is_alive(kept[0]));
+    cluster.run("service rm kept").ok();
+    eventually("the task has ended", || (!is_alive(kept[0])).then_some(()));
 }

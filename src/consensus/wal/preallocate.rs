@@ -149,15 +149,19 @@ impl Preallocator {
             return Ok(file);
         }
         let maker = self.maker.clone();
-        self.with_room(|| maker.make()).doing("make", &maker.spare())
+        self.with_room_for(maker.bytes, || maker.make()).doing("make", &maker.spare())
     }
 
     /// Does it, if the disk is full without the reserve, and then once there is room: a pause and no failure, as long as nothing
     /// was said to be durable.
-    pub(super) fn with_room<T>(&mut self, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub(super) fn with_room<T>(&mut self, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.with_room_for(0, act)
+    }
+
+    fn with_room_for<T>(&mut self, bytes: u64, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let Self { maker, when_full, .. } = self;
         loop {
-            match reserve::with_reserve(maker.disk.as_ref(), &maker.dir, &mut act) {
+            match reserve::with_reserve_for(maker.disk.as_ref(), &maker.dir, bytes, &mut act) {
                 Err(error) if reserve::is_full(&error) && when_full.0.as_mut().is_some_and(|ask| ask()) => {}
                 result => return result,
             }
@@ -329,6 +333,7 @@ impl Maker {
                 // Those after it stay too: the log must not have a hole.
                 return self.stay(sequence, "remove", &path, &error);
             }
+            reserve::repay(self.disk.as_ref(), &self.dir, self.bytes);
         }
     }
 

@@ -3,7 +3,8 @@
 //! What needs space: the next segment, which is made ahead; a snapshot, after which old segments go; and small files. A
 //! disk that others fill up must not end in a manager that cannot even write the snapshot that would free its log. So a
 //! file holds space that nobody else gets: enough for one segment and one snapshot of today's size. Whoever finds the
-//! disk full gives it up with [`release`] and tries once more; [`Reserve::check`] takes it back when there is room.
+//! disk full takes what it needs with [`with_reserve`], and no more, because others take whatever is free.
+//! [`Reserve::check`] fills the reserve again when there is room.
 //!
 //! The reserve is not for changes. Below the marks of [`Reserve::check`] a leader refuses those, while segment, spare and
 //! reserve still have room for what a manager cannot refuse: votes, what is already in the log, and a snapshot.
@@ -38,6 +39,9 @@ struct Refused {
     pause: u32,
 }
 
+/// Enough for a small file and its metadata.
+const SMALLEST_RELEASE: u64 = 64 << 10;
+const REPAY_PARTS: u64 = 32;
 /// At most so many checks pass between two attempts.
 const LONGEST_PAUSE: u32 = 128;
 
@@ -88,10 +92,11 @@ impl Reserve {
         // What is said to be free and is not helps nobody.
         let usable = if refused.pause > 0 { 0 } else { free };
         let for_segment = if has_spare { free } else { usable };
-        // More entries would need a segment that is not there, or make a state whose snapshot does not fit.
-        let level = if for_segment < *segment_bytes && (!has_spare || held < wanted) {
+        // More entries would need a segment or a snapshot for which neither the disk nor the reserve has room.
+        let is_tight = for_segment < *segment_bytes;
+        let level = if is_tight && held < wanted {
             DiskLevel::Full
-        } else if held < wanted || free < low || before != DiskLevel::Ok && free < *segment_bytes {
+        } else if held < wanted || free < low || is_tight && (!has_spare || before != DiskLevel::Ok) {
             DiskLevel::Low
         } else {
             DiskLevel::Ok
@@ -133,17 +138,28 @@ impl Reserve {
     }
 }
 
-/// Gives the reserve of the log in `dir` up; false when there is none.
-pub fn release(disk: &dyn Disk, dir: &Path) -> bool {
+/// Frees up to `bytes` of the reserve of the log in `dir`, and returns how many; `None` when there is no reserve.
+fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
     let path = dir.join(RESERVE);
-    let bytes = length(disk, &path);
-    if disk.remove(&path).is_err() {
-        return false;
+    let held = length(disk, &path);
+    // Some file systems give space away only when the change is on the disk.
+    let shorten = || disk.open(&path).and_then(|file| file.set_len(held - bytes).and_then(|()| file.sync_data()));
+    if held > bytes && shorten().is_ok() {
+        return Some(bytes);
     }
-    // Some file systems give space away only when the removal is on the disk.
+    disk.remove(&path).ok()?;
     let _ = disk.sync_dir(dir);
-    log::warn!("the disk of {} is full: using the {bytes} reserved bytes", dir.display());
-    true
+    Some(held)
+}
+
+/// A segment was removed. If the reserve has paid for one, it takes the space back before others do.
+pub(super) fn repay(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
+    let Ok(file) = disk.open(&dir.join(RESERVE)) else { return };
+    if let Some(held) = file.len().ok().filter(|held| *held < segment_bytes) {
+        // In parts, because a single call gets nothing once another writer has taken one block. `Reserve::check` adds the rest
+        // when there is room.
+        let _ = (1..=REPAY_PARTS).try_for_each(|part| file.allocate(held + segment_bytes * part / REPAY_PARTS));
+    }
 }
 
 /// Gives back what was kept for the log in `dir`, which nobody will write again.
@@ -159,12 +175,29 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Does it, and if the disk is full once more without the reserve of the log in `dir`.
-pub fn with_reserve<T>(disk: &dyn Disk, dir: &Path, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    match act() {
-        Err(error) if is_full(&error) && release(disk, dir) => act(),
-        result => result,
+/// Does it, and while the disk is full again with ever more of the reserve of the log in `dir`.
+pub fn with_reserve<T>(disk: &dyn Disk, dir: &Path, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    with_reserve_for(disk, dir, 0, act)
+}
+
+/// As [`with_reserve`], for an action that needs at least `bytes` at once.
+pub(super) fn with_reserve_for<T>(
+    disk: &dyn Disk,
+    dir: &Path,
+    bytes: u64,
+    mut act: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    let (mut result, mut used) = (act(), 0_u64);
+    while result.as_ref().is_err_and(is_full)
+        && let Some(freed) = release(disk, dir, used.abs_diff(bytes).max(SMALLEST_RELEASE))
+    {
+        used += freed;
+        result = act();
     }
+    if used > 0 {
+        log::warn!("the disk of {} is full: using {used} reserved bytes", dir.display());
+    }
+    result
 }
 
 fn length(disk: &dyn Disk, path: &Path) -> u64 {

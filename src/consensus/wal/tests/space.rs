@@ -74,8 +74,12 @@ fn the_marks_leave_room_between_them() {
     filled.check(DiskLevel::Low);
     filled.pair.disk.remove(&dir().join("spare")).unwrap();
     filled.leave(SEGMENT - 1);
+    // The reserve has room for the next segment.
+    filled.check(DiskLevel::Low);
+    filled.pair.disk.remove(&dir().join("reserve")).unwrap();
+    filled.leave(SEGMENT - 1);
     filled.check(DiskLevel::Full);
-    filled.leave(2 * SEGMENT);
+    filled.leave(3 * SEGMENT);
     filled.check(DiskLevel::Ok);
 }
 
@@ -130,7 +134,7 @@ fn a_snapshot_is_written_on_a_full_disk_and_makes_room_for_more() {
     }
     assert!(filled.pair.segments().len() > 3);
     filled.leave(0);
-    filled.check(DiskLevel::Full);
+    filled.check(DiskLevel::Low);
     snapshot(&filled.pair.disk, position(1, 10));
     assert!(!filled.has_reserve());
     filled.pair.write(vec![Persist {
@@ -147,6 +151,33 @@ fn a_snapshot_is_written_on_a_full_disk_and_makes_room_for_more() {
     let error = SnapshotWriter::create(shared, dir(), key(), LINEAGE, position(1, 11), &members()).unwrap_err();
     assert!(error.hint().starts_with("make room on the disk"));
     assert_eq!(filled.pair.disk.paths().iter().filter(|path| path.to_string_lossy().contains(".part")).count(), 0);
+}
+
+#[test]
+fn restarts_on_a_disk_that_others_keep_full_leave_room_for_removals() {
+    const LARGE: u64 = 4 << 20;
+    let mut pair = Pair::new(LARGE);
+    let disk = pair.disk.clone();
+    let others = disk.create(Path::new("others")).unwrap();
+    disk.set_capacity(6 * LARGE);
+    let reserve = Reserve::new(Arc::new(disk.clone()), dir(), LARGE);
+    assert_eq!(reserve.check(DiskLevel::Ok, 0).unwrap().level, DiskLevel::Ok);
+    let fill = || others.set_len(others.len().unwrap() + disk.free_bytes(dir()).unwrap()).unwrap();
+    for index in 1..4 {
+        pair.append(1, index..index + 1, 100);
+        fill();
+        pair.reopen();
+        fill();
+        let at = position(1, index);
+        snapshot(&disk, at);
+        fill();
+        let created = Some(SnapshotMark::Created(at));
+        pair.write(vec![Persist { snapshot: created, ..persist(vec![], Some(hard_state(1, 1, index))) }]);
+        pair.compact(index + 1);
+        fill();
+        let space = reserve.check(DiskLevel::Low, 0).unwrap();
+        assert_eq!(space.level, DiskLevel::Low, "after {index} restarts: {space:?}");
+    }
 }
 
 #[test]
