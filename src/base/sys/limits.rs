@@ -1,5 +1,7 @@
 //! What the system allows this process.
 
+use std::os::fd::{AsFd, AsRawFd as _};
+
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 
 /// Lets this process open `wanted` files and sockets at a time, or as many as it may: shells and service managers begin with
@@ -11,6 +13,15 @@ pub fn allow_open_files(wanted: u64) -> u64 {
     let now = if is_set { limit } else { before };
     now.current.unwrap_or(u64::MAX)
 }
+
+/// Whether a new descriptor of the daemon is one of the last, which clients and workers must leave to the log, snapshots,
+/// other managers and the operator. The system gives out the lowest free number, so the last ones are the highest.
+pub(crate) fn is_kept_back(descriptor: &impl AsFd) -> bool {
+    let allowed = allow_open_files(0);
+    u64::from(descriptor.as_fd().as_raw_fd().unsigned_abs()) >= allowed - KEPT_BACK.min(allowed / 2)
+}
+
+const KEPT_BACK: u64 = 128;
 
 /// Keeps the memory of this process, with the keys in it, from being written to a disk when it crashes.
 pub fn forbid_core_dumps() {

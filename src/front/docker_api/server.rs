@@ -17,11 +17,14 @@ use super::version::ApiVersion;
 use crate::client::Client;
 use crate::docker::Discovery;
 use crate::http::{self, Body, Framing, Request, Response};
+use crate::sys::limits::{allow_open_files, is_kept_back};
 use crate::sys::thread;
 use crate::sys::time::{Instant, monotonic};
 
 /// Each takes a thread, and up to two connections to the control socket.
-const MAX_CONNECTIONS: usize = 512;
+const MAX_CONNECTIONS: u64 = 512;
+/// With both ends of those, a connection has five descriptors. So all together take less than a third of the limit.
+const OPEN_FILES_PER_CONNECTION: u64 = 16;
 /// Holds the largest config in base64. Bodies that are passed to the engine have no limit.
 const MAX_BODY_BYTES: usize = 2 << 20;
 /// Between two requests.
@@ -60,8 +63,11 @@ pub(crate) fn serve(listener: UnixListener, options: Options) -> io::Result<()> 
 
 fn admit(socket: UnixStream, options: &Arc<Options>) -> io::Result<()> {
     // The accepting thread holds one reference, and each connection another.
-    if Arc::strong_count(options) > MAX_CONNECTIONS {
-        let error = ApiError::new(503, format!("the Docker API has its limit of {MAX_CONNECTIONS} connections"));
+    let open = Arc::strong_count(options) as u64 - 1;
+    let most = MAX_CONNECTIONS.min(allow_open_files(0) / OPEN_FILES_PER_CONNECTION);
+    if open >= most || is_kept_back(&socket) {
+        let hint = if open < MAX_CONNECTIONS { "; raise the daemon's limit of open files for more" } else { "" };
+        let error = ApiError::new(503, format!("the Docker API has its limit of {open} connections{hint}"));
         // The reply fits into the buffer of a new socket, so this does not block.
         send_error(&socket, error);
         return Ok(());

@@ -14,6 +14,7 @@ use super::ring::Sampler;
 use crate::client::{Client, ClientError};
 use crate::http::Response;
 use crate::net::{PageRequest, Pages};
+use crate::sys::limits::is_kept_back;
 use crate::sys::metrics::Gauge;
 use crate::sys::queue::bounded;
 use crate::sys::thread;
@@ -32,7 +33,7 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
     thread::spawn("web", move || {
         while let Some(request) = requests.recv() {
             // Each thread that answers holds a clone.
-            if Arc::strong_count(&site) > MAX_ANSWERS {
+            if Arc::strong_count(&site) > MAX_ANSWERS || is_kept_back(&request.socket) {
                 refuse(request);
                 continue;
             }

@@ -15,7 +15,7 @@ use super::http::{Exchange, Parsed, Step, is_page, reason};
 use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
-use crate::sys::limits::allow_open_files;
+use crate::sys::limits::{allow_open_files, is_kept_back};
 use crate::sys::time::Instant;
 use crate::types::error::{Code, Status};
 use crate::types::{Caller, NodeId};
@@ -231,6 +231,22 @@ impl<H: Handler> Net<H> {
         self.close(id);
     }
 
+    /// Closes a worker's connection if it has one of the last descriptors, and returns whether it did. The worker tries another
+    /// manager, whereas a manager that finds no descriptor may cost the quorum.
+    pub(super) fn turns_worker_away(&mut self, id: ConnectionId) -> bool {
+        let socket = self.connections.get(id).map(|connection| connection.link.socket());
+        if !matches!(socket, Some(Socket::Tcp(socket)) if is_kept_back(socket)) {
+            return false;
+        }
+        if self.listeners.complained.is_none_or(|at| self.now.since(at) >= COMPLAINTS) {
+            self.listeners.complained = Some(self.now);
+            log::error!("cannot accept more workers for now (raise the limit of open files)");
+        }
+        self.meters.evicted.add(1);
+        self.close(id);
+        true
+    }
+
     fn accept_unix(&mut self, socket: UnixStream) {
         let refusal = self.refusal_of(&socket);
         let link = Link::new(Socket::Unix(socket), None);
@@ -246,9 +262,11 @@ impl<H: Handler> Net<H> {
 
     fn refusal_of(&self, socket: &UnixStream) -> Option<Status> {
         let open = self.meters.open(Class::Local).get();
-        if open >= self.settings.limits.local as u64 {
+        let most = (self.settings.limits.local as u64).min(allow_open_files(0) / 3);
+        if open >= most || open >= OPERATORS && is_kept_back(socket) {
             let message = format!("too many connections on the local socket ({open})");
-            return Some(Status::new(Code::ResourceExhausted, message));
+            let hint = "close idle clients, or raise the daemon's limit of open files (LimitNOFILE, or `ulimit -Hn`)";
+            return Some(Status::new(Code::ResourceExhausted, message).with_hint(hint));
         }
         if self.settings.socket_group {
             return None;
@@ -274,6 +292,9 @@ impl<H: Handler> Net<H> {
     }
 
     fn accept_http(&mut self, socket: TcpStream) {
+        if self.exchanges.len() as u64 >= OPERATORS && is_kept_back(&socket) {
+            return self.meters.evicted.add(1);
+        }
         let deadline = self.now + self.settings.limits.handshake;
         let id = self.connections.insert(Entry::Http(Box::new(Exchange::new(socket, deadline))));
         self.meters.open(Class::Http).add(1);
@@ -399,6 +420,9 @@ pub(super) fn tune(socket: &TcpStream) {
     // The kernel would take megabytes of appends on a slow line, and no heartbeat can overtake what it has taken.
     let _ = socket.set_tcp_notsent_lowat(UNSENT);
 }
+
+/// So many local clients, and as many probes, may use the descriptors that are kept back.
+const OPERATORS: u64 = 16;
 
 /// Descriptors that nodes leave to everything else: without one for the next file of its log a manager ends.
 const SPARE_FILES: u64 = 64;

@@ -61,6 +61,8 @@
 //! | a frame: 4 MiB, or 64 KiB before authentication | the connection is closed |
 //! | unauthenticated connections, in total and per source | the oldest is closed, never the newest |
 //! | connections of one worker | the oldest is closed |
+//! | the last 128 descriptors | workers are closed, and so are local clients and probes beyond 16 of each |
+//! | local clients: a third of the descriptors | `ResourceExhausted` |
 //! | time to authenticate, and idle time of callers that do not | the connection is closed |
 //! | handshakes in a turn | the rest wait for the next turn; authenticated connections do not wait |
 //!

@@ -88,6 +88,9 @@ impl<H: Handler> Net<H> {
                     self.send_hello(id);
                     return self.refuse(id, &removed(identity.node_id));
                 }
+                if self.turns_worker_away(id) {
+                    return;
+                }
                 self.set_caller(id, &identity, false, Stage::Open);
                 self.authenticated(id, Class::Worker);
                 self.send_hello(id);
