@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Signal, geteuid};
 use serde_json::Value;
 
+use super::needs;
 use super::swarm::{eventually, skep, skipped};
 use super::workloads::{Cluster, is_alive, pids, shim_pid, signal};
 
@@ -61,6 +63,15 @@ fn stop_shim(data_dir: &Path) {
         command.args(["shim", "--stop", "--data-dir"]).arg(data_dir);
     })
     .ok();
+}
+
+/// Restarts `m1` and its shim inside this command.
+fn restart_in(cluster: &mut Cluster, wrapper: &[&str]) {
+    let node = cluster.node_mut("m1");
+    node.stop();
+    stop_shim(&node.dir);
+    node.wrapper = wrapper.iter().map(|word| (*word).to_owned()).collect();
+    node.start();
 }
 
 /// Starts a task with a secret and with a descendant that has left its session and its parent. Returns the two pids, and
@@ -358,4 +369,131 @@ fn settings_that_no_node_can_apply_are_refused_and_change_nothing() {
     assert_eq!(cluster.run("service inspect web").ok(), before);
     let arguments = ["config", "create", "--template-driver", "golang", "bogus", "-"];
     cluster.manager().skep_with_input(b"{{.Bogus}}", &arguments).refused_with_hint(3, &["no field .Bogus"]);
+}
+
+#[test]
+fn what_a_task_has_mounted_in_or_on_its_scratch_directory_keeps_its_files() {
+    if !needs::condition(geteuid().is_root(), "root") {
+        return;
+    }
+    let mut cluster = Cluster::start(1, 0);
+    restart_in(&mut cluster, &["unshare", "--mount"]);
+    touch(&cluster, "precious");
+    create(&cluster, "in", "--user root", "mkdir -p a/b; touch a/own; mount --bind $D a/b && pwd >$D/in");
+    create(&cluster, "on", "--user root", "mount --bind $D $PWD && pwd >$D/on");
+    let [inner, outer] = ["in", "on"].map(|name| PathBuf::from(await_lines(&cluster, name, 1).remove(0)));
+    let log = cluster.node("m1").dir.join("shim/log");
+    eventually("the shim names both mounts", || {
+        (fs::read_to_string(&log).unwrap().matches("is a mount point").count() == 2).then_some(())
+    });
+    assert!(cluster.shared_dir().join("precious").exists() && !inner.join("a/own").exists());
+    // The mounts are not in this namespace.
+    for dir in [inner.join("a/b"), inner.join("a"), inner, outer] {
+        fs::remove_dir(dir).unwrap();
+    }
+}
+
+#[test]
+fn the_files_of_a_task_outlast_tmpfiles_and_logind_also_under_the_next_shim() {
+    let cluster = Cluster::start_without_root(1, 0);
+    let tree = start_tree(&cluster, "kept", "");
+    let (scratch, secrets) = (&tree.1[0], &tree.1[1]);
+    // systemd-tmpfiles skips a directory that it cannot lock like this.
+    let is_locked = |dir: &Path| {
+        let exclusive = rustix::fs::FlockOperation::NonBlockingLockExclusive;
+        rustix::fs::flock(fs::File::open(dir).unwrap(), exclusive).is_err()
+    };
+    assert!(is_locked(scratch));
+    let shim = shim_pid(cluster.node("m1")).unwrap();
+    signal(shim, Signal::KILL);
+    eventually("another shim runs", || shim_pid(cluster.node("m1")).filter(|pid| *pid != shim));
+    cluster.await_nodes();
+    assert!(is_locked(scratch) && is_locked(secrets.parent().unwrap()));
+    fs::rename(secrets.parent().unwrap(), secrets.parent().unwrap().with_extension("old")).unwrap();
+    fs::remove_dir_all(secrets.parent().unwrap().with_extension("old")).unwrap();
+    eventually("the secret is back", || fs::read(secrets.join("kept")).ok().filter(|data| data == b"hunter2"));
+    cluster.run("service rm kept").ok();
+    await_gone(&tree);
+}
+
+#[test]
+fn the_next_shim_finds_a_process_and_a_probe_that_no_save_names_whatever_their_environment() {
+    let mut cluster = Cluster::start(1, 0);
+    let probe = "--health-cmd 'env -i setsid sleep 1000 & echo $! >>$D/probe; exec env -i sleep 1000'";
+    create(&cluster, "bare", probe, "env -i setsid sleep 1000 & printf '%s\\n' $$ $! >$D/pids; exec env -i sleep 1000");
+    let pids: Vec<u64> = await_lines(&cluster, "pids", 2).iter().map(|pid| pid.parse().unwrap()).collect();
+    let probe = await_lines(&cluster, "probe", 1)[0].parse().unwrap();
+    let id = await_state(&cluster, "bare", "starting")["id"].as_str().unwrap().to_owned();
+    let node = cluster.node_mut("m1");
+    node.kill();
+    let shim = shim_pid(node).unwrap();
+    signal(shim, Signal::KILL);
+    eventually("the shim has died", || (!is_alive(shim)).then_some(()));
+    // As if the shim had been killed right after the fork.
+    let record = node.dir.join("shim/tasks").join(id).join("record");
+    fs::write(&record, fs::read_to_string(&record).unwrap().lines().nth(1).unwrap()).unwrap();
+    node.start();
+    await_gone(&(vec![probe], Vec::new()));
+    assert!(pids.iter().all(|pid| is_alive(*pid)));
+    cluster.run("service rm bare").ok();
+    await_gone(&(pids, Vec::new()));
+}
+
+#[test]
+fn a_starting_task_shows_its_probe_and_a_job_that_ends_with_its_shim_is_not_complete() {
+    let cluster = Cluster::start(1, 0);
+    create(&cluster, "slow", "--health-cmd 'echo no database; false'", "exec sleep 1000");
+    create(&cluster, "job", "--mode replicated-job", "trap 'exit 0' TERM; echo >$D/ready; sleep 1000 & wait");
+    await_lines(&cluster, "ready", 1);
+    eventually("the status has the probe's output", || {
+        (await_state(&cluster, "slow", "starting")["message"] == "waiting for the health check: no database")
+            .then_some(())
+    });
+    signal(shim_pid(cluster.node("m1")).unwrap(), Signal::TERM);
+    let task = await_state(&cluster, "job", "failed");
+    assert!(task["error"].as_str().unwrap().starts_with("ended when the node was restarted"), "{task}");
+}
+
+#[test]
+fn a_frozen_shim_is_reported_and_starts_only_what_is_still_due_when_it_thaws() {
+    let cluster = Cluster::start(1, 0);
+    let shim = shim_pid(cluster.node("m1")).unwrap();
+    signal(shim, Signal::STOP);
+    for name in ["due", "removed"] {
+        create(&cluster, name, "", &format!("echo {name} >>$D/starts; exec sleep 1000"));
+        await_state(&cluster, name, "assigned");
+    }
+    let hint = format!("kill -CONT {shim}");
+    eventually("the doctor warns", || cluster.run("doctor").stdout.contains(&hint).then_some(()));
+    assert!(cluster.node("m1").log_since(0).contains(&hint));
+    cluster.run("service rm removed").ok();
+    eventually("the node says so", || cluster.run("node inspect m1").ok().contains(&hint).then_some(()));
+    signal(shim, Signal::CONT);
+    cluster.await_running("due", 1);
+    eventually("the removed task is gone", || cluster.rows("task ls -f name=removed.").is_empty().then_some(()));
+    assert_eq!(await_lines(&cluster, "starts", 1), ["due"]);
+    assert!(!cluster.run("doctor").stdout.contains(&hint));
+}
+
+#[test]
+fn with_few_descriptors_tasks_and_clients_are_refused_before_the_node_runs_out() {
+    let mut cluster = Cluster::start(1, 0);
+    restart_in(&mut cluster, &["sh", "-c", "ulimit -n 256; exec \"$@\"", "sh"]);
+    create(&cluster, "many", "--replicas 30", "echo hello; exec sleep 1000");
+    let task = await_state(&cluster, "many", "rejected");
+    assert!(task["error"].as_str().unwrap().contains("256 open files; raise its hard limit"), "{task}");
+    cluster.await_running("many", 25);
+
+    let node = cluster.node("m1");
+    let connect = |socket: PathBuf| Vec::from_iter((0..120).map(|_| UnixStream::connect(&socket).unwrap()));
+    let [docker, local] = [node.dir.join("docker.sock"), node.socket()].map(connect);
+    // A connection that is refused is the only one that ends.
+    for mut refused in [&docker[119], &local[119]] {
+        refused.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        let mut said = Vec::new();
+        std::io::Read::read_to_end(&mut refused, &mut said).unwrap();
+        assert!(String::from_utf8_lossy(&said).contains("limit of open files"));
+    }
+    let open = || fs::read_dir(format!("/proc/{}/fd", node.pid().as_raw_nonzero())).unwrap().count();
+    eventually("the daemon has descriptors for its log and its peers", || (open() <= 256 - 96).then_some(()));
 }
