@@ -48,6 +48,16 @@ fn a_wait_that_succeeds_still_warns_of_a_port_that_is_not_served() {
 }
 
 #[test]
+fn a_limit_that_is_not_enforced_is_warned_of() {
+    let cluster = Cluster::start_without_root(1, 0);
+    let created = cluster.run("service create -q --name small --limit-memory 64M host sleep 1000");
+    let message = cluster.running("small")[0]["message"].as_str().unwrap().to_owned();
+    // A user with a delegated cgroup gets the limit.
+    let is_warned = created.stderr.contains("warning: small.1: runs, but limits are not enforced");
+    assert_eq!(is_warned, message != "started", "{message}: {created:?}");
+}
+
+#[test]
 fn a_task_on_a_node_that_is_down_is_shown_as_unconfirmed() {
     let mut cluster = Cluster::start(1, 1);
     cluster.run("service create --name each --mode global host sleep 1000").ok();

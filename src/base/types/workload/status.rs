@@ -1,6 +1,6 @@
 //! The causes in a task's status that managers act on.
 //!
-//! The layout of a status is fixed, so a cause is the beginning of its `error`. Nodes of every release use these words.
+//! The layout of a status is fixed, so a cause is a part of its `error` or `message`. Nodes of every release use these words.
 
 use crate::types::object::{TaskState, TaskStatus};
 
@@ -13,6 +13,11 @@ impl TaskStatus {
     /// Whether the task's node ended it, and not its own program.
     pub(crate) fn was_lost_with_node(&self) -> bool {
         self.state == TaskState::Failed && self.error.starts_with(ENDED_BY_REBOOT)
+    }
+
+    /// The settings of a running task that have no effect on its node, such as `limits are not enforced`.
+    pub(crate) fn warnings(&self) -> Option<&str> {
+        self.message.strip_prefix("started; ").filter(|_| self.state == TaskState::Running)
     }
 
     pub(crate) fn was_out_of_memory(&self) -> bool {

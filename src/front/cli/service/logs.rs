@@ -15,7 +15,7 @@ use super::args::LogArgs;
 use super::rows::SHORT_ID;
 use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
-use crate::cli::output::{Output, Written, warn};
+use crate::cli::output::{Output, Written, is_unsafe, warn};
 use crate::cli::watch::is_read;
 use crate::client::{Client, LogEvent, LogOptions};
 use crate::syntax::values::{self, BILLION};
@@ -93,7 +93,7 @@ impl Printer<'_> {
             if line.is_partial {
                 record["partial"] = true.into();
             }
-            return out.line(&escape_json(&record.to_string()));
+            return out.record(&record);
         }
         let is_stderr = line.stream == LogStream::Stderr;
         let is_exact = self.args.raw && !self.are_terminals[usize::from(is_stderr)];
@@ -126,7 +126,7 @@ fn sanitize(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(bytes));
     let mut clean = String::with_capacity(text.len());
     let mut rest = &*text;
-    while let Some((before, after)) = rest.split_once(is_unsafe) {
+    while let Some((before, after)) = rest.split_once(|character| character != '\t' && is_unsafe(character)) {
         clean.push_str(before);
         let parameters = rest[before.len()..].strip_prefix("\x1b[");
         let colour =
@@ -137,24 +137,6 @@ fn sanitize(bytes: &[u8]) -> String {
         rest = colour.unwrap_or(after);
     }
     clean + rest
-}
-
-/// JSON escapes only the controls below U+0020 by itself.
-fn escape_json(json: &str) -> String {
-    let mut escaped = String::with_capacity(json.len());
-    for character in json.chars() {
-        match is_unsafe(character) {
-            true => escaped += &format!("\\u{:04x}", u32::from(character)),
-            false => escaped.push(character),
-        }
-    }
-    escaped
-}
-
-/// Control characters other than tab, Unicode's line separators, and the controls of bidirectional text.
-fn is_unsafe(character: char) -> bool {
-    (character.is_control() && character != '\t')
-        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// RFC 3339 with nanoseconds. The width is fixed, so lines sort by it.
@@ -202,7 +184,6 @@ mod tests {
         ] {
             assert_eq!(sanitize(bytes), expected.replace('?', "\u{fffd}"));
         }
-        assert_eq!(escape_json(&json!("\u{9b}\u{202e}\x1bü").to_string()), r#""\u009b\u202e\u001bü""#);
     }
 
     #[test]

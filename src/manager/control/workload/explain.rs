@@ -11,7 +11,7 @@ use crate::settings::short_duration;
 use crate::store::State;
 use crate::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::types::workload::{Convergence, Explanation, Reason};
-use crate::types::{NodeId, Revision};
+use crate::types::{NodeId, Revision, Selector};
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
@@ -33,6 +33,10 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
         explainer.add_holdup(task, holdup);
     }
     explainer.add_crash_loops(progress::crash_loops(now_ms, state, service));
+    state
+        .tasks(Selector::Service(service.id))
+        .filter(|task| task.is_wanted())
+        .for_each(|it| explainer.add_warnings(it));
     explainer.add_port_errors(service);
     explainer.add_missing_virtual_ips(service);
     explainer.finish(summary)
@@ -53,6 +57,7 @@ pub(super) fn task(state: &State, now_ms: u64, task: &Task) -> Explanation {
     }
     let crash_loops = service.map(|service| progress::crash_loops(now_ms, state, service)).unwrap_or_default();
     explainer.add_crash_loops(crash_loops.into_iter().filter(|it| it.task.id == task.id).collect());
+    explainer.add_warnings(task);
     let is_down = task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.status.state == NodeState::Down);
     let text = match status.state {
         _ if !explainer.reasons.is_empty() => String::new(),
@@ -106,6 +111,12 @@ impl<'a> Explainer<'a> {
                 text += &format!("; {} ago its task {ending}", short_duration(ago_ms));
             }
             group.iter().for_each(|it| self.add(Some(it.task), text.clone()));
+        }
+    }
+
+    fn add_warnings(&mut self, task: &Task) {
+        if let Some(warnings) = task.status.warnings() {
+            self.add(Some(task), format!("runs, but {warnings}"));
         }
     }
 
