@@ -292,7 +292,7 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     if token.is_some() && join.is_none() && !args.existing && !data_dir.join("node.json").exists() {
         let warning = format!(
             "the join token is ignored without --join, and this node creates a new swarm; to join one instead, stop it, \
-             move {} away and add --join HOST:PORT",
+             run `skep shim --stop --data-dir {0}`, move {0} away and add --join HOST:PORT",
             data_dir.display()
         );
         warn(common.json, &warning);
@@ -375,7 +375,7 @@ fn foreign_token(args: &RunArgs, environment: Option<String>, dir: &Path) -> Opt
     token.is_none_or(|token| token.verify_root(&root).is_err()).then(|| {
         format!(
             "the join token is not for this node's swarm, or is older than its root certificate; the node stays in its \
-             swarm; to join another, move {} away first",
+             swarm; to join another, stop it, run `skep shim --stop --data-dir {0}` and move {0} away first",
             dir.display()
         )
     })

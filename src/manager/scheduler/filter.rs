@@ -76,7 +76,7 @@ impl<'a> Needs<'a> {
         match (node.status.state, node.spec.availability) {
             (NodeState::Down, _) => Some(Obstacle::Down { since_ms: node.meta.updated_at.0 }),
             (NodeState::Unknown | NodeState::Disconnected, _) => Some(Obstacle::NotReady),
-            _ if node.spec.membership != MembershipState::Accepted => Some(Obstacle::NotReady),
+            _ if node.is_awaited() || node.spec.membership != MembershipState::Accepted => Some(Obstacle::NotReady),
             (_, Availability::Pause) => Some(Obstacle::Paused),
             (_, Availability::Drain) => Some(Obstacle::Drained),
             (NodeState::Ready, Availability::Active) => match node.description.executor(executor) {

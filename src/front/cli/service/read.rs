@@ -108,7 +108,7 @@ fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Fai
     Ok(TaskFilter { id_prefixes: common.id_prefixes, name_prefixes: common.name_prefixes, ..filter })
 }
 
-/// Those of the nodes that are down, and so cannot confirm the state of their tasks.
+/// Those of the nodes that are down or not back since a recovery, and so cannot confirm the state of their tasks.
 fn down_nodes(context: &mut CommandContext, nodes: &BTreeSet<NodeId>) -> Result<BTreeSet<NodeId>, Failure> {
     if nodes.is_empty() {
         return Ok(BTreeSet::new());
@@ -116,7 +116,7 @@ fn down_nodes(context: &mut CommandContext, nodes: &BTreeSet<NodeId>) -> Result<
     let named = nodes.iter().filter(|_| nodes.len() <= MAX_NAMED_NODES);
     let filter = Filter { id_prefixes: named.map(NodeId::to_string).collect(), ..Filter::default() };
     let is_down = |object| match object {
-        Object::Node(node) if node.status.state == NodeState::Down => Some(node.id),
+        Object::Node(node) if node.status.state == NodeState::Down || node.is_awaited() => Some(node.id),
         _ => None,
     };
     let down = context.client.list_as(Kind::Node, &filter, true, context.timeout, is_down)?;
@@ -128,7 +128,7 @@ fn mark_unconfirmed(row: &mut Value, json: bool) {
         row["confirmed"] = false.into();
     } else {
         row["state"] = format!("{}?", word(&row["state"])).into();
-        row["error"] = "its node is down; this is the last state that it reported".into();
+        row["error"] = "its node is not connected; this is the last state that it reported".into();
     }
 }
 
