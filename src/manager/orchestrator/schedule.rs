@@ -13,10 +13,11 @@ pub(super) fn next_run_ms(view: &View<'_>) -> Option<u64> {
     if last_ms <= clock.wall_ms() {
         return Some(planned_ms);
     }
-    let mut after_ms = clock.stepped_to_ms();
+    // The last run, on the present clock.
+    let ran_ms = clock.wall_ms().saturating_sub(clock.now_ms().saturating_sub(clock.last_run_ms(view.service)));
+    let mut after_ms = clock.stepped_to_ms().max(ran_ms);
     if last_ms.saturating_sub(after_ms) <= CORRECTION_MS {
         // Earlier times come again too. The job keeps its pace, to the nearest time of its schedule.
-        let ran_ms = clock.wall_ms().saturating_sub(clock.now_ms().saturating_sub(clock.last_run_ms(view.service)));
         after_ms = after_ms.max(ran_ms + (planned_ms - last_ms) / 2);
     }
     let at_ms = next_after(after_ms)?;

@@ -193,6 +193,16 @@ fn a_step_back_repeats_no_scheduled_run() {
 }
 
 #[test]
+fn a_step_back_of_less_than_a_second_repeats_no_run_either() {
+    let mut world = scheduled("0 * * * *", 0);
+    world.run(1000);
+    world.now_ms += 5 * HOUR_MS as u64;
+    world.run(50);
+    world.step_clock(-900);
+    assert_eq!(runs_after(&mut world, 1), 1);
+}
+
+#[test]
 fn a_run_by_a_clock_that_was_ahead_blocks_no_schedule() {
     let cases = [("* * * * *", 2 * HOUR_MS, 5), ("* * * * *", 9600 * HOUR_MS, 5), ("5 8 * * *", 9600 * HOUR_MS, 1)];
     for (schedule, error_ms, runs) in cases {
