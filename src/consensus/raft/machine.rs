@@ -262,6 +262,8 @@ pub struct Machine {
     retiring: Option<snapshots::Retiring>,
     /// The fewest segments that the log has had since then, while the disk is low.
     low_disk_floor: Option<u64>,
+    /// The end of the log at that time, if it was not applied yet, as after a start. It may keep an old segment.
+    low_disk_tail: Option<Index>,
     effects: Effects,
 }
 
@@ -367,6 +369,7 @@ impl Machine {
             low_disk_snapshot: None,
             retiring: None,
             low_disk_floor: None,
+            low_disk_tail: None,
             effects: Effects::default(),
         };
         machine.effects.peers = Some(machine.replicated.members.clone());

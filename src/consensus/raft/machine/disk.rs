@@ -12,6 +12,7 @@ impl Machine {
             Some(floor) if space.level != DiskLevel::Ok => Some(floor.min(space.segments)),
             _ => None,
         };
+        self.low_disk_tail = self.low_disk_tail.filter(|_| space.level != DiskLevel::Ok);
         self.disk = space;
         let position = self.node.store().snapshot_mark().position;
         // What is kept for followers that lag may go at once; a snapshot that is due is asked for with the others.
@@ -74,12 +75,18 @@ impl Machine {
 
     /// Whether a snapshot would let old segments of the log go, on a disk that needs it. How little there is in them does
     /// not matter: each takes its full length, and every start begins one. What the last snapshot for this reason left can
-    /// not go yet, so that the next one waits for another segment.
+    /// not go yet, so that the next one waits for another segment, or for the entries that the last one could not cover.
     pub(super) fn would_make_room(&self, now: Instant) -> bool {
+        let is_due = self.disk.segments > self.low_disk_floor.unwrap_or(1)
+            && self.low_disk_snapshot.is_none_or(|at| now.since(at) >= LOW_DISK_PAUSE);
         self.disk.level != DiskLevel::Ok
-            && self.disk.segments > self.low_disk_floor.unwrap_or(1).max(1)
+            && self.disk.segments > 1
             && self.node.store().snapshot_mark().position.index < self.applied
-            && self.low_disk_snapshot.is_none_or(|at| now.since(at) >= LOW_DISK_PAUSE)
+            && (is_due || self.has_applied_tail())
+    }
+
+    pub(super) fn has_applied_tail(&self) -> bool {
+        !self.creating_snapshot && self.low_disk_tail.is_some_and(|tail| self.applied >= tail)
     }
 
     /// A leader that must refuse changes hands over to a voter that need not. One whose disk is full stays when the others are no
@@ -358,6 +365,22 @@ mod tests {
         alone.machine.step(alone.now, Event::SnapshotCreated { mark });
         alone.now = alone.now + LOW_DISK_PAUSE;
         assert!(!alone.settle().2);
+    }
+
+    #[test]
+    fn a_snapshot_that_came_before_the_end_of_the_log_was_applied_is_followed_by_one_more() {
+        let mut alone = Alone::new();
+        alone.propose(1, 10);
+        for expected in [true, false] {
+            let report = alone.machine.report(alone.now);
+            let position = Position { term: report.term, index: report.applied };
+            alone.machine.step(alone.now, Event::Propose { token: 5, command: command(&[&REMOVE]) });
+            alone.segments(DiskLevel::Low, 2);
+            assert_eq!(alone.settle().2, expected);
+            let mark = SnapshotMark { position, configuration: alone.machine.configuration(), bytes: 10 };
+            alone.machine.step(alone.now, Event::SnapshotCreated { mark });
+            assert_eq!(alone.settle().2, expected);
+        }
     }
 
     #[test]

@@ -110,6 +110,9 @@ impl Machine {
         if self.log_bytes > due && is_newer {
             self.create_snapshot();
         } else if self.would_make_room(now) {
+            // A snapshot for the tail has no successor of its own, or a log that grows would get one after another.
+            let last = self.node.store().last().index;
+            self.low_disk_tail = (!self.has_applied_tail() && last > self.applied).then_some(last);
             self.low_disk_snapshot = Some(now);
             self.low_disk_floor = Some(self.disk.segments);
             self.create_snapshot();
