@@ -457,6 +457,7 @@ fn a_starting_task_shows_its_probe_and_a_job_that_ends_with_its_shim_is_not_comp
 #[test]
 fn a_frozen_shim_is_reported_and_starts_only_what_is_still_due_when_it_thaws() {
     let cluster = Cluster::start(1, 0);
+    cluster.run("service create --name earlier host sleep 1000").ok();
     let shim = shim_pid(cluster.node("m1")).unwrap();
     signal(shim, Signal::STOP);
     for name in ["due", "removed"] {
@@ -468,6 +469,8 @@ fn a_frozen_shim_is_reported_and_starts_only_what_is_still_due_when_it_thaws() {
     assert!(cluster.node("m1").log_since(0).contains(&hint));
     cluster.run("service rm removed").ok();
     eventually("the node says so", || cluster.run("node inspect m1").ok().contains(&hint).then_some(()));
+    assert_eq!(cluster.running("earlier")[0]["confirmed"], false);
+    assert!(cluster.run("service why earlier").ok().contains("earlier.1: may have ended unnoticed on m1"));
     signal(shim, Signal::CONT);
     cluster.await_running("due", 1);
     eventually("the removed task is gone", || cluster.rows("task ls -f name=removed.").is_empty().then_some(()));

@@ -93,7 +93,10 @@ fn an_executor_that_is_unavailable_keeps_its_tasks_and_gets_no_new_ones() {
         });
         world.scale("a", 2);
     });
-    assert_eq!(world.why("a"), ["0 of 1 node: 1 cannot start tasks (no shim answers)"]);
+    assert_eq!(
+        world.why("a"),
+        ["0 of 1 node: 1 cannot start tasks (no shim answers)", "may have ended unnoticed on n1: no shim answers"]
+    );
 }
 
 #[test]

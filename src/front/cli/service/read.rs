@@ -1,6 +1,6 @@
 //! The commands that list and show services and tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,8 @@ use crate::cli::output::word;
 use crate::cli::parse;
 use crate::sys::time::wall_ms;
 use crate::types::api::Filter;
-use crate::types::object::NodeState;
+use crate::types::object::{Node, NodeState, TaskState};
+use crate::types::workload::capabilities::ExecutorState;
 use crate::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
 use crate::types::{Kind, NodeId, Object};
 
@@ -58,7 +59,10 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     let (json, now_ms) = (context.out.json, wall_ms());
     let take = |summary: TaskSummary| {
         let row = if json { rows::task(&summary) } else { task_for_people(&summary, args.no_trunc, now_ms) };
-        let live_on = summary.task.node_id.filter(|_| !summary.task.status.state.is_terminal());
+        let task = &summary.task;
+        let is_live = !task.status.state.is_terminal();
+        let live_on =
+            task.node_id.filter(|_| is_live).map(|node| (node, task.spec.executor().to_owned(), task.status.state));
         (rows::task_order(&summary), summary.task.id, live_on, row)
     };
     let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
@@ -67,11 +71,14 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     if args.quiet && !json {
         ids(context, tasks.iter().map(|(_, id, ..)| *id))?;
     } else {
-        let nodes = tasks.iter().filter_map(|(_, _, live_on, _)| *live_on).collect();
-        let down = down_nodes(context, &nodes).map_err(cannot("list", "tasks"))?;
-        let unconfirmed =
-            tasks.iter_mut().filter(|(_, _, live_on, _)| live_on.is_some_and(|node| down.contains(&node)));
-        unconfirmed.for_each(|(.., row)| mark_unconfirmed(row, json));
+        let nodes = tasks.iter().filter_map(|(_, _, live_on, _)| Some(live_on.as_ref()?.0)).collect();
+        let nodes = read_nodes(context, &nodes).map_err(cannot("list", "tasks"))?;
+        for (_, _, live_on, row) in &mut tasks {
+            let Some((node, executor, state)) = live_on else { continue };
+            if let Some(doubt) = nodes.get(node).and_then(|node| doubt(node, executor, *state)) {
+                mark_unconfirmed(row, doubt, json);
+            }
+        }
         context.out.rows(&TASK_COLUMNS, &tasks.into_iter().map(|(.., row)| row).collect::<Vec<_>>())?;
     }
     context.out.flush().map(drop)
@@ -108,27 +115,33 @@ fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Fai
     Ok(TaskFilter { id_prefixes: common.id_prefixes, name_prefixes: common.name_prefixes, ..filter })
 }
 
-/// Those of the nodes that are down or not back since a recovery, and so cannot confirm the state of their tasks.
-fn down_nodes(context: &mut CommandContext, nodes: &BTreeSet<NodeId>) -> Result<BTreeSet<NodeId>, Failure> {
+/// At least these nodes.
+fn read_nodes(context: &mut CommandContext, nodes: &BTreeSet<NodeId>) -> Result<BTreeMap<NodeId, Box<Node>>, Failure> {
     if nodes.is_empty() {
-        return Ok(BTreeSet::new());
+        return Ok(BTreeMap::new());
     }
     let named = nodes.iter().filter(|_| nodes.len() <= MAX_NAMED_NODES);
     let filter = Filter { id_prefixes: named.map(NodeId::to_string).collect(), ..Filter::default() };
-    let is_down = |object| match object {
-        Object::Node(node) if node.status.state == NodeState::Down || node.is_awaited() => Some(node.id),
-        _ => None,
-    };
-    let down = context.client.list_as(Kind::Node, &filter, true, context.timeout, is_down)?;
-    Ok(down.into_iter().flatten().collect())
+    let by_id = |object| if let Object::Node(node) = object { Some((node.id, node)) } else { None };
+    let listed = context.client.list_as(Kind::Node, &filter, true, context.timeout, by_id)?;
+    Ok(listed.into_iter().flatten().collect())
 }
 
-fn mark_unconfirmed(row: &mut Value, json: bool) {
+/// Why the node cannot confirm the state of a task that has not ended.
+fn doubt(node: &Node, executor: &str, state: TaskState) -> Option<&'static str> {
+    if node.status.state == NodeState::Down || node.is_awaited() {
+        return Some("its node is not connected");
+    }
+    let is_unavailable = matches!(node.description.executor(executor), ExecutorState::Unavailable(_));
+    (is_unavailable && state >= TaskState::Starting).then_some("its node's shim or engine is unavailable")
+}
+
+fn mark_unconfirmed(row: &mut Value, doubt: &str, json: bool) {
     if json {
         row["confirmed"] = false.into();
     } else {
         row["state"] = format!("{}?", word(&row["state"])).into();
-        row["error"] = "its node is not connected; this is the last state that it reported".into();
+        row["error"] = format!("{doubt}; this is the last known state").into();
     }
 }
 

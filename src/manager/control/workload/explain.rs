@@ -10,6 +10,7 @@ use crate::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
 use crate::settings::short_duration;
 use crate::store::State;
 use crate::types::object::{NodeState, PublishMode, Service, Task, TaskState};
+use crate::types::workload::capabilities::ExecutorState;
 use crate::types::workload::{Convergence, Explanation, Reason};
 use crate::types::{NodeId, Revision, Selector};
 
@@ -117,6 +118,12 @@ impl<'a> Explainer<'a> {
     fn add_warnings(&mut self, task: &Task) {
         if let Some(warnings) = task.status.warnings() {
             self.add(Some(task), format!("runs, but {warnings}"));
+        }
+        let node = task.node_id.filter(|_| task.status.state == TaskState::Running).and_then(|id| self.state.node(id));
+        if let Some(description) = node.map(|node| &node.description)
+            && let ExecutorState::Unavailable(reason) = description.executor(task.spec.executor())
+        {
+            self.add(Some(task), format!("may have ended unnoticed on {}: {reason}", description.hostname));
         }
     }
 
