@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn a_label_takes_what_a_flag_takes_and_means_the_same() {
         for text in ["0", "1m30s", ".5h", "0.3333h", "1h.5m", "1.s", "500us", "1.5ns", "1\u{3bc}s", "1month", "1y"] {
-            assert_eq!(label_ms(text).ok(), Some(crate::syntax::values::duration_ms(text).expect(text)), "{text}");
+            let flag_ms = any_duration(text).expect(text).as_nanos().div_ceil(1_000_000);
+            assert_eq!(label_ms(text).map(u128::from), Ok(flag_ms), "{text}");
             assert_eq!(surprise(text), None);
         }
         for text in ["", "5", "-1s", "1m s", "1Ms", "1MIN"] {
