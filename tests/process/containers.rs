@@ -441,5 +441,38 @@ fn a_mounted_docker_socket_lists_the_services_across_restarts() {
     check(running_pid(&node));
 }
 
+#[test]
+fn a_read_only_docker_socket_serves_lists_without_secrets_and_nothing_else() {
+    if !engine::is_possible() {
+        return;
+    }
+    let node = Node::start(&[]);
+    let dir = &node.swarm.managers[0].dir;
+    let link = dir.with_file_name("link");
+    std::os::unix::fs::symlink(dir.join("docker.sock"), &link).unwrap();
+    let bind = |source: &std::path::Path, target| format!("--mount type=bind,src={},dst={target}", source.display());
+    let (label, usual) = ("--label skep.docker-socket=read-only", bind("/var/run/docker.sock".as_ref(), "/a"));
+    node.create(&format!("--name full {usual}"), IDLE).ok();
+    node.create(&format!("--name proxy -e KEY=hunter2 {label} {usual} {}", bind(&link, "/b")), IDLE).ok();
+    let ask = |service: &str, socket: &str, line: &str| {
+        let pid = &node.await_task(service, "running")["pid"];
+        let mut stream = UnixStream::connect(format!("/proc/{pid}/root{socket}")).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(format!("{line} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    assert!(ask("full", "/a", "GET /services").contains("hunter2"));
+    for path in ["/v1.41/services", "/services/proxy", "/tasks", "/nodes", "/networks", "/info", "/version"] {
+        let answer = ask("proxy", "/a", &format!("GET {path}"));
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        assert!(["hunter2", "sleep", "CERTIFICATE", "DockerRootDir"].iter().all(|it| !answer.contains(it)), "{answer}");
+    }
+    for (socket, line) in [("/a", "GET /swarm"), ("/a", "GET /containers/json"), ("/b", "DELETE /services/full")] {
+        assert!(ask("proxy", socket, line).starts_with("HTTP/1.1 403"), "{line}");
+    }
+    node.create(&format!("-d --name above --restart-condition none {label} {}", bind(dir, "/d")), IDLE).ok();
+    assert!(node.await_task("above", "rejected")["error"].as_str().unwrap().contains("full control of the node"));
+}
+
 /// `me` with the password `hunter2`.
 const REGISTRY_USER: &str = "me:$2y$04$abcdefghijklmnopqrstuuV3duMsC0HpUex6N9qapiuOHHWkwRXVm\n";

@@ -11,6 +11,7 @@ use super::{NodeId, ObjectId};
 
 pub(crate) mod capabilities;
 pub(crate) mod change;
+pub(crate) mod docker_socket;
 pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;

@@ -42,7 +42,7 @@ impl DockerSocket {
         let is_outside = !self.path.starts_with(absolute(&options.data_dir));
         // The data directory is closed to the group.
         let group = options.socket_group.clone().filter(|_| is_outside);
-        let mut pending = Some(docker_api::Options { control_socket, admits_group: group.is_some(), engine });
+        let mut pending = Some(docker_api::Options::new(control_socket, group.is_some(), engine));
         let mut listen = || pending.take().map_or(Ok(()), |api| self.listen(group.as_deref(), api));
         if is_outside {
             listen()?;

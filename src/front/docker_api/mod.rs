@@ -7,6 +7,7 @@
 //! - `routes` has the table of endpoints and a file for each resource.
 //! - `model` has Docker's JSON shapes and their conversion to and from the stored objects. It does no I/O.
 //! - `engine` passes requests through.
+//! - `read_only` limits the connections of a task with the label `skep.docker-socket`.
 //!
 //! Not here: validation of specs, which the leader does, and any state. Nothing is cached between requests.
 //!
@@ -19,6 +20,7 @@ mod filters;
 pub mod fuzz;
 mod json;
 mod model;
+mod read_only;
 mod routes;
 mod server;
 mod version;

@@ -12,14 +12,15 @@ use zeroize::Zeroizing;
 use super::engine::{self, Engine};
 use super::error::{ApiError, Result};
 use super::exchange::{Call, Reply, Sink};
-use super::routes;
 use super::version::ApiVersion;
+use super::{read_only, routes};
 use crate::client::Client;
 use crate::docker::Discovery;
 use crate::http::{self, Body, Framing, Request, Response};
 use crate::sys::limits::{allow_open_files, is_kept_back};
 use crate::sys::thread;
 use crate::sys::time::{Instant, monotonic};
+use crate::types::workload::docker_socket::READ_ONLY_MARK;
 
 /// Each takes a thread, and up to two connections to the control socket.
 const MAX_CONNECTIONS: u64 = 512;
@@ -44,6 +45,18 @@ pub(crate) struct Options {
     pub admits_group: bool,
     /// Where the node's container engine is looked for, if it may have one.
     pub engine: Option<Discovery>,
+    /// These are the options of a read-only connection.
+    pub is_read_only: bool,
+}
+
+impl Options {
+    pub const fn new(control_socket: PathBuf, admits_group: bool, engine: Option<Discovery>) -> Self {
+        Self { control_socket, admits_group, engine, is_read_only: false }
+    }
+
+    fn read_only(&self) -> Self {
+        Self { is_read_only: true, ..Self::new(self.control_socket.clone(), self.admits_group, None) }
+    }
 }
 
 /// Serves `listener` until the process ends.
@@ -101,6 +114,14 @@ impl Connection {
         if let Err(error) = self.check_peer() {
             return self.refuse(error);
         }
+        self.allow(IDLE_TIMEOUT);
+        let _counted;
+        if self.reader.fill_buf()?.first() == Some(&READ_ONLY_MARK) {
+            self.reader.consume(1);
+            // `admit` counts the connections by their references to the shared options.
+            let read_only = Arc::new(self.options.read_only());
+            _counted = std::mem::replace(&mut self.options, read_only);
+        }
         loop {
             self.allow(IDLE_TIMEOUT);
             if self.reader.fill_buf()?.is_empty() {
@@ -141,6 +162,9 @@ impl Connection {
         let (version, path) = ApiVersion::split(request.path());
         version.map_or(Ok(()), ApiVersion::check)?;
         let path = http::decode_path(path).into_owned();
+        if self.options.is_read_only {
+            read_only::check_route(&request.method, &path)?;
+        }
         let Some((handler, id)) = routes::find(&request.method, &path) else {
             let engine = Engine::find(&self.options).ok_or_else(|| engine::missing(&request.method, &path))?;
             return Ok(Next::PassThrough(engine, request, Zeroizing::default()));

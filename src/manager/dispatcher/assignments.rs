@@ -17,6 +17,7 @@ use crate::controller::Changed;
 use crate::store::{Cursor, State, Store};
 use crate::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
 use crate::types::workload::Route;
+use crate::types::workload::docker_socket;
 use crate::types::workload::network::Overlay;
 use crate::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
 use crate::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
@@ -318,8 +319,10 @@ impl Stream {
             before.map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files);
         if is_changed {
             let (desired_state, state, timestamp) = progress;
-            let (executor, task) =
-                (task.spec.executor().to_owned(), (is_new && may_start).then(|| Box::new(task.clone())));
+            let (executor, task) = (
+                task.spec.executor().to_owned(),
+                (is_new && may_start).then(|| Box::new(docker_socket::guarded(task.clone()))),
+            );
             self.push(&Assignment::Task(AssignedTask { id, executor, desired_state, state, timestamp, task }));
         }
         if !may_start {

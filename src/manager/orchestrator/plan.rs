@@ -9,6 +9,7 @@ use crate::types::object::{
     UpdateState, UpdateStatus,
 };
 use crate::types::workload::change::TaskEdit;
+use crate::types::workload::docker_socket;
 use crate::types::{Expect, Kind, Operation, Timestamp};
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
@@ -76,7 +77,7 @@ impl<'p, 'a> Plan<'p, 'a> {
             slot: number,
             node_id,
             annotations: Annotations { labels: record.labels(), ..Annotations::default() },
-            service_annotations: Annotations { indices: Default::default(), ..service.spec.annotations.clone() },
+            service_annotations: service_annotations(service, model),
             status: TaskStatus {
                 timestamp: now,
                 state: TaskState::Pending,
@@ -189,6 +190,17 @@ impl<'p, 'a> Plan<'p, 'a> {
             self.batch.push(Operation::Require { kind: Kind::Service, id, expect });
         }
     }
+}
+
+/// A copy of `model` has its mounts, so it keeps its kind of Docker socket too.
+fn service_annotations(service: &Service, model: Option<&Task>) -> Annotations {
+    let mut annotations = Annotations { indices: Default::default(), ..service.spec.annotations.clone() };
+    if let Some(model) = model {
+        let label = model.service_annotations.labels.get_key_value(docker_socket::LABEL);
+        annotations.labels.remove(docker_socket::LABEL);
+        annotations.labels.extend(label.map(|(key, value)| (key.clone(), value.clone())));
+    }
+    annotations
 }
 
 /// The allocator adds the addresses.

@@ -261,8 +261,10 @@ pub fn begin(
     let was = old.update_status.as_ref().map_or(UpdateState::Unknown, |status| status.state);
     let is_paused = matches!(was, UpdateState::Paused | UpdateState::RollbackPaused);
     let is_unfinished = is_paused || matches!(was, UpdateState::Updating | UpdateState::RollbackStarted);
-    let has_new_tasks =
-        service.spec.task != old.spec.task || settings::ports(&service.spec) != settings::ports(&old.spec);
+    let changes_template = TaskTemplate::of(&service.spec) != TaskTemplate::of(&old.spec);
+    let has_new_tasks = changes_template
+        || service.spec.task != old.spec.task
+        || settings::ports(&service.spec) != settings::ports(&old.spec);
     // A rollback must find the spec from before an unfinished update, and not one that is known to be broken.
     let is_unproven = matches!(was, UpdateState::Updating | UpdateState::Paused) && old.previous_spec.is_some();
     if service.spec != old.spec && !is_unproven && (has_new_tasks || !is_unfinished) {
@@ -279,8 +281,7 @@ pub fn begin(
     } else if !is_unfinished {
         service.update_status = None;
     }
-    let runs_again =
-        TaskTemplate::of(&service.spec) != TaskTemplate::of(&old.spec) || total(&service.spec) != total(&old.spec);
+    let runs_again = changes_template || total(&service.spec) != total(&old.spec);
     if let Some(job) = service.job_status.as_mut().filter(|_| runs_again) {
         *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
     }

@@ -227,10 +227,11 @@ impl<'a> View<'a> {
     /// Whether the task runs what the service's spec says, in effect.
     pub fn has_template(&self, task: &Task) -> bool {
         task.spec_version == self.service.spec_version
-            || *self.same_template.borrow_mut().entry(task.spec_version).or_insert_with(|| {
-                let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
-                TaskTemplate::new(&task.spec, ports) == self.template
-            })
+            || *self
+                .same_template
+                .borrow_mut()
+                .entry(task.spec_version)
+                .or_insert_with(|| TaskTemplate::of_task(task) == self.template)
     }
 
     /// Whether an update has no reason to replace the task. A changed placement is one only where the task breaks it, or

@@ -7,6 +7,7 @@ use crate::settings::short_duration;
 use crate::store::State;
 use crate::types::object::{Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Task};
 use crate::types::workload::capabilities::ExecutorState;
+use crate::types::workload::docker_socket;
 
 /// What a task needs of a node.
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub enum Obstacle<'a> {
     Drained,
     NoExecutor(&'a str),
     ExecutorUnavailable(&'a str),
+    /// The node's version of skep does not know this label.
+    Outdated(&'static str),
     Memory {
         free: i64,
         needed: i64,
@@ -58,7 +61,10 @@ impl<'a> Needs<'a> {
     }
 
     pub fn obstacle<'o>(&'o self, node: &'o Node, load: &NodeLoad) -> Option<Obstacle<'o>> {
-        self.mismatch(node).or_else(|| self.unavailability(node)).or_else(|| self.shortage(node, load))
+        self.mismatch(node)
+            .or_else(|| self.unavailability(node))
+            .or_else(|| self.outdated(node))
+            .or_else(|| self.shortage(node, load))
     }
 
     /// The generic resources that the task gets on a node without an obstacle.
@@ -85,6 +91,12 @@ impl<'a> Needs<'a> {
                 ExecutorState::Missing => Some(Obstacle::NoExecutor(executor)),
             },
         }
+    }
+
+    fn outdated(&self, node: &Node) -> Option<Obstacle<'_>> {
+        let is_outdated = docker_socket::is_read_only(&self.task.service_annotations.labels)
+            && node.description.feature_level().is_none_or(|level| level < docker_socket::LEVEL);
+        is_outdated.then_some(Obstacle::Outdated(docker_socket::LABEL))
     }
 
     fn shortage(&self, node: &Node, load: &NodeLoad) -> Option<Obstacle<'_>> {
@@ -127,6 +139,7 @@ impl Obstacle<'_> {
             Self::Platform => "unsupported platform",
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
             Self::NoExecutor(_) | Self::ExecutorUnavailable(_) => "missing executor",
+            Self::Outdated(_) => "outdated version of skep",
             Self::Memory { .. } => "insufficient memory",
             Self::Cpu { .. } => "insufficient CPU",
             Self::Generic { .. } => "insufficient generic resources",
@@ -172,6 +185,7 @@ impl Obstacle<'_> {
             Self::Drained => format!("{is} drained"),
             Self::NoExecutor(name) => format!("{lacks} the {name} executor"),
             Self::ExecutorUnavailable(reason) => format!("cannot start tasks ({reason})"),
+            Self::Outdated(label) => format!("{has} a skep too old for {label}"),
             Self::Memory { free, needed } => {
                 format!("{has} {at_most}{} MiB of the {} needed", free >> 20, (needed + MIB - 1) >> 20)
             }

@@ -13,9 +13,10 @@ use std::time::Duration;
 use schedule::Schedule;
 
 use crate::types::object::{
-    ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, TaskSpec,
+    ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, Task, TaskSpec,
     UpdateConfig,
 };
+use crate::types::workload::docker_socket;
 use crate::types::{Code, Status};
 
 /// The settings that the stored spec has no field for.
@@ -82,6 +83,9 @@ impl Settings {
             ("skep.dns.unready", _) => {
                 self.dns_lists_unready = value.to_ascii_lowercase().parse().map_err(|_| "it must be true or false")?;
             }
+            // Tasks carry this label, and `docker_socket` reads it.
+            (docker_socket::LABEL, docker_socket::READ_ONLY) => {}
+            (docker_socket::LABEL, _) => return Err("it must be read-only".to_owned()),
             (SCHEDULE_LABEL, _) => self.schedule = Some(Schedule::parse(value)?),
             _ => return Err("skep has no such setting".to_owned()),
         }
@@ -91,6 +95,10 @@ impl Settings {
 
 /// Refuses a label that a manager of the swarm's feature level cannot read. As leader, it would drop all of the settings.
 pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
+    if docker_socket::is_read_only(labels) && feature_level < docker_socket::LEVEL {
+        let message = format!("label {} needs feature level {}", docker_socket::LABEL, docker_socket::LEVEL);
+        return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade every manager"));
+    }
     let is_new = |(key, value): &(&str, &str)| is_duration_label(key) && !duration::is_read_at_level_3(value);
     match own_labels(labels).find(is_new).filter(|_| feature_level < SHARED_DURATIONS_LEVEL) {
         None => Ok(()),
@@ -117,7 +125,7 @@ const DEADLINE_LABEL: &str = "skep.update.deadline";
 pub const SCHEDULE_LABEL: &str = "skep.schedule";
 /// The labels, for hints.
 pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
-                          skep.proxy-protocol=v1|v2, skep.dns.unready=true";
+                          skep.proxy-protocol=v1|v2, skep.dns.unready=true, skep.docker-socket=read-only";
 
 /// A time span for people, in its largest unit: `4m`.
 pub fn short_duration(ms: u64) -> String {
@@ -155,10 +163,11 @@ pub fn ports(spec: &ServiceSpec) -> &[PortConfig] {
 pub struct TaskTemplate {
     spec: TaskSpec,
     ports: Vec<PortConfig>,
+    has_read_only_socket: bool,
 }
 
 impl TaskTemplate {
-    pub fn new(spec: &TaskSpec, ports: &[PortConfig]) -> Self {
+    fn new(spec: &TaskSpec, ports: &[PortConfig], service_labels: &BTreeMap<String, String>) -> Self {
         let mut spec = TaskSpec { restart: None, placement: None, ..spec.clone() };
         if let Some(resources) = &mut spec.resources {
             drop_default(&mut resources.limits);
@@ -203,11 +212,16 @@ impl TaskTemplate {
         let mut ports: Vec<PortConfig> = ports.iter().map(seen_by_task).collect();
         ports.sort();
         ports.dedup();
-        Self { spec, ports }
+        Self { spec, ports, has_read_only_socket: docker_socket::is_read_only(service_labels) }
     }
 
     pub fn of(spec: &ServiceSpec) -> Self {
-        Self::new(&spec.task, ports(spec))
+        Self::new(&spec.task, ports(spec), &spec.annotations.labels)
+    }
+
+    pub fn of_task(task: &Task) -> Self {
+        let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
+        Self::new(&task.spec, ports, &task.service_annotations.labels)
     }
 }
 
@@ -287,6 +301,7 @@ mod tests {
             TaskTemplate::new(
                 &TaskSpec { runtime: Runtime::Container(container.into()), resources, ..Default::default() },
                 &[],
+                &BTreeMap::new(),
             )
         };
         let plain = template("host", &["A=1", "B=2"], None, None);

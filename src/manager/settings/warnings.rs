@@ -8,6 +8,7 @@ use crate::types::object::{
     ContainerSpec, FailureAction, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol, PublishMode,
     RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
+use crate::types::workload::docker_socket;
 use crate::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
 
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
@@ -64,6 +65,9 @@ impl Warnings {
         let has_overlay = spec.task.networks.iter().chain(&spec.networks).any(|it| it.target != HOST_NETWORK_ID);
         let why = "the service is on no overlay network";
         self.ignored_if(settings.dns_lists_unready && !has_overlay, "label skep.dns.unready", why);
+        let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+        let is_unused = docker_socket::is_read_only(labels) && !mounts.any(|it| matches!(it.kind, MountKind::Bind(_)));
+        self.ignored_if(is_unused, "label skep.docker-socket", "the service does not mount /var/run/docker.sock");
     }
 
     fn policies(&mut self, spec: &ServiceSpec) {

@@ -9,6 +9,7 @@ use crate::types::workload::wire::WorkloadWrite;
 
 mod clocks;
 mod control;
+mod docker_socket;
 mod events;
 mod failed_updates;
 mod jobs;

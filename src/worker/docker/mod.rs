@@ -36,6 +36,7 @@ mod networks;
 mod pool;
 mod probe;
 mod pull;
+mod read_only_socket;
 mod record;
 mod spec;
 mod start;

@@ -13,7 +13,7 @@ use super::discovery::Discovery;
 use super::ending;
 use super::engine::{Engine, EngineError, PING_TIMEOUT, Stream, text};
 use super::spec::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
-use super::start::api_inode;
+use super::start::api_inodes;
 use super::table::{Entry, Shared};
 use super::task::{Order, Task};
 use crate::http::{Query, Request};
@@ -84,7 +84,7 @@ impl Monitor {
         socket.set_read_timeout(Some(PING_INTERVAL / 2))?;
         self.recover(engine)?;
         let (mut pinged, mut compared, mut line) = (monotonic(), monotonic(), Vec::new());
-        let mut inode = api_inode(&self.shared.node);
+        let mut inodes = api_inodes(&self.shared.node);
         while !self.shared.table().is_detached {
             if let Some(event) = read_event(&mut events, &mut line)? {
                 self.on_event(&event);
@@ -92,7 +92,7 @@ impl Monitor {
             if monotonic().since(pinged) >= PING_INTERVAL {
                 engine.ping()?;
                 pinged = monotonic();
-                if std::mem::replace(&mut inode, api_inode(&self.shared.node)) != inode {
+                if std::mem::replace(&mut inodes, api_inodes(&self.shared.node)) != inodes {
                     self.mark_stale(|_, entry| entry.record.api_inode.is_some());
                 }
             }

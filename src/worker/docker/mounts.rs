@@ -12,11 +12,12 @@ use crate::shim;
 use crate::types::object::{
     BindOptions, ContainerSpec, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
 };
+use crate::types::workload::docker_socket::{USUAL_PATHS, is_read_only};
 
 /// Whether a mount asks for the engine's socket, and so gets the node's Docker API.
 pub fn is_docker_socket(mount: &Mount) -> bool {
     let is_socket = |path: &&str| Path::new(&mount.source) == Path::new(path);
-    matches!(mount.kind, MountKind::Bind(_)) && ["/var/run/docker.sock", "/run/docker.sock"].iter().any(is_socket)
+    matches!(mount.kind, MountKind::Bind(_)) && USUAL_PATHS.iter().any(is_socket)
 }
 
 /// The three fields of `HostConfig` that hold mounts. Each can express something that the others cannot.
@@ -66,7 +67,8 @@ pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Moun
                 drop(all.tmpfs.insert(mount.target.clone(), tmpfs_options(mount, options)))
             }
             _ if is_docker_socket(mount) && setting.reservation.api.is_some() => {
-                let socket = shim::api_socket(&setting.node.data_dir);
+                let is_read_only = is_read_only(&launch.task.service_annotations.labels);
+                let socket = shim::api_socket(&setting.node.data_dir, is_read_only);
                 all.mounts.push(bind(&socket, Path::new(&mount.target), mount.read_only));
             }
             (_, Some(line)) => all.binds.push(line),

@@ -12,11 +12,12 @@ use super::networks::{Member, Plan};
 use super::pull::{self, Progress};
 use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
-use super::{create, volumes, warnings};
+use super::{create, read_only_socket, volumes, warnings};
 use crate::executor::{Launch, NodeInfo};
 use crate::http::encode_path;
 use crate::shim::{self, Answer, ApiTarget, Call, DEFAULT_STOP_GRACE_MS, FileSpec, Needs, Reservation, describe};
 use crate::types::object::{ContainerSpec, FileTarget, PublishMode, Runtime, Seccomp, TaskState};
+use crate::types::workload::docker_socket;
 use crate::types::workload::network::HOST_NETWORK;
 
 /// Why a task does not start now.
@@ -104,6 +105,7 @@ impl Task {
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
         spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
         let image = self.image(step, spec)?;
+        let spec = &*read_only_socket::apply(step, &launch.task, spec)?;
         self.record.health_check =
             spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
@@ -177,20 +179,25 @@ impl Task {
         let files = launch.secrets.iter().chain(&launch.configs);
         let api = step.shared.api_socket.clone().filter(|_| spec.mounts.iter().any(is_docker_socket));
         let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
+        let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
         let needs = Needs {
             ports: ports.cloned().collect(),
             files: files
                 .map(|file| FileSpec { target: on_node(&file.target, &step.engine), data: (*file.data).clone() })
                 .collect(),
-            api: api.map(|socket| ApiTarget { socket, group: group() }),
+            api: api.map(|socket| ApiTarget { socket, group: group(), is_read_only }),
         };
         if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {
             return Ok(Reservation::default());
         }
         self.record.uses_shim = true;
         match step.shared.shim.call(Call::Reserve(self.id, needs), SHIM_TIMEOUT).map_err(Obstacle::Reject)? {
+            Answer::Reserved(Reservation { api: Some(api), .. }) if api.is_read_only != is_read_only => {
+                Err(Obstacle::Reject(format!("the node's shim is too old for label {}", docker_socket::LABEL)))
+            }
             Answer::Reserved(reservation) => {
-                self.record.api_inode = reservation.api.as_ref().and_then(|_| api_inode(&step.shared.node));
+                self.record.api_inode =
+                    reservation.api.as_ref().and_then(|_| api_inode(&step.shared.node, is_read_only));
                 Ok(self.reservation.insert(reservation).clone())
             }
             answer => Err(Obstacle::Reject(format!("the shim answers {answer:?} to a reservation"))),
@@ -215,9 +222,13 @@ pub fn on_node(target: &FileTarget, engine: &Engine) -> FileTarget {
     FileTarget { uid: shift(&target.uid, root_uid), gid: shift(&target.gid, root_gid), ..target.clone() }
 }
 
-/// The inode of the socket that containers mount.
-pub fn api_inode(node: &NodeInfo) -> Option<u64> {
-    std::fs::metadata(shim::api_socket(&node.data_dir)).ok().map(|socket| socket.ino())
+/// The inodes of the two sockets that containers mount.
+pub fn api_inodes(node: &NodeInfo) -> [Option<u64>; 2] {
+    [false, true].map(|is_read_only| api_inode(node, is_read_only))
+}
+
+fn api_inode(node: &NodeInfo, is_read_only: bool) -> Option<u64> {
+    std::fs::metadata(shim::api_socket(&node.data_dir, is_read_only)).ok().map(|socket| socket.ino())
 }
 
 fn unwritable(error: std::io::Error) -> Obstacle {

@@ -9,7 +9,7 @@ use super::engine::{Container, Engine, EngineError};
 use super::probe::{self, Outcome};
 use super::pull::Pull;
 use super::record::Record;
-use super::start::api_inode;
+use super::start::api_inodes;
 use super::table::Shared;
 use crate::executor::Launch;
 use crate::shim::{Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation, WAITING_FOR_HEALTH};
@@ -299,7 +299,7 @@ impl Task {
             }
         }
         (self.container, self.was_unobserved, self.exit_report_at) = (container, false, None);
-        if self.record.api_inode.is_some_and(|inode| api_inode(&step.shared.node) != Some(inode)) {
+        if self.record.api_inode.is_some_and(|inode| !api_inodes(&step.shared.node).contains(&Some(inode))) {
             self.begin_stop(step, "its Docker socket was lost when the node's shim ended");
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! A bind mount holds a socket's inode, and a restarted daemon binds a new one. This socket lasts as long as the shim, and
 //! passes to the new binary in an upgrade.
+//!
+//! The read-only socket is a second one. It begins each connection with [`READ_ONLY_MARK`], and the daemon does the rest.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -16,20 +18,27 @@ use std::time::Duration;
 use socket2::SockRef;
 
 use super::Layout;
-use super::budget::{Budget, Shares};
+use super::budget::Shares;
 use super::calls::ApiTarget;
 use crate::client::connect_unix;
 use crate::sys::thread;
 use crate::sys::time::{Instant, monotonic};
+use crate::types::workload::docker_socket::READ_ONLY_MARK;
 
 #[derive(Debug)]
 pub struct ApiSocket {
     listener: Arc<UnixListener>,
+    path: PathBuf,
 }
 
 impl ApiSocket {
-    pub fn open(layout: &Layout, target: &ApiTarget, inherited: &mut Vec<OwnedFd>) -> io::Result<Self> {
-        let path = layout.api_socket();
+    pub fn open(
+        layout: &Layout,
+        target: &ApiTarget,
+        shares: Shares<String>,
+        inherited: &mut Vec<OwnedFd>,
+    ) -> io::Result<Self> {
+        let path = layout.api_socket(target.is_read_only);
         let is_bound_here = |socket: &OwnedFd| {
             SockRef::from(socket).local_addr().is_ok_and(|address| address.as_pathname() == Some(&path))
         };
@@ -37,21 +46,19 @@ impl ApiSocket {
             Some(index) => inherited.swap_remove(index).into(),
             None => bind(&path, target.group)?,
         });
-        let (accepting, daemon) = (listener.clone(), Arc::new(target.socket.clone()));
-        thread::spawn("docker-socket", move || {
-            accept(&accepting, &daemon, &Shares::new(Budget::current().api_connections))
-        })?;
-        Ok(Self { listener })
+        let (accepting, daemon) = (listener.clone(), Arc::new(target.clone()));
+        thread::spawn("docker-socket", move || accept(&accepting, &daemon, &shares))?;
+        Ok(Self { listener, path })
     }
 
     pub fn listener(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
 
-    pub fn close(self, layout: &Layout) {
+    pub fn close(self) {
         // Ends the thread that accepts. Neither call fails for a socket that is bound.
         let _ = SockRef::from(&*self.listener).shutdown(Shutdown::Both);
-        let _ = fs::remove_file(layout.api_socket());
+        let _ = fs::remove_file(self.path);
     }
 }
 
@@ -67,7 +74,7 @@ fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> {
 }
 
 /// Each container has a share of the connections. Its cgroups name it.
-fn accept(listener: &UnixListener, daemon: &Arc<PathBuf>, shares: &Shares<String>) {
+fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<String>) {
     let mut log_at = Instant::default();
     loop {
         let served = listener.accept().and_then(|(mut client, _)| {
@@ -99,8 +106,11 @@ fn accept(listener: &UnixListener, daemon: &Arc<PathBuf>, shares: &Shares<String
     }
 }
 
-fn forward(client: UnixStream, daemon: &Path) -> io::Result<()> {
-    let streams = Arc::new((client, connect(daemon)?));
+fn forward(client: UnixStream, daemon: &ApiTarget) -> io::Result<()> {
+    let streams = Arc::new((client, connect(&daemon.socket)?));
+    if daemon.is_read_only {
+        (&streams.1).write_all(&[READ_ONLY_MARK])?;
+    }
     let upstream = streams.clone();
     thread::spawn("docker-input", move || {
         // `docker exec -i` closes its input and still reads the output.
@@ -141,8 +151,9 @@ mod tests {
     #[test]
     fn a_container_over_its_share_is_told_so_and_leaves_room_for_another() {
         let dir = tempfile::tempdir().unwrap();
-        let (mounted, target) = (dir.path().join("mounted"), Arc::new(dir.path().join("daemon")));
-        let (listener, _daemon) = (UnixListener::bind(&mounted).unwrap(), UnixListener::bind(&*target).unwrap());
+        let mounted = dir.path().join("mounted");
+        let target = Arc::new(ApiTarget { socket: dir.path().join("daemon"), group: None, is_read_only: false });
+        let (listener, _daemon) = (UnixListener::bind(&mounted).unwrap(), UnixListener::bind(&target.socket).unwrap());
         let shares = Shares::new(3);
         let (refusal, has_room) = std::thread::scope(|scope| {
             scope.spawn(|| accept(&listener, &target, &shares));

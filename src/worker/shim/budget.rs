@@ -83,7 +83,7 @@ impl Drop for Claim {
 
 /// Places that clients share. A client may hold twice as many as are free: alone it gets two thirds, and each further client
 /// two thirds of the rest. This is the dynamic threshold of Choudhury and Hahne, which needs no list of the clients.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Shares<K: Ord>(Arc<Mutex<Places<K>>>);
 
 #[derive(Debug)]

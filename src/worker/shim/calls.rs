@@ -58,6 +58,9 @@ pub struct ApiTarget {
     pub socket: PathBuf,
     /// The group that may use the mounted socket.
     pub group: Option<u32>,
+    /// An older shim drops this field, so its reservation says `false`.
+    #[serde(default)]
+    pub is_read_only: bool,
 }
 
 /// What the shim holds for a container.

@@ -12,6 +12,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::api_socket::ApiSocket;
+use super::budget::{Budget, Shares};
 use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 use super::connections::ConnectionScanner;
 use super::ports::TaskPorts;
@@ -30,8 +31,10 @@ pub struct Containers {
     excluded: BTreeSet<ObjectId>,
     /// Each with the time of its first check.
     drains: BTreeMap<ObjectId, (Instant, ConnectionScanner)>,
-    /// While a reservation needs it.
-    api: Option<ApiSocket>,
+    /// By whether it is read-only. Each is open while a reservation needs it.
+    api: BTreeMap<bool, ApiSocket>,
+    /// The connections to both.
+    api_shares: Shares<String>,
 }
 
 /// The file of a reservation.
@@ -58,14 +61,14 @@ impl Containers {
                 None => fs::remove_file(layout.container(id))?,
             }
         }
-        Ok(Self { layout, origin, reservations, excluded: BTreeSet::new(), drains: BTreeMap::new(), api: None })
+        let (api, api_shares) = (BTreeMap::new(), Shares::new(Budget::current().api_connections));
+        Ok(Self { layout, origin, reservations, excluded: BTreeSet::new(), drains: BTreeMap::new(), api, api_shares })
     }
 
-    /// Serves the mounted socket again. After an upgrade its listener is among `inherited`.
+    /// Serves the mounted sockets again. After an upgrade their listeners are among `inherited`.
     pub fn recover_api(&mut self, inherited: &mut Vec<OwnedFd>) {
-        let target = self.reservations.values().find_map(|reservation| reservation.api.clone());
-        if let Some(Err(error)) = target.map(|target| self.serve_api(&target, inherited)) {
-            log::warn!("{error}");
+        for target in Vec::from_iter(self.reservations.values().filter_map(|reservation| reservation.api.clone())) {
+            self.serve_api(&target, inherited).unwrap_or_else(|error| log::warn!("{error}"));
         }
     }
 
@@ -109,7 +112,7 @@ impl Containers {
     }
 
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.api.iter().map(ApiSocket::listener)
+        self.api.values().map(ApiSocket::listener)
     }
 
     fn reserve(
@@ -138,9 +141,9 @@ impl Containers {
     }
 
     fn serve_api(&mut self, target: &ApiTarget, inherited: &mut Vec<OwnedFd>) -> Result<(), String> {
-        if self.api.is_none() {
-            let opened = ApiSocket::open(&self.layout, target, inherited);
-            self.api = Some(opened.map_err(|error| format!("cannot serve docker.sock: {}", describe(&error)))?);
+        if let btree_map::Entry::Vacant(entry) = self.api.entry(target.is_read_only) {
+            let opened = ApiSocket::open(&self.layout, target, self.api_shares.clone(), inherited);
+            entry.insert(opened.map_err(|error| format!("cannot serve docker.sock: {}", describe(&error)))?);
         }
         Ok(())
     }
@@ -153,8 +156,11 @@ impl Containers {
         reservation.files.iter().for_each(|dir| directories::remove_tree(dir));
         // A file that stays is released again by the next shim.
         let _ = fs::remove_file(self.layout.container(id));
-        if self.reservations.values().all(|other| other.api.is_none()) {
-            self.api.take().into_iter().for_each(|api| api.close(&self.layout));
+        let mut others = self.reservations.values().filter_map(|other| other.api.as_ref());
+        if let Some(ApiTarget { is_read_only, .. }) = reservation.api
+            && others.all(|other| other.is_read_only != is_read_only)
+        {
+            self.api.remove(&is_read_only).into_iter().for_each(ApiSocket::close);
         }
     }
 

@@ -16,6 +16,7 @@
 //!                   tasks/ID/     record, pids, the FIFOs stdout and stderr, log.OFFSET
 //!                   containers/ID the ports and files of a container (`calls`)
 //!                   docker.sock   what containers mount as the Docker socket
+//!                   api-ro.sock   the same, read-only
 //! ```
 //!
 //! A shim always starts by reading the records. That one path serves a first start, the successor of a killed shim, and a
@@ -147,8 +148,8 @@ impl Layout {
         self.containers().join(id.to_string())
     }
 
-    fn api_socket(&self) -> PathBuf {
-        self.root.join("docker.sock")
+    fn api_socket(&self, is_read_only: bool) -> PathBuf {
+        self.root.join(if is_read_only { "api-ro.sock" } else { "docker.sock" })
     }
 
     /// The containers that have a reservation.
@@ -195,8 +196,8 @@ pub(crate) fn has_containers(data_dir: &Path) -> bool {
 }
 
 /// The socket that a container with a [`Needs::api`] mounts.
-pub(crate) fn api_socket(data_dir: &Path) -> PathBuf {
-    Layout::of(data_dir).api_socket()
+pub(crate) fn api_socket(data_dir: &Path, is_read_only: bool) -> PathBuf {
+    Layout::of(data_dir).api_socket(is_read_only)
 }
 
 /// Why the daemon of this data directory last found that it cannot start processes.

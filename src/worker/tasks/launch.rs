@@ -7,6 +7,7 @@ use crate::executor::{Launch, TaskFile};
 use crate::template::{Context, NodeFields};
 use crate::types::ObjectId;
 use crate::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
+use crate::types::workload::docker_socket;
 
 /// A secret or config that the node holds.
 #[derive(Clone, Debug)]
@@ -25,6 +26,7 @@ struct Reference<'a> {
 
 /// The error becomes the task's, and so never contains secret data.
 pub(super) fn prepare(mut task: Task, node: &NodeFields, files: &BTreeMap<ObjectId, File>) -> Result<Launch, String> {
+    docker_socket::remove_guard(&mut task);
     let context = Context::new(&task, node);
     let (mut secrets, mut configs) = (Vec::new(), Vec::new());
     if let Runtime::Container(spec) = &mut task.spec.runtime {

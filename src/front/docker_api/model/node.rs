@@ -99,4 +99,9 @@ impl Node {
             manager_status,
         }
     }
+
+    /// What a read-only connection sees.
+    pub fn read_only(self) -> Self {
+        Self { description: Description { tls: None, ..self.description }, ..self }
+    }
 }

@@ -77,5 +77,6 @@ fn as_node(object: Object) -> Option<stored::Node> {
 fn render(call: &mut Call<'_>, nodes: Vec<stored::Node>) -> Result<Vec<Node>> {
     let (members, cluster) = (members(call)?, swarm::cluster(call, true)?);
     let roots = TrustRoots::new(&cluster.root_ca);
-    Ok(nodes.into_iter().map(|node| Node::new(node, &members, &roots)).collect())
+    let nodes = nodes.into_iter().map(|node| Node::new(node, &members, &roots));
+    Ok(nodes.map(|node| if call.options.is_read_only { node.read_only() } else { node }).collect())
 }

@@ -31,19 +31,19 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     });
     add_node_addresses(call, &mut summaries)?;
     let with_status = call.flag("status");
-    let render = |summary: ServiceSummary| {
+    let with_counts = |summary: ServiceSummary| {
         let status = with_status.then(|| ServiceStatus::from(&summary));
-        let mut service = Service::from(summary.service);
+        let mut service = render(call, summary.service);
         service.service_status = status;
         service
     };
-    Ok(Reply::json(200, &summaries.into_iter().map(render).collect::<Vec<_>>()))
+    Ok(Reply::json(200, &summaries.into_iter().map(with_counts).collect::<Vec<_>>()))
 }
 
 pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
     let mut summary = find(call)?;
     add_node_addresses(call, std::slice::from_mut(&mut summary))?;
-    let mut service = Service::from(summary.service);
+    let mut service = render(call, summary.service);
     if call.flag("insertDefaults") {
         service.spec.insert_defaults();
     }
@@ -105,6 +105,11 @@ pub fn allows_runtime(filters: &Filters, spec: &stored::TaskSpec) -> bool {
         [] => runtime_name(spec) == CONTAINER_RUNTIME,
         _ => filters.allows_exactly("runtime", runtime_name(spec)),
     }
+}
+
+fn render(call: &Call<'_>, service: stored::Service) -> Service {
+    let service = Service::from(service);
+    if call.options.is_read_only { service.read_only() } else { service }
 }
 
 /// Docker sends no empty list.

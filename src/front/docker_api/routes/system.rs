@@ -52,6 +52,9 @@ pub fn info(call: &mut Call<'_>) -> Result<Reply> {
     let status = call.status(TIMEOUT)?;
     let from_engine = call.engine().and_then(|engine| engine.get("/info").ok()).filter(Value::is_object);
     let mut info = from_engine.unwrap_or_else(|| machine_info(&status));
+    if call.options.is_read_only {
+        info["Warnings"] = json!(["WARNING: this socket is read-only, and shows nothing of the node's engine"]);
+    }
     info["Swarm"] = json!({
         "NodeID": status.node_id,
         "NodeAddr": "",
@@ -95,7 +98,8 @@ fn add_manager_info(call: &mut Call<'_>, status: &StatusReport, info: &mut Value
     let hosts = call.manager()?.list_as(Kind::Node, &Filter::default(), true, TIMEOUT, own_host)?;
     info["Nodes"] = hosts.len().into();
     info["NodeAddr"] = hosts.into_iter().flatten().next().unwrap_or_default().into();
-    info["Cluster"] = json!(Swarm::from(swarm::cluster(call, true)?));
+    let cluster = swarm::cluster(call, true)?;
+    info["Cluster"] = if call.options.is_read_only { json!({ "ID": cluster.id }) } else { json!(Swarm::from(cluster)) };
     Ok(())
 }
 

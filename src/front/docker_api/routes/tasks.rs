@@ -66,8 +66,7 @@ struct CurrentSpec {
 
 impl CurrentSpec {
     fn is_of(&self, task: &stored::Task) -> bool {
-        let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
-        task.spec_version == self.version || TaskTemplate::new(&task.spec, ports) == self.template
+        task.spec_version == self.version || TaskTemplate::of_task(task) == self.template
     }
 }
 
@@ -107,7 +106,8 @@ fn render(call: &mut Call<'_>, tasks: Vec<stored::Task>) -> Result<Vec<Task>> {
             Some(TaskNetwork::new(networks.get(&attachment.network_id)?, own))
         };
         let attachments = task.networks.iter().filter_map(show).collect();
-        Task::new(task, attachments)
+        let task = Task::new(task, attachments);
+        if call.options.is_read_only { task.read_only() } else { task }
     };
     Ok(tasks.into_iter().map(render).collect())
 }

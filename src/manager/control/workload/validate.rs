@@ -55,6 +55,7 @@ pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     demand(restart.window_ms == 0 || restart.max_attempts <= MAX_ATTEMPTS_IN_WINDOW, message, "0 means no limit")?;
     let message = || "resource references are not supported".to_owned();
     demand(spec.task.resource_references.is_empty(), message, "use secrets and configs")?;
+    super::docker_socket::check(spec)?;
     super::networks::check_attachments(&spec.task)?;
     runtime(spec)
 }

@@ -1,0 +1,67 @@
+//! The service label that makes a mounted Docker socket read-only: what managers and nodes both know of it.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use crate::types::object::{Mount, MountKind, Runtime, Task};
+
+pub const LABEL: &str = "skep.docker-socket";
+pub const READ_ONLY: &str = "read-only";
+/// A manager or node below this level would ignore the label, and give the task the full socket.
+pub const LEVEL: u32 = 4;
+/// The sources with which a bind mount asks for the Docker socket.
+pub const USUAL_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+/// The first byte of a connection to the Docker API that makes it read-only. No HTTP request begins with it, so a daemon
+/// that does not know it serves nothing.
+pub const READ_ONLY_MARK: u8 = 0;
+
+/// A node below [`LEVEL`] fails to expand this variable, and shows the failure as the task's error.
+const GUARD: &str = "skep.docker-socket={{needs_a_newer_skep_on_this_node}}";
+
+/// `labels` are those of a service. Any value counts, so that one of a later version never opens the socket.
+pub fn is_read_only(labels: &BTreeMap<String, String>) -> bool {
+    labels.contains_key(LABEL)
+}
+
+/// The task as it is sent to its node. The scheduler avoids older nodes, but a node may be downgraded after it was chosen.
+pub fn guarded(mut task: Task) -> Task {
+    if let Runtime::Container(container) = &mut task.spec.runtime
+        && is_read_only(&task.service_annotations.labels)
+    {
+        container.env.push(GUARD.to_owned());
+    }
+    task
+}
+
+/// Undoes [`guarded`], on a node that honours the label.
+pub fn remove_guard(task: &mut Task) {
+    if let Runtime::Container(container) = &mut task.spec.runtime {
+        container.env.pop_if(|entry| entry == GUARD);
+    }
+}
+
+/// The path on the node that a mount shows: the source of a bind mount, or the device of a volume.
+pub fn node_path(mount: &Mount) -> Option<&str> {
+    match &mount.kind {
+        MountKind::Bind(_) => Some(&mount.source),
+        MountKind::Volume(volume) => volume.driver.as_ref()?.options.get("device").map(String::as_str),
+        MountKind::Tmpfs(_) | MountKind::Npipe | MountKind::Cluster => None,
+    }
+}
+
+/// Resolves `.` and `..` without looking at any file, as an engine does with the source of a mount.
+pub fn clean(path: &str) -> PathBuf {
+    let mut cleaned = PathBuf::new();
+    for component in Path::new(path).components() {
+        match component {
+            Component::ParentDir => drop(cleaned.pop()),
+            other => cleaned.push(other),
+        }
+    }
+    cleaned
+}
+
+/// Whether a clean path is one of [`USUAL_PATHS`], or a directory above one.
+pub fn leads_to_usual_path(path: &Path) -> bool {
+    path.is_absolute() && USUAL_PATHS.iter().any(|socket| Path::new(socket).starts_with(path))
+}

@@ -1,0 +1,103 @@
+use super::*;
+use crate::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
+use crate::types::{Code, Operation};
+
+fn mounting(kind: MountKind, source: &str) -> Spec {
+    let (source, target) = (source.to_owned(), "/m".to_owned());
+    let mount = Mount { kind, source, target, read_only: true, consistency: MountConsistency::Default };
+    Spec::replicated("a", 1).in_container().container(|it| it.mounts = vec![mount])
+}
+
+fn bind(source: &str) -> Spec {
+    mounting(MountKind::Bind(BindOptions::default()), source)
+}
+
+fn read_only() -> Spec {
+    bind("/var/run/docker.sock").label(LABEL, READ_ONLY)
+}
+
+fn upgraded_world() -> World {
+    let mut world = World::new(1, 1);
+    world.change_node(1, |node| node.description.state_feature_level());
+    world
+}
+
+fn labels_of_wanted_tasks(world: &World) -> Vec<bool> {
+    let tasks = world.tasks("a").into_iter().filter(Task::is_wanted);
+    tasks.map(|task| task.service_annotations.labels.contains_key(LABEL)).collect()
+}
+
+#[test]
+fn a_spec_that_would_get_the_full_socket_in_spite_of_the_label_is_refused() {
+    let mut world = upgraded_world();
+    let driver = Driver { name: "local".to_owned(), options: [("device".to_owned(), "/run".to_owned())].into() };
+    let volume = MountKind::Volume(VolumeOptions { driver: Some(driver), ..VolumeOptions::default() });
+    let full = || bind("/var/run/docker.sock");
+    for (spec, expected) in [
+        (full().label(LABEL, "readonly"), "it must be read-only"),
+        (full().label(LABEL, ""), "it must be read-only"),
+        (full().label("Skep.Docker-Socket", READ_ONLY), "misplaced or misspelt"),
+        (full().container(|it| drop(it.labels.insert(LABEL.into(), READ_ONLY.into()))), "misplaced or misspelt"),
+        (Spec::replicated("a", 1).label(LABEL, READ_ONLY), "needs a container"),
+        (bind("/").label(LABEL, READ_ONLY), "the full Docker socket"),
+        (bind("/etc/../var//run/").label(LABEL, READ_ONLY), "the full Docker socket"),
+        (mounting(volume, "v").label(LABEL, READ_ONLY), "the full Docker socket"),
+    ] {
+        let status = world.try_write(WorkloadWrite::CreateService(spec.0.into())).unwrap_err();
+        assert!(status.code == Code::InvalidArgument && status.message.contains(expected), "{status:?}");
+    }
+    let old = Cluster { feature_level: 3, ..world.state().cluster().unwrap().clone() };
+    world.commit(vec![Operation::Update(old.into())]);
+    let status = world.try_write(WorkloadWrite::CreateService(read_only().0.into())).unwrap_err();
+    assert!(status.message.contains("needs feature level 4"), "{status:?}");
+}
+
+#[test]
+fn a_task_with_a_read_only_socket_waits_for_a_node_that_knows_the_label() {
+    let mut world = settled(1, &read_only());
+    assert_eq!(world.tasks("a")[0].node_id, None);
+    assert!(world.why("a").concat().contains("1 has a skep too old for skep.docker-socket"), "{:?}", world.why("a"));
+    world.change_node(1, |node| node.description.state_feature_level());
+    world.settle();
+    assert_eq!(world.serving("a").len(), 1);
+}
+
+#[test]
+fn a_node_that_does_not_know_the_label_cannot_expand_the_task() {
+    let mut world = upgraded_world();
+    world.create(&read_only());
+    world.settle();
+    let sent = guarded(world.tasks("a").remove(0));
+    let context = crate::template::Context::new(&sent, &Default::default());
+    let error = context.expand_spec(&mut sent.spec.container().unwrap().clone()).unwrap_err();
+    assert!(error.contains("needs_a_newer_skep"), "{error}");
+}
+
+#[test]
+fn adding_or_removing_the_label_replaces_the_tasks() {
+    let mut world = upgraded_world();
+    world.create(&bind("/var/run/docker.sock"));
+    world.settle();
+    for (spec, has_label) in [(read_only(), true), (bind("/var/run/docker.sock"), false)] {
+        world.update(&spec);
+        world.settle();
+        assert_eq!(labels_of_wanted_tasks(&world), [has_label]);
+    }
+}
+
+#[test]
+fn a_task_that_restarts_with_its_old_spec_keeps_its_read_only_socket() {
+    let mut world = upgraded_world();
+    world.create(&read_only().with(|it| it.mode = ServiceMode::Replicated { replicas: 2 }));
+    world.settle();
+    let old = world.serving("a");
+    world.update(&Spec::replicated("a", 2).runs(CRASH).in_container());
+    world.run(10_000);
+    assert_eq!(update_status(&world).state, UpdateState::Paused);
+    let survivor = *world.serving("a").intersection(&old).next().unwrap();
+    world.node(1).kill(survivor);
+    world.run(10_000);
+    let has_mount = |task: &Task| !task.spec.container().unwrap().mounts.is_empty();
+    let restarted = world.tasks("a").into_iter().find(|task| task.is_wanted() && has_mount(task)).unwrap();
+    assert!(restarted.id != survivor && restarted.service_annotations.labels.contains_key(LABEL));
+}

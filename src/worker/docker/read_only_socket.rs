@@ -1,0 +1,137 @@
+//! The mounts of a task whose Docker socket is read-only.
+//!
+//! Every bind mount of an engine's socket or of the node's Docker API gets the read-only socket, whatever path names it.
+//! A mount that would show such a socket in another way rejects the task.
+
+use std::borrow::Cow;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use super::engine::{if_found, text};
+use super::start::Obstacle;
+use super::task::Step;
+use crate::http::encode_path;
+use crate::shim;
+use crate::types::object::{ContainerSpec, Mount, MountKind, Task};
+use crate::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
+
+/// The spec, with the usual path as the source of each mount of a socket. Without the label it is unchanged.
+pub fn apply<'a>(step: &Step<'_>, task: &Task, spec: &'a ContainerSpec) -> Result<Cow<'a, ContainerSpec>, Obstacle> {
+    if !is_read_only(&task.service_annotations.labels) {
+        return Ok(Cow::Borrowed(spec));
+    }
+    let data_dir = &step.shared.node.data_dir;
+    let own = [step.engine.socket.clone(), shim::api_socket(data_dir, false)];
+    let sockets = USUAL_PATHS.iter().map(PathBuf::from).chain(own).chain(step.shared.api_socket.clone()).collect();
+    let (protected, mut spec) = (Protected { sockets, data_dir }, spec.clone());
+    for mount in &mut spec.mounts {
+        let paths = node_path(mount).map(str::to_owned).into_iter().chain(existing_device(step, mount)?);
+        for path in paths.map(|path| clean(&path)) {
+            let why = match protected.exposure(&path) {
+                Exposure::None => continue,
+                Exposure::Socket if step.shared.api_socket.is_none() => "this node serves no Docker API".to_owned(),
+                Exposure::Socket if matches!(mount.kind, MountKind::Bind(_)) => {
+                    USUAL_PATHS[0].clone_into(&mut mount.source);
+                    continue;
+                }
+                Exposure::Socket | Exposure::Other => format!("{} gives full control of the node", path.display()),
+            };
+            return Err(Obstacle::Reject(format!("mount {}: label {LABEL} cannot be honoured: {why}", mount.target)));
+        }
+    }
+    Ok(Cow::Owned(spec))
+}
+
+/// A volume that exists keeps its device, whatever the mount says.
+fn existing_device(step: &Step<'_>, mount: &Mount) -> Result<Option<String>, Obstacle> {
+    if !matches!(mount.kind, MountKind::Volume(_)) || mount.source.is_empty() {
+        return Ok(None);
+    }
+    let volume = if_found(step.engine.call("GET", &format!("/volumes/{}", encode_path(&mount.source)), None))?;
+    Ok(volume.map(|volume| text(&volume["Options"]["device"])))
+}
+
+struct Protected<'a> {
+    /// Each serves the full Docker API.
+    sockets: Vec<PathBuf>,
+    /// Holds the node's keys, and by default its control socket.
+    data_dir: &'a Path,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Exposure {
+    None,
+    /// The path is a socket of the Docker API.
+    Socket,
+    /// It contains one, or is a control socket or a part of the data directory.
+    Other,
+}
+
+impl Protected<'_> {
+    fn exposure(&self, path: &Path) -> Exposure {
+        if !path.is_absolute() {
+            return Exposure::None;
+        }
+        let (real, data_dir) = (resolve(path), resolve(self.data_dir));
+        let is_named = |name: &&str| path.ends_with(name) || real.ends_with(name);
+        if self.sockets.iter().any(|socket| is_same(path, socket)) || ENGINE_SOCKETS.iter().any(is_named) {
+            return Exposure::Socket;
+        }
+        let contains = |inner: &Path| inner.ancestors().chain(resolve(inner).ancestors()).any(|it| is_same(path, it));
+        let is_exposed = self.sockets.iter().any(|socket| contains(socket))
+            || contains(&data_dir)
+            || real.starts_with(&data_dir)
+            || OTHER_SOCKETS.iter().any(is_named)
+            || ENGINE_SOCKETS.iter().chain(&OTHER_SOCKETS).any(|name| path.join(name).exists());
+        if is_exposed { Exposure::Other } else { Exposure::None }
+    }
+}
+
+/// A path that the daemon cannot follow is taken as it is.
+fn resolve(path: &Path) -> PathBuf {
+    fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// Also true of two links to one file, and of two mounts of one directory.
+fn is_same(left: &Path, right: &Path) -> bool {
+    let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    left == right || identity(left).is_some_and(|left| Some(left) == identity(right))
+}
+
+/// The names of the sockets of engines that the node does not use, such as a rootless one.
+const ENGINE_SOCKETS: [&str; 2] = ["docker.sock", "podman.sock"];
+const OTHER_SOCKETS: [&str; 2] = ["skep.sock", "containerd.sock"];
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_socket_is_found_under_any_name_and_in_any_directory_above_it() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        for dir in ["run/engine", "lib/skep/pki", "srv/certs", "control"] {
+            fs::create_dir_all(at(dir)).unwrap();
+        }
+        for file in ["run/engine/api", "control/skep.sock", "srv/certs/db.sock"] {
+            fs::write(at(file), "").unwrap();
+        }
+        symlink(at("run/engine/api"), at("link")).unwrap();
+        symlink(at("run"), at("var-run")).unwrap();
+        fs::hard_link(at("run/engine/api"), at("hard")).unwrap();
+        let protected = Protected { sockets: vec![at("var-run/engine/api")], data_dir: &at("lib/skep") };
+        let check = |expected: Exposure, paths: &[&str]| {
+            for path in paths {
+                assert_eq!(protected.exposure(&clean(at(path).to_str().unwrap())), expected, "{path}");
+            }
+        };
+        check(Exposure::Socket, &["run/engine/api", "srv/../run//engine/./api", "link", "hard", "user/podman.sock"]);
+        check(Exposure::Other, &["", "run", "var-run/engine", "lib", "lib/skep/pki", "control", "control/skep.sock"]);
+        check(Exposure::None, &["srv", "srv/certs", "srv/certs/db.sock", "missing"]);
+        assert_eq!(protected.exposure(Path::new(":/export")), Exposure::None);
+    }
+}
