@@ -21,11 +21,12 @@
 //! the node's id, so nodes that share a machine leave each other alone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use crate::types::workload::network::Overlay;
 use crate::types::{NodeId, ObjectId};
 
+mod conntrack;
 mod names;
 mod plan;
 mod system;
@@ -49,11 +50,13 @@ pub struct Kernel {
     /// The firewall script that was last loaded; `None` if that is unknown.
     guard: Option<String>,
     applied: BTreeMap<ObjectId, Plan>,
+    /// `br_netfilter` was loaded when the namespaces were last configured.
+    has_bridge_filter: bool,
 }
 
 impl Kernel {
     pub const fn new(node: NodeId) -> Self {
-        Self { node, links: None, guard: None, applied: BTreeMap::new() }
+        Self { node, links: None, guard: None, applied: BTreeMap::new(), has_bridge_filter: false }
     }
 
     /// Builds and updates these overlays, and removes the node's others. Returns why each overlay that failed did so.
@@ -72,6 +75,32 @@ impl Kernel {
         self.links = None;
         if !system::has_chain(&names::guard_table(self.node), "input") {
             self.guard = None;
+        }
+        self.configure_namespaces();
+    }
+
+    /// Whether `br_netfilter` is still to be loaded; if so, this must be called again soon. Docker loads the module when it
+    /// first needs it, and the module then turns itself on in every namespace, where it breaks virtual addresses.
+    pub fn awaits_bridge_filter(&mut self) -> bool {
+        if !self.has_bridge_filter && system::has_bridge_filter() {
+            self.configure_namespaces();
+        }
+        !self.has_bridge_filter
+    }
+
+    /// Forgets all connections through virtual addresses to these tasks. Another task resets each at its next packet.
+    pub fn end_connections(&self, overlay: ObjectId, tasks: &BTreeSet<Ipv4Addr>) {
+        if let Some(plan) = self.applied.get(&overlay).filter(|_| !tasks.is_empty()) {
+            delete_flows(&plan.names, |flow| flow.destination != flow.backend && tasks.contains(&flow.backend));
+        }
+    }
+
+    /// Includes the namespaces that an earlier process has built.
+    fn configure_namespaces(&mut self) {
+        self.has_bridge_filter = system::has_bridge_filter();
+        for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
+            // `apply` finds and reports a namespace that is broken.
+            let _ = in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS));
         }
     }
 
@@ -156,10 +185,23 @@ fn update(plan: &Plan, before: Option<&Plan>) -> Result<(), String> {
         if before.is_none_or(|before| before.backends != plan.backends) {
             nft(&plan.balancer())?;
         }
-        system::ip(&plan.address_changes(&contents))?;
-        before.iter().flat_map(|before| plan.dropped_backends(before)).for_each(system::forget_udp_flows);
-        Ok(())
-    })
+        system::ip(&plan.address_changes(&contents))
+    })?;
+    if before.is_none_or(|before| plan.drops_backends(before)) {
+        delete_flows(&plan.names, |flow| plan.must_move(flow));
+    }
+    Ok(())
+}
+
+/// A failure does not fail the overlay, which still serves new flows.
+fn delete_flows(names: &Names, is_stale: impl Fn(conntrack::Flow) -> bool + Send) {
+    let delete = || conntrack::delete_flows(is_stale).map_err(|error| error.to_string());
+    if let Err(error) = in_namespace(&names.path(), delete) {
+        log::warn!(
+            "cannot delete conntrack entries, so steady UDP flows stay with tasks that are gone: {error}; \
+             the kernel needs the module nf_conntrack_netlink"
+        );
+    }
 }
 
 fn destroy(names: &Names) -> Result<(), String> {

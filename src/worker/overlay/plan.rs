@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::Hosts;
+use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, guard_table};
 use super::system::Link;
 use crate::types::workload::network::{EndpointState, Overlay};
@@ -188,10 +189,16 @@ impl Plan {
         stale
     }
 
-    /// The tasks that no longer get traffic.
-    pub fn dropped_backends(&self, before: &Self) -> Vec<Ipv4Addr> {
-        let kept: BTreeSet<&Ipv4Addr> = self.backends.values().flatten().collect();
-        before.backends.values().flatten().filter(|backend| !kept.contains(backend)).copied().collect()
+    /// Whether a flow to a virtual address must move to another task. An established TCP connection is left to drain. An
+    /// attempt that has no answer yet moves with its next retransmission.
+    pub fn must_move(&self, flow: Flow) -> bool {
+        let backends = self.backends.get(&flow.destination);
+        !flow.is_established && backends.is_some_and(|backends| !backends.contains(&flow.backend))
+    }
+
+    /// Whether a virtual address has lost a task.
+    pub fn drops_backends(&self, before: &Self) -> bool {
+        before.backends.iter().any(|(address, old)| self.backends.get(address).is_some_and(|new| !new.is_superset(old)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs `ip`, `bridge`, `nft` and `conntrack`, and enters network namespaces.
+//! Runs `ip`, `bridge` and `nft`, and enters network namespaces.
 //!
 //! A network namespace belongs to a thread, and programs inherit it. Inside [`in_namespace`] every function here therefore
 //! acts on that namespace.
@@ -108,10 +108,9 @@ pub fn has_chain(table: &str, chain: &str) -> bool {
     run("nft", &[&format!("list chain {table} {chain}")], "").is_ok_and(|rules| rules.contains("drop"))
 }
 
-/// A UDP flow stays with its backend for as long as it has packets. TCP connections are left to drain.
-pub fn forget_udp_flows(backend: Ipv4Addr) {
-    // It fails if there is no such flow. The program is optional.
-    let _ = run("conntrack", &["--delete", "--proto", "udp", "--reply-src", &backend.to_string()], "");
+/// Whether the kernel has loaded `br_netfilter`.
+pub fn has_bridge_filter() -> bool {
+    Path::new("/proc/sys/net/bridge").exists()
 }
 
 pub fn links() -> Result<Vec<Link>, String> {

@@ -108,7 +108,17 @@ fn only_differences_are_applied() {
     let [removed, added] = peers.lines().collect::<Vec<_>>()[..] else { panic!("{peers}") };
     assert!(removed.starts_with("fdb delete") && removed.ends_with("dst 192.0.2.2"));
     assert!(added.starts_with("fdb append") && added.ends_with("dst 192.0.2.9"));
-    assert_eq!(after.dropped_backends(&before), [std::net::Ipv4Addr::new(10, 0, 1, 20)]);
+    assert!(after.drops_backends(&before) && !before.drops_backends(&after));
+}
+
+#[test]
+fn flows_leave_a_task_that_gets_no_traffic_unless_they_are_established() {
+    let check = |destination: u8, backend: u8, is_established| {
+        let [destination, backend] = [destination, backend].map(|last| [10, 0, 1, last].into());
+        plan(&overlay()).must_move(conntrack::Flow { destination, backend, is_established })
+    };
+    assert!(check(2, 22, false) && check(3, 20, false));
+    assert!(!check(2, 22, true) && !check(2, 20, false) && !check(22, 22, false));
 }
 
 #[test]
