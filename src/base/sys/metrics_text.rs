@@ -84,6 +84,7 @@ const HELP: &[(&str, &str)] = &[
     ("skep_net_system_calls_total", "System calls on sockets."),
     ("skep_node_task_starts_total", "Tasks that this node has asked an executor to start."),
     ("skep_node_tasks", "This node's tasks, by state."),
+    ("skep_node_unreachable_peers", "Nodes that do not answer this node on overlays or task ports."),
     ("skep_nodes", "Nodes of the swarm, by state."),
     ("skep_peer_clock_offset_seconds", "How far another manager's clock is ahead of this one's."),
     ("skep_peer_rtt_seconds", "Round-trip time to another manager."),

@@ -367,6 +367,8 @@ pub(crate) struct ProxyCounts {
     pub accepted: u64,
     /// Those of them that no task accepted in time.
     pub failed: u64,
+    /// Nodes that do not answer the proxy or the overlays.
+    pub unreachable_peers: u64,
 }
 
 /// A task that takes connections of a [`Route`].

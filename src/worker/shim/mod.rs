@@ -13,6 +13,7 @@
 //!                   networks      the overlay networks; the daemon sends them to networks.socket
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
+//!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`
 //!                   tasks/ID/     record, pids, the FIFOs stdout and stderr, log.OFFSET
 //!                   containers/ID the ports and files of a container (`calls`)
 //!                   docker.sock   what containers mount as the Docker socket
@@ -53,6 +54,7 @@ mod lock;
 mod logs;
 pub(crate) mod networks;
 mod output;
+mod peers;
 mod pid_file;
 mod ports;
 mod prepare;
@@ -125,6 +127,10 @@ impl Layout {
 
     fn unavailable(&self) -> PathBuf {
         self.root.join("unavailable")
+    }
+
+    fn unreachable(&self) -> PathBuf {
+        self.root.join("unreachable")
     }
 
     fn unavailable_reason(&self) -> Option<String> {
@@ -203,6 +209,12 @@ pub(crate) fn api_socket(data_dir: &Path, is_read_only: bool) -> PathBuf {
 /// Why the daemon of this data directory last found that it cannot start processes.
 pub(crate) fn unavailable_reason(data_dir: &Path) -> Option<String> {
     Layout::of(data_dir).unavailable_reason()
+}
+
+/// A sentence for each node and path on which the shim of this data directory gets no answer.
+pub(crate) fn unreachable_peers(data_dir: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(Layout::of(data_dir).unreachable()).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
 }
 
 /// For a daemon that starts without the process executor.

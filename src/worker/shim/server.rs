@@ -23,6 +23,7 @@ use super::containers::Containers;
 use super::guard::Guard;
 use super::lock::Lock;
 use super::networks::Networks;
+use super::peers::{Report, Silence};
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
 use super::proxy::Proxy;
 use super::record::StopCause;
@@ -125,6 +126,7 @@ struct Server {
     descriptors: Pool,
     proxy: Proxy,
     networks: Networks,
+    peers: Report,
     /// The path that this shim was started from.
     program: PathBuf,
     stays: bool,
@@ -172,6 +174,7 @@ impl Server {
             proxy: Proxy::new(layout.routes(), budget, move || drop(waker.wake())),
             containers: Containers::recover(layout.clone(), supervisor.ports())?,
             guards: BTreeMap::new(),
+            peers: Report::new(layout.unreachable()),
             descriptors,
             supervisor,
             layout,
@@ -269,8 +272,10 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
+        let silences = self.proxy.unreachable().into_iter().map(Silence::on_task_ports);
+        self.peers.update(silences.chain(self.networks.silences()).collect());
         if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.connection.is_flushed()) {
-            let counts = self.proxy.counts();
+            let counts = ProxyCounts { unreachable_peers: self.peers.count() as u64, ..self.proxy.counts() };
             if daemon.proxy_counts.replace(counts) != Some(counts) {
                 daemon.connection.queue(&Event::ProxyCounts(counts));
             }

@@ -21,6 +21,7 @@ pub struct Meters {
     flows: Gauge,
     accepted: Counter,
     failed: Counter,
+    unreachable_peers: Gauge,
     last_proxy: ProxyCounts,
 }
 
@@ -37,6 +38,7 @@ impl Meters {
             flows: metrics.gauge("skep_proxy_udp_flows"),
             accepted: metrics.counter("skep_proxy_accepted_connections_total"),
             failed: metrics.counter("skep_proxy_failed_connections_total"),
+            unreachable_peers: metrics.gauge("skep_node_unreachable_peers"),
             last_proxy: ProxyCounts::default(),
         }
     }
@@ -64,6 +66,7 @@ impl Meters {
         let growth = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
         self.connections.set(counts.connections);
         self.flows.set(counts.flows);
+        self.unreachable_peers.set(counts.unreachable_peers);
         self.accepted.add(growth(counts.accepted, last.accepted));
         self.failed.add(growth(counts.failed, last.failed));
     }

@@ -51,7 +51,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in the order in which a person wants to read them.
-const CHECKS: [(&str, Check); 25] = [
+const CHECKS: [(&str, Check); 26] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
@@ -59,6 +59,7 @@ const CHECKS: [(&str, Check); 25] = [
     ("warnings", warnings),
     ("executor", executor),
     ("engine", engine),
+    ("traffic", traffic),
     ("voters", voters),
     ("quorum", quorum),
     ("members", members),
@@ -223,6 +224,12 @@ fn engine(facts: &Facts) -> Vec<Found> {
             "start Docker or Podman, or name its socket with `skep run --engine-socket`; skep keeps trying",
         ),
     }
+}
+
+fn traffic(facts: &Facts) -> Vec<Found> {
+    let hint = "unless that node is down, open 4789/udp and the task ports (20000-29999, TCP and UDP) between the nodes; \
+                until then, services use their tasks on other nodes";
+    facts.dir.unreachable_peers.iter().flat_map(|silence| warn(silence, hint)).collect()
 }
 
 fn version(facts: &Facts) -> Vec<Found> {

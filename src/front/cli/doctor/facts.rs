@@ -88,6 +88,8 @@ pub struct DirFacts {
     pub stopped: Option<StoppedFacts>,
     /// Why the node could not start processes when it last tried.
     pub executor_error: Option<String>,
+    /// A sentence for each node that does not answer this node's probes.
+    pub unreachable_peers: Vec<String>,
     /// The node's container engine, or why it could not be used.
     pub engine: Option<Result<String, String>>,
     /// Bytes free to its owner, and in all, and free inodes.
@@ -250,6 +252,7 @@ fn look_at(path: &Path, running: bool) -> DirFacts {
     }
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
     facts.executor_error = crate::shim::unavailable_reason(path);
+    facts.unreachable_peers = crate::shim::unreachable_peers(path);
     facts.engine = crate::docker::engine_state(path);
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());

@@ -20,6 +20,8 @@ use crate::types::workload::network::Overlay;
 use crate::types::{NodeId, ObjectId};
 
 mod hosts;
+mod preference;
+mod probes;
 mod run;
 
 pub(super) use run::Networks;

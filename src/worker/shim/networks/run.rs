@@ -1,20 +1,24 @@
 //! The `networks` thread.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::event::PollFlags;
 
 use super::hosts::HostCache;
+use super::preference::{self, Target, Verdicts};
+use super::probes::Probes;
 use super::{NetworkErrors, NetworkState, Request, Resolver, receive, send};
 use crate::overlay::{self, Kernel};
 use crate::shim::Layout;
 use crate::shim::dns::{Dns, Place, Zone};
+use crate::shim::peers::Silence;
 use crate::sys::thread::{self, Thread};
 use crate::sys::time::{Instant, monotonic};
 use crate::sys::wake::Wake;
@@ -32,6 +36,7 @@ struct Shared {
     is_in_use: AtomicBool,
     must_clear: AtomicBool,
     must_stop: AtomicBool,
+    silences: Mutex<BTreeSet<Silence>>,
 }
 
 impl Networks {
@@ -48,6 +53,7 @@ impl Networks {
             is_in_use: AtomicBool::new(!state.overlays.is_empty()),
             must_clear: AtomicBool::new(false),
             must_stop: AtomicBool::new(false),
+            silences: Mutex::default(),
         });
         let runner = Runner {
             layout,
@@ -56,6 +62,8 @@ impl Networks {
             state,
             hosts: HostCache::default(),
             dns: None,
+            probes: None,
+            verdicts: Verdicts::new(),
             errors: NetworkErrors::new(),
             check_at: monotonic(),
         };
@@ -64,6 +72,11 @@ impl Networks {
 
     pub fn is_in_use(&self) -> bool {
         self.shared.is_in_use.load(Ordering::SeqCst)
+    }
+
+    /// The nodes that do not answer.
+    pub fn silences(&self) -> BTreeSet<Silence> {
+        self.shared.silences.lock().expect("no code panics while it holds this lock").clone()
     }
 
     /// Removes all overlays, and deletes the file.
@@ -90,6 +103,9 @@ struct Runner {
     hosts: HostCache,
     /// Started with the first overlay.
     dns: Option<Dns>,
+    /// Runs while there are other nodes to probe.
+    probes: Option<Probes>,
+    verdicts: Verdicts,
     errors: NetworkErrors,
     check_at: Instant,
 }
@@ -100,7 +116,7 @@ impl Runner {
             self.forget();
         } else {
             // Containers are waiting for names, and the kernel's state is probably intact.
-            self.serve_names();
+            self.serve_names(&self.state.clone());
         }
         loop {
             let must_stop = self.shared.must_stop.load(Ordering::SeqCst);
@@ -116,7 +132,15 @@ impl Runner {
                 self.check_at = monotonic() + CHECK_INTERVAL;
                 self.apply();
             }
-            let timeout = if self.state.overlays.is_empty() { IDLE } else { self.check_at.since(monotonic()) };
+            if let Some(verdicts) = self.probes.as_ref().and_then(Probes::take) {
+                self.verdicts = verdicts;
+                self.apply();
+            }
+            let timeout = match self.check_at.since(monotonic()) {
+                _ if self.state.overlays.is_empty() => IDLE,
+                left if self.kernel.awaits_bridge_filter() => left.min(RETRY_INTERVAL),
+                left => left,
+            };
             if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
                 && let Err(error) = listener.accept().and_then(|(stream, _)| self.answer(&stream))
             {
@@ -162,10 +186,16 @@ impl Runner {
     }
 
     fn apply(&mut self) {
-        let overlays = &self.state.overlays;
-        let kernel_errors = self.kernel.apply(overlays, self.hosts.resolve(overlays));
-        let mut errors = self.serve_names();
+        let (hosts, mut state) = (self.hosts.resolve(&self.state.overlays), self.state.clone());
+        let targets = preference::targets(state.node, &state.overlays, hosts, &self.verdicts);
+        state.overlays.iter_mut().for_each(|overlay| preference::prefer_reachable(overlay, hosts, &self.verdicts));
+        let kernel_errors = self.kernel.apply(&state.overlays, hosts);
+        let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
+        for overlay in &state.overlays {
+            self.kernel.end_connections(overlay.id, &preference::abandoned(overlay, &self.verdicts));
+        }
+        self.probe(targets);
         for (id, error) in errors.iter().filter(|(id, error)| self.errors.get(id) != Some(error)) {
             log::warn!("overlay or attachment {id}: {error}");
         }
@@ -175,8 +205,21 @@ impl Runner {
         self.errors = errors;
     }
 
-    fn serve_names(&mut self) -> NetworkErrors {
-        let state = &self.state;
+    fn probe(&mut self, targets: BTreeMap<Target, Silence>) {
+        self.verdicts.retain(|target, _| targets.contains_key(target));
+        if targets.is_empty() {
+            self.probes = None;
+        } else {
+            match self.probes.take().map_or_else(|| Probes::start(self.shared.wake.clone()), Ok) {
+                Ok(probes) => self.probes.insert(probes).set(self.state.node, targets.keys().copied().collect()),
+                Err(error) => log::warn!("cannot probe the other nodes of the overlays: {error}"),
+            }
+        }
+        let silences = targets.into_iter().filter_map(|(target, it)| self.verdicts.contains_key(&target).then_some(it));
+        *self.shared.silences.lock().expect("no code panics while it holds this lock") = silences.collect();
+    }
+
+    fn serve_names(&mut self, state: &NetworkState) -> NetworkErrors {
         let dns = match self.dns.take().map_or_else(Dns::start, Ok) {
             Ok(dns) => self.dns.insert(dns),
             Err(error) => {

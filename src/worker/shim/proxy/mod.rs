@@ -3,7 +3,8 @@
 //! [`Proxy`] belongs to the shim's main thread. It keeps the routes, binds the ports and resolves host names, and gives
 //! the `proxy` thread a table of sockets and addresses. That thread moves the data and never blocks.
 //!
-//! Each service has a share of the connections and of the flows, so a service that hangs holds up no other.
+//! Each service has a share of the connections and of the flows, so a service that hangs holds up no other. The tasks
+//! of a node that does not answer are left out (`probes`), unless that leaves none.
 //!
 //! Not here: which tasks a route has (the managers), and the wait before a task is stopped (`task`).
 
@@ -29,6 +30,7 @@ use crate::types::workload::{ProxyCounts, Route};
 mod balancer;
 mod header;
 mod overload;
+mod probes;
 mod relay;
 mod resolver;
 mod run;
@@ -184,7 +186,13 @@ impl Proxy {
             flows: flows.get(),
             accepted: accepted.get(),
             failed: failed.get(),
+            ..ProxyCounts::default()
         }
+    }
+
+    /// The hosts of tasks that do not answer.
+    pub fn unreachable(&self) -> BTreeSet<IpAddr> {
+        self.meters.unreachable().clone()
     }
 
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use socket2::Socket;
 
 use super::Port;
+use super::probes::Probes;
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
 use crate::shim::budget::Budget;
@@ -41,6 +42,7 @@ pub struct Meters {
     pub failed: Counter,
     /// Clients that were turned away for lack of room, since [`Self::take_refused`].
     refused: Arc<Mutex<BTreeMap<Port, u64>>>,
+    unreachable: Arc<Mutex<BTreeSet<IpAddr>>>,
 }
 
 impl Meters {
@@ -50,6 +52,11 @@ impl Meters {
 
     pub fn take_refused(&self) -> BTreeMap<Port, u64> {
         std::mem::take(&mut self.refused())
+    }
+
+    /// The hosts that do not answer probes.
+    pub fn unreachable(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
+        self.unreachable.lock().expect("no code panics while it holds this lock")
     }
 
     fn refused(&self) -> MutexGuard<'_, BTreeMap<Port, u64>> {
@@ -77,6 +84,7 @@ pub enum Source {
     Client(usize),
     Backend(usize),
     Flow(usize),
+    Probe(usize),
 }
 
 impl Handle {
@@ -84,12 +92,14 @@ impl Handle {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
         let inbox = Latest::default();
+        meters.unreachable().clear();
         let server = Server {
             inbox: inbox.clone(),
             listeners: BTreeMap::new(),
             balancers: Balancers::new(),
             connections: Connections::new(poll.registry().try_clone()?, meters.clone(), budget, patience),
             flows: Flows::new(poll.registry().try_clone()?, meters.clone(), budget.flows),
+            probes: Probes::new(poll.registry().try_clone()?, budget.descriptors.clone()),
             ready: BTreeSet::new(),
             stalled: BTreeSet::new(),
             resume_at: Instant::default(),
@@ -133,6 +143,7 @@ impl Source {
             Self::Client(id) => (id, 3),
             Self::Backend(id) => (id, 4),
             Self::Flow(id) => (id, 5),
+            Self::Probe(id) => (id, 6),
         };
         Token((number << KIND_BITS) | kind)
     }
@@ -145,6 +156,7 @@ impl Source {
             3 => Self::Client(number),
             4 => Self::Backend(number),
             5 => Self::Flow(number),
+            6 => Self::Probe(number),
             _ => Self::Inbox,
         }
     }
@@ -167,6 +179,7 @@ struct Server {
     balancers: Balancers,
     connections: Connections,
     flows: Flows,
+    probes: Probes,
     /// Listeners and flows that may have more to read.
     ready: BTreeSet<Source>,
     /// Listeners whose clients wait in the backlog until `resume_at`, for lack of room or descriptors.
@@ -194,6 +207,9 @@ impl Server {
             }
             self.connections.on_time(&mut self.balancers, now);
             self.flows.on_time(now);
+            if self.probes.on_time(now) {
+                self.prefer_reachable();
+            }
             self.meters.connections.set(self.connections.count() as u64);
             self.meters.flows.set(self.flows.count() as u64);
         }
@@ -202,7 +218,8 @@ impl Server {
     fn deadline(&self) -> Option<Instant> {
         let ready = (!self.ready.is_empty()).then(Instant::default);
         let stalled = (!self.stalled.is_empty()).then_some(self.resume_at);
-        [ready, stalled, self.connections.deadline(), self.flows.deadline()].into_iter().flatten().min()
+        let parts = [self.connections.deadline(), self.flows.deadline(), self.probes.deadline()];
+        [ready, stalled].into_iter().chain(parts).flatten().min()
     }
 
     fn on_event(&mut self, event: &Event, now: Instant) {
@@ -217,6 +234,7 @@ impl Server {
             },
             Source::Client(id) => self.connections.on_client(id, event, now),
             Source::Backend(id) => self.connections.on_backend(id, event, &mut self.balancers, now),
+            Source::Probe(id) => self.probes.on_ready(id),
             source => drop(self.ready.insert(source)),
         }
     }
@@ -237,6 +255,17 @@ impl Server {
                 }
             }
         }
+        self.probes.set_backends(&self.balancers);
+        if !self.probes.unreachable().is_empty() {
+            self.prefer_reachable();
+        }
+    }
+
+    fn prefer_reachable(&mut self) {
+        let unreachable = self.probes.unreachable();
+        self.balancers.values_mut().for_each(|balancer| balancer.leave_out(unreachable));
+        self.connections.doubt(unreachable, &self.balancers);
+        self.meters.unreachable().clone_from(unreachable);
     }
 
     fn retain_listeners(&mut self, is_kept: impl Fn(&Port, &Arc<Socket>) -> bool) {
@@ -271,6 +300,7 @@ impl Server {
             _ => None,
         };
         let port = port.ok_or(io::ErrorKind::NotFound)?;
+        self.probes.on_client(port, now);
         let (listener, balancer) =
             self.listeners.get(&port).zip(self.balancers.get_mut(&port)).ok_or(io::ErrorKind::NotFound)?;
         match source {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use mio::event::Event;
@@ -54,6 +54,8 @@ struct Connection {
     permit: Permit<ObjectId>,
     /// Its time in `half_closed`.
     half_closed_at: Option<Instant>,
+    /// See [`Connections::doubt`].
+    is_doubted: bool,
 }
 
 #[derive(Debug)]
@@ -122,6 +124,7 @@ impl Connections {
                 downstream,
                 permit,
                 half_closed_at: None,
+                is_doubted: false,
             },
         );
         self.try_next(id, balancers, now);
@@ -214,6 +217,25 @@ impl Connections {
         }
     }
 
+    /// Lets the kernel end the connections to unreachable backends that get no more clients, if they stay silent. Their
+    /// clients then reconnect to another task, and do not wait for minutes. A backend that is only overloaded keeps them.
+    pub fn doubt(&mut self, unreachable: &BTreeSet<IpAddr>, balancers: &Balancers) {
+        for Connection { backend: stream, is_doubted, .. } in self.connections.values_mut() {
+            let Some((stream, backend)) = stream.as_ref().and_then(|it| Some((it, it.peer_addr().ok()?))) else {
+                continue;
+            };
+            let is_given_up = |balancer: &Balancer| !balancer.contains(backend);
+            let is_left_out = unreachable.contains(&backend.ip()) && balancers.values().all(is_given_up);
+            // A backend that the managers have dropped is not probed, so nothing can clear it.
+            let is_known = || balancers.values().any(|balancer| balancer.all().binary_search(&backend).is_ok());
+            if is_left_out != *is_doubted && (is_left_out || is_known()) {
+                *is_doubted = is_left_out;
+                // The options fail only for a connection that has ended.
+                let _ = set_doubted(&SockRef::from(stream), is_left_out);
+            }
+        }
+    }
+
     fn on_failure(&mut self, id: usize, avoid_for: Duration, balancers: &mut Balancers, now: Instant) {
         let search = self.connections.get(&id).and_then(|connection| connection.search.as_ref());
         if let Some((balancer, backend)) = search.and_then(|search| balancers.get_mut(&search.port).zip(search.backend))
@@ -232,7 +254,10 @@ impl Connections {
             self.meters.failed.add(1);
             return self.close(id, true);
         };
-        let mut next = if search.backend.is_some() { balancer.pick(now) } else { balancer.pick_any(now) };
+        let mut next = match search.backend {
+            Some(failed) => balancer.pick_elsewhere(now, failed.ip()),
+            None => balancer.pick_any(now),
+        };
         *stream = None;
         while let Some(backend) = next {
             *stream = connect(backend, id, &self.registry).ok();
@@ -295,6 +320,13 @@ pub fn configure(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL))
 }
 
+fn set_doubted(socket: &Socket, is_doubted: bool) -> io::Result<()> {
+    socket.set_tcp_user_timeout(is_doubted.then_some(DOUBT_TIMEOUT))?;
+    let at_once = TcpKeepalive::new().with_time(Duration::from_secs(1)).with_interval(DOUBT_TIMEOUT);
+    if is_doubted { socket.set_tcp_keepalive(&at_once) } else { configure(socket) }
+}
+
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a client waits for a backend that accepts: enough for a lone task to be replaced.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -186,6 +186,12 @@ fn nothing_is_wrong_with_a_sound_manager() {
 }
 
 #[test]
+fn a_node_that_does_not_answer_probes_is_a_warning_with_the_ports_to_open() {
+    let spoil = |facts: &mut Facts| facts.dir.unreachable_peers = vec!["node 192.0.2.3 does not answer".to_owned()];
+    check(spoil, "traffic", Severity::Warn, &["192.0.2.3", "4789/udp"]);
+}
+
+#[test]
 fn an_unavailable_executor_is_a_warning_with_the_reason() {
     let spoil = |facts: &mut Facts| facts.dir.executor_error = Some("no shim answers".to_owned());
     check(spoil, "executor", Severity::Warn, &["cannot start processes", "no shim answers", "skep-shim.service"]);
