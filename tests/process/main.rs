@@ -42,6 +42,7 @@ mod needs;
 mod nodes;
 mod overlays;
 mod partition;
+mod peers;
 mod ports;
 mod proxy;
 mod recover;

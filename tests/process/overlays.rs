@@ -10,15 +10,15 @@ use super::swarm::{Ended, Swarm, eventually};
 use super::workloads::run_on;
 
 /// Managers `m1`, `m2`, each on a host of its own, joined by one cable.
-struct Hosts {
+pub struct Hosts {
     /// Before `hosts`, which must outlive it.
-    swarm: Swarm,
-    hosts: Vec<Host>,
+    pub swarm: Swarm,
+    pub hosts: Vec<Host>,
 }
 
 impl Hosts {
     /// `wrapper` runs the daemons.
-    fn start(count: usize, wrapper: &[&str]) -> Self {
+    pub fn start(count: usize, wrapper: &[&str]) -> Self {
         let mut all = Self { swarm: Swarm::empty(), hosts: (0..count).map(|_| Host::start()).collect() };
         let peer = all.hosts.get(1).map_or("name loose".to_owned(), |host| format!("name eth0 netns {}", host.pid()));
         all.hosts[0].sh(&format!("ip link add eth0 type veth peer {peer}"));
@@ -34,13 +34,13 @@ impl Hosts {
     }
 
     #[track_caller]
-    fn run(&self, line: &str) -> Ended {
+    pub fn run(&self, line: &str) -> Ended {
         run_on(&self.swarm.managers[0], line)
     }
 
     /// Creates a service that answers HTTP with its name and slot.
     #[track_caller]
-    fn create(&self, name: &str, flags: &str) {
+    pub fn create(&self, name: &str, flags: &str) {
         let script = "hostname >/www/index.html; httpd -h /www; trap exit TERM; sleep 1000 & wait";
         let flags = format!("--name {name} --hostname '{name}{{{{.Task.Slot}}}}' {flags}");
         self.run(&format!("service create {flags} {IMAGE} sh -c '{script}'")).ok();
@@ -55,14 +55,14 @@ impl Hosts {
     }
 
     #[track_caller]
-    fn await_answers(&self, container: &str, name: &str, expected: &str) {
+    pub fn await_answers(&self, container: &str, name: &str, expected: &str) {
         let what = format!("{name} answers {expected}");
         eventually(&what, || (self.answers(container, name) == expected).then_some(()));
     }
 
     /// The container of a service on the first host.
     #[track_caller]
-    fn container(&self, service: &str) -> String {
+    pub fn container(&self, service: &str) -> String {
         self.hosts[0].docker(&format!("ps -q -f label=com.docker.swarm.service.name={service}"))
     }
 
