@@ -15,14 +15,15 @@ fn traffic_avoids_a_silent_node_and_returns_when_it_answers() {
     all.create("web", "--network front --replicas 2 --replicas-max-per-node 1 --publish 8080:80");
     let web = all.container("web");
     all.await_answers(&web, "web", "web1 web2");
-    all.swarm.managers.iter_mut().for_each(|manager| manager.kill());
     let [near, far] = &all.hosts[..] else { unreachable!() };
     let own = near.docker(&format!("exec {web} hostname"));
     let tasks = || near.docker(&format!("exec {web} nslookup -type=a tasks.web")).matches("Name:").count();
     let published = || near.sh("busybox wget -qO- 192.0.2.1:8080");
     assert_eq!(tasks(), 2);
+    eventually("the published port leads to the other node", || (published() != own).then_some(()));
+    all.swarm.managers.iter_mut().for_each(|manager| manager.kill());
 
-    far.sh("nft 'add table ip cut; add chain ip cut all { type filter hook prerouting priority -300; policy drop; }'");
+    far.sh("nft 'add table ip cut; add chain ip cut c { type filter hook prerouting priority -300; policy drop; }'");
     // One of the two goes to the silent node first, and moves with a retransmission.
     let answers = near.docker(&format!("exec {web} sh -c 'for i in 1 2; do timeout 60 wget -qO- web & done; wait'"));
     assert_eq!(answers, format!("{own}\n{own}"));
