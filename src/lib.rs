@@ -103,8 +103,8 @@
 //! | `worker/docker` | the executor for containers: a client of the node's Docker or Podman engine |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
+//! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags, filters and stack files |
 //! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
-//! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags and stack files |
 //! | `front/stack` | Compose files: reading, merging and checking them, and deploying them through `client` |
 //! | `front/web` | the status page: Raft and the swarm, live in a browser |
 //! | `front/cli` | what a person types and reads |

@@ -132,9 +132,16 @@ fn the_docker_command_creates_updates_and_removes_a_service() {
     assert!(docker.ok("service inspect --pretty web").contains("Source:\tpassword"));
     assert_eq!(docker.ok("inspect --format '{{.Spec.Name}}' web"), "web");
     docker.fails("secret rm password", "in use");
+    assert_eq!(docker.ok("service ps web --format '{{.Ports}}'"), "");
+    docker.ok("service update -d web");
+    assert_eq!(docker.get("/services/web")["PreviousSpec"], docker.get("/services/web")["Spec"]);
+    docker.ok("network create --driver overlay --label keep kept");
+    docker.ok("network create --driver overlay unused");
+    assert_eq!(docker.ok("network prune -f --filter label!=keep"), "Deleted Networks:\nunused");
 
     // What Traefik and Prometheus make their targets of.
     let tasks = docker.get(r#"/tasks?filters={"node":["w1"],"service":["web"]}"#);
+    assert_eq!(tasks[0]["Status"]["PortStatus"]["Ports"][0]["TargetPort"], 80);
     let attachment = &tasks[0]["NetworksAttachments"][0];
     assert_eq!(attachment["Network"]["ID"], network);
     assert_eq!(attachment["Addresses"], json!([format!("{}/32", cluster.host("w1"))]));
@@ -159,7 +166,8 @@ fn the_docker_command_creates_updates_and_removes_a_service() {
     cluster.await_running("web", 3);
     docker.fails("service update --update-monitor 1m --args no-such-program web", "paused");
 
-    let job = docker.ok("service create --name job --mode replicated-job --replicas 3 --max-concurrent 2 host true");
+    let flags = "--name job --mode replicated-job --replicas 3 --max-concurrent 2 --network bridge";
+    let job = docker.ok(&format!("service create {flags} host true"));
     assert!(job.contains("job complete"), "{job}");
     assert!(docker.ok("service ls -f mode=replicated-job").contains("(3/3 completed)"));
     docker.ok("service rm web job");
@@ -235,6 +243,7 @@ fn the_docker_command_manages_nodes_and_the_swarm() {
     let root = docker.ok("swarm ca");
     docker.ok("swarm ca --rotate --quiet");
     assert_ne!(docker.ok("swarm ca"), root);
+    assert_eq!(docker.get("/swarm")["Spec"]["CAConfig"]["ForceRotate"], 1);
 
     docker.ok("swarm update --task-history-limit 2 --autolock");
     assert_eq!(docker.ok("info -f '{{.Swarm.Cluster.Spec.Orchestration.TaskHistoryRetentionLimit}}'"), "2");

@@ -2,7 +2,11 @@
 
 use std::net::IpAddr;
 
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
 pub use crate::settings::duration::any_duration;
+use crate::sys::time::wall_ms;
 use crate::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
@@ -17,6 +21,25 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     // Go's limit, about 292 years.
     let total_ns = i64::try_from(duration.as_nanos()).map_err(|_| "a duration is at most 292 years".to_owned())?;
     Ok(total_ns.unsigned_abs().div_ceil(1_000_000))
+}
+
+/// A time in nanoseconds since 1970, from seconds since then, from RFC 3339, or from a duration before the present.
+pub fn time_ns(text: &str) -> Result<u64, String> {
+    let time = ["", "Z", ":00Z", "T00:00:00Z"]
+        .iter()
+        .find_map(|rest| OffsetDateTime::parse(&format!("{text}{rest}"), &Rfc3339).ok());
+    let time_ns = if let Some(time_ns) = scaled(text, BILLION) {
+        time_ns
+    } else if let Some(time) = time {
+        time.unix_timestamp_nanos().try_into().unwrap_or(0)
+    } else if let Ok(ago_ms) = duration_ms(text) {
+        u128::from(wall_ms().saturating_sub(ago_ms)) * 1_000_000
+    } else {
+        return Err(
+            "expected a duration such as 10m, a time such as 2026-01-02T15:04:05Z, or seconds since 1970".to_owned()
+        );
+    };
+    time_ns.try_into().map_err(|_| "the time is too far in the future; a number counts seconds".to_owned())
 }
 
 /// `512M`, `1.5GiB`, `64kb`: bytes. Every unit is a power of 1024.

@@ -93,6 +93,11 @@ impl Key {
             .ok_or_else(|| format!("the key {text:.80} is unknown"))
     }
 
+    /// The key of a spread preference. As in Swarm, only a label counts.
+    pub fn of_preference(text: &str) -> Option<Self> {
+        Self::parse(text).ok().filter(|key| matches!(key, Self::NodeLabel(_) | Self::EngineLabel(_)))
+    }
+
     pub fn value<'a>(&self, node: &'a Node) -> Cow<'a, str> {
         Cow::Borrowed(match self {
             Self::Id => return Cow::Owned(node.id.to_string()),

@@ -80,6 +80,8 @@ pub(super) fn rotate(
     }
     let join_tokens = checked_tokens(&root.join_tokens, &successor.facts.pem)?;
     let cross_signed = cross_signed(&cluster, &successor, change, now_ms)?;
+    // Docker's clients ask for a rotation by raising this number, and expect to read it back.
+    cluster.spec.ca.force_rotate += 1;
     cluster.root_ca.rotation = Some(RootRotation {
         certificate: successor.facts.pem,
         key: successor.key,

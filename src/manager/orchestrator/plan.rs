@@ -203,8 +203,8 @@ fn service_annotations(service: &Service, model: Option<&Task>) -> Annotations {
     annotations
 }
 
-/// The allocator adds the addresses.
+/// The allocator adds the addresses, and uses the driver options. Those of the spec have no effect.
 fn attachment(config: &NetworkAttachmentConfig) -> NetworkAttachment {
-    let (aliases, driver_options) = (config.aliases.clone(), config.driver_options.clone());
+    let (aliases, driver_options) = (config.aliases.clone(), Default::default());
     NetworkAttachment { network_id: config.target, addresses: Vec::new(), aliases, driver_options }
 }

@@ -262,12 +262,15 @@ pub fn begin(
     let is_paused = matches!(was, UpdateState::Paused | UpdateState::RollbackPaused);
     let is_unfinished = is_paused || matches!(was, UpdateState::Updating | UpdateState::RollbackStarted);
     let changes_template = TaskTemplate::of(&service.spec) != TaskTemplate::of(&old.spec);
-    let has_new_tasks = changes_template
-        || service.spec.task != old.spec.task
-        || settings::ports(&service.spec) != settings::ports(&old.spec);
+    let is_unchanged = settings::has_same_effect(&service.spec, &old.spec);
+    let differs = service.spec.task != old.spec.task || settings::ports(&service.spec) != settings::ports(&old.spec);
+    let has_new_tasks = changes_template || differs && !is_unchanged;
     // A rollback must find the spec from before an unfinished update, and not one that is known to be broken.
     let is_unproven = matches!(was, UpdateState::Updating | UpdateState::Paused) && old.previous_spec.is_some();
-    if service.spec != old.spec && !is_unproven && (has_new_tasks || !is_unfinished) {
+    if is_unchanged && !is_unfinished {
+        // See `was_left_unchanged`.
+        service.previous_spec_version = Some(old.meta.version);
+    } else if !is_unchanged && !is_unproven && (has_new_tasks || !is_unfinished) {
         (service.previous_spec, service.previous_spec_version) = (Some(old.spec.clone().into()), old.spec_version);
     } else if let Some(previous) = service.previous_spec.as_mut().filter(|_| service.spec.mode != old.spec.mode) {
         previous.mode = service.spec.mode;
@@ -277,7 +280,9 @@ pub fn begin(
         service.spec_version = Some(old.meta.version);
         let started =
             UpdateStatus { state: UpdateState::Updating, started_at: Some(Timestamp(now_ms)), ..Default::default() };
-        service.update_status = (!service.spec.mode.is_job()).then_some(started);
+        // An update without tasks would end at once, and that write would put a client's next one out of sequence.
+        let is_paced = !service.spec.mode.is_job() && service.spec.mode != ServiceMode::Replicated { replicas: 0 };
+        service.update_status = is_paced.then_some(started);
     } else if !is_unfinished {
         service.update_status = None;
     }
@@ -286,6 +291,12 @@ pub fn begin(
         *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
     }
     Ok((service, demands))
+}
+
+/// Whether the last update changed nothing. Swarm would then have the present spec as the previous one too. skep keeps the
+/// spec to roll back to, and advances only its version, which is otherwise never ahead of the present spec's.
+pub fn was_left_unchanged(service: &Service) -> bool {
+    service.previous_spec_version > service.spec_version
 }
 
 /// The service with its previous spec, and what must hold when it is written.

@@ -1,5 +1,7 @@
 //! Whether a node can take a task, and if not, why.
 
+use std::collections::BTreeMap;
+
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::allocator::port_name;
 use crate::constraint::{Constraint, has_platform};
@@ -122,12 +124,15 @@ impl<'a> Needs<'a> {
         (most > 0 && load.replicas(self.task.service_id).unsigned_abs() >= most).then_some(Obstacle::MaxReplicas(most))
     }
 
-    /// Control admits only counts, and each kind once.
+    /// The count for each kind. A request for a resource by its name has no effect.
     fn requests(&self) -> impl Iterator<Item = (&'a str, i64)> + use<'a> {
-        reservations(self.task).into_iter().flat_map(|reserved| &reserved.generic).filter_map(|request| match request {
-            GenericResource::Discrete { kind, value } => Some((kind.as_str(), *value)),
-            GenericResource::Named { .. } => None,
-        })
+        let mut counts = BTreeMap::<&str, i64>::new();
+        for request in reservations(self.task).into_iter().flat_map(|reserved| &reserved.generic) {
+            if let GenericResource::Discrete { kind, value } = request {
+                counts.entry(kind).and_modify(|count| *count = count.saturating_add(*value)).or_insert(*value);
+            }
+        }
+        counts.into_iter()
     }
 }
 

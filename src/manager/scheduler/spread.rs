@@ -85,7 +85,7 @@ impl<'a> Placer<'a> {
         former: BTreeMap<NodeId, i64>,
     ) -> Self {
         let preferences = task.spec.placement.iter().flat_map(|placement| &placement.preferences);
-        let preferences = preferences.filter_map(|text| Key::parse(text).ok()).collect();
+        let preferences = preferences.filter_map(|text| Key::of_preference(text)).collect();
         let mut placer =
             Self { state, task, needs: Needs::of(task), preferences, now_ms, former, root: Branch::default() };
         for node in placer.needs.nodes(state) {

@@ -155,6 +155,16 @@ pub fn ports(spec: &ServiceSpec) -> &[PortConfig] {
     spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
 }
 
+/// Whether two specs differ at most in order, in defaults that are spelled out, and in registry credentials.
+pub fn has_same_effect(left: &ServiceSpec, right: &ServiceSpec) -> bool {
+    let effect = |spec: &ServiceSpec| {
+        let (placement, endpoint) = (spec.task.placement.clone(), spec.endpoint.clone());
+        let policies = (restart_policy(spec), update_config(spec.update), update_config(spec.rollback));
+        (TaskTemplate::of(spec), spec.mode, policies, placement.unwrap_or_default(), endpoint.unwrap_or_default())
+    };
+    left.annotations.labels == right.annotations.labels && effect(left) == effect(right)
+}
+
 /// What a task runs, in a form that is equal when it is equal in effect.
 ///
 /// Placement and restart policy are left out: the orchestrator applies them to tasks that exist. So are the published

@@ -1,12 +1,13 @@
 //! What a valid spec says without effect. Flags, stack files and the Docker API all report it.
 //!
-//! These are warnings because released versions accepted such specs. A message names a field as the leader's refusals do,
+//! These are warnings because Swarm or released versions accept such specs. A message names a field as the leader's refusals do,
 //! and never shows the value of a variable.
 
 use super::{DEADLINE_LABEL, SCHEDULE_LABEL, Settings, duration, is_duration_label, own_labels, ports};
+use crate::constraint::Key;
 use crate::types::object::{
-    ContainerSpec, FailureAction, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol, PublishMode,
-    RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
+    ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
+    PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
 use crate::types::workload::docker_socket;
 use crate::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
@@ -16,6 +17,7 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
     warnings.labels(spec);
     warnings.policies(spec);
     warnings.task(spec);
+    warnings.unsupported(spec);
     if let Some(container) = spec.task.container() {
         warnings.container(container);
         if let Some(check) = &container.healthcheck {
@@ -31,8 +33,14 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
 pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
     let options = spec.driver.iter().flat_map(|driver| driver.options.keys());
     let unknown = options.filter(|key| ![MTU_OPTION, "encrypted"].contains(&key.as_str()));
-    unknown.map(|key| format!("option {key:.80} has no effect: an overlay has only {MTU_OPTION}")).collect()
+    let unknown = unknown.map(|key| format!("option {key:.80} has no effect: an overlay has only {MTU_OPTION}"));
+    let of_ipam = spec.ipam.iter().flat_map(|ipam| ipam.driver.options.keys());
+    unknown.chain(of_ipam.map(|key| format!("ipam-opt {key:.80} has no effect: the IPAM driver has none"))).collect()
 }
+
+/// A stored spec leaves the network `bridge` out, so the client that drops it gives this warning.
+pub const BRIDGE_WITH_OTHERS: &str =
+    "network bridge has no effect beside another network: a container is on it only if it has no other";
 
 #[derive(Default)]
 struct Warnings(Vec<String>);
@@ -102,10 +110,39 @@ impl Warnings {
         self.ignored_if(is_ignored, "alias", "the network host has no names");
     }
 
+    /// What Swarm accepts too.
+    fn unsupported(&mut self, spec: &ServiceSpec) {
+        for text in spec.task.placement.iter().flat_map(|placement| &placement.preferences) {
+            let why = "tasks spread only over node.labels.NAME and engine.labels.NAME";
+            self.ignored_if(Key::of_preference(text).is_none(), &format!("placement-pref {text}"), why);
+        }
+        let reserved = spec.task.resources.iter().flat_map(|resources| &resources.reservations);
+        for resource in reserved.flat_map(|reserved| &reserved.generic) {
+            if let GenericResource::Named { kind, value } = resource {
+                self.ignored_if(
+                    true,
+                    &format!("generic-resource {kind}={value}"),
+                    "a service can ask only for a count",
+                );
+            }
+        }
+        for key in spec.task.networks.iter().chain(&spec.networks).flat_map(|it| it.driver_options.keys()) {
+            self.ignored_if(true, &format!("driver-opt {key}"), "an attachment to a network has no options");
+        }
+    }
+
     fn container(&mut self, container: &ContainerSpec) {
         for key in container.labels.keys().filter(|key| key.starts_with("skep.")) {
             let why = "settings are labels of the service (--label, or deploy.labels)";
             self.ignored_if(true, &format!("container-label {key}"), why);
+        }
+        let secrets = container.secrets.iter().map(|it| ("secret", &it.secret_name, &it.target));
+        let configs = container.configs.iter().map(|it| ("config", &it.config_name, &it.target));
+        for (kind, name, target) in secrets.chain(configs) {
+            if let Some(mode) = target.as_ref().map(|target| target.mode).filter(|mode| *mode > 0o777) {
+                let given = format!("{kind} {name:.80}: mode 0{mode:o} (decimal {mode})");
+                self.0.push(format!("{given} has bits above 0777, so the file gets 0{:o}", mode & 0o777));
+            }
         }
         for mount in &container.mounts {
             let field = |name| format!("{name} of mount {}", mount.target);

@@ -17,7 +17,7 @@ fn a_bad_spec_is_refused_with_its_field_and_a_hint_and_changes_nothing() {
         (Spec::replicated("a", u64::MAX), "limit of 200000"),
         (Spec::replicated("a", 100_000).env(&format!("A={}", "x".repeat(50_000))), "limit of 256 MiB"),
         (good().constraint("node.label.disk==ssd"), "the key node.label.disk is unknown"),
-        (good().placement(|it| it.preferences = vec!["node.id".to_owned()]), "placement-pref"),
+        (good().placement(|it| it.preferences = vec!["node.labels.a".to_owned(); 9]), "placement-pref"),
         (good().secret("none"), "secret not found: none"),
         (good().env("A={{.Task.Solt}}"), "the template in env A"),
         (good().env(&format!("A={}", "x".repeat(200_000))), "the limit is 131072"),

@@ -19,6 +19,7 @@ mod overview;
 mod placement;
 mod reboots;
 mod restarts;
+mod tools;
 mod unplaced;
 mod updates;
 

@@ -245,10 +245,10 @@ fn a_process_with_only_internal_networks_is_refused() {
 }
 
 #[test]
-fn options_of_the_ipam_driver_are_refused() {
+fn options_of_the_ipam_driver_get_a_warning() {
     let with_option = |spec: &mut NetworkSpec| {
         spec.ipam.as_mut().unwrap().driver.options = [("a".to_owned(), "b".to_owned())].into();
+        assert!(crate::settings::warnings::of_network(spec)[0].starts_with("ipam-opt a has no effect"));
     };
-    let refusal = World::new(1, 1).try_create_network("net", "", with_option).unwrap_err();
-    assert!(refusal.message.starts_with("ipam-opt: "), "{refusal}");
+    World::new(1, 1).try_create_network("net", "", with_option).unwrap();
 }

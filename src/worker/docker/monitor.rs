@@ -118,6 +118,7 @@ impl Monitor {
         self.compare(engine)?.into_iter().try_for_each(|container| engine.kill(&container, "SIGKILL"))?;
         let engine = engine.with_info()?;
         shared.reporter.engine_labels(engine.info.labels.clone());
+        shared.reporter.engine_version(engine.name.split_once(' ').map_or("", |(_, version)| version));
         shared.log_limits.forget();
         shared.update(|table| {
             if table.is_detached {

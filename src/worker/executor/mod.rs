@@ -134,6 +134,7 @@ pub(crate) struct Reports {
     pub port_errors: Option<BTreeMap<String, String>>,
     pub proxy: Option<ProxyCounts>,
     pub engine_labels: Option<BTreeMap<String, String>>,
+    pub engine_version: Option<String>,
 }
 
 impl Reporter {
@@ -195,6 +196,11 @@ impl Reporter {
     /// The labels of the node's container engine. They are announced with the next readiness.
     pub(crate) fn engine_labels(&self, labels: BTreeMap<String, String>) {
         self.lock().engine_labels = Some(labels);
+    }
+
+    /// The version of the node's container engine. It is announced with the next readiness.
+    pub(crate) fn engine_version(&self, version: &str) {
+        self.lock().engine_version = Some(version.to_owned());
     }
 
     pub(crate) fn take(&self) -> Reports {

@@ -55,6 +55,7 @@ struct SharedState {
     readiness: BTreeMap<String, Option<Result<(), String>>>,
     port_errors: BTreeMap<String, String>,
     engine_labels: BTreeMap<String, String>,
+    engine_version: Option<String>,
     stop: Option<Detach>,
 }
 
@@ -99,7 +100,7 @@ impl TaskManager {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Adds the executors, the engine's labels, and the ports that cannot be served, to the node's description.
+    /// Adds the executors, the engine's labels and version, and the ports that cannot be served, to the node's description.
     pub fn describe(&self, description: &mut NodeDescription) {
         let state = self.shared.lock();
         for (name, readiness) in &state.readiness {
@@ -109,6 +110,7 @@ impl TaskManager {
             );
         }
         description.engine_labels.clone_from(&state.engine_labels);
+        state.engine_version.iter().for_each(|version| description.state_container_engine_version(version));
         state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
     }
 
@@ -221,6 +223,9 @@ impl Runner {
             }
             if let Some(labels) = reports.engine_labels.take() {
                 state.engine_labels = labels;
+            }
+            if let Some(version) = reports.engine_version.take() {
+                state.engine_version = Some(version);
             }
             if let Some(errors) = reports.port_errors.take() {
                 state.port_errors = errors;

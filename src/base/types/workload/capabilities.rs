@@ -6,6 +6,7 @@ use crate::types::api::FEATURE_LEVEL;
 use crate::types::object::NodeDescription;
 
 const FEATURE_LEVEL_ENTRY: &str = "FeatureLevel";
+const ENGINE_VERSION: &str = "EngineVersion";
 const EXECUTOR: &str = "Executor";
 const EXECUTOR_UNAVAILABLE: &str = "ExecutorUnavailable";
 const PORT_UNAVAILABLE: &str = "PortUnavailable";
@@ -34,6 +35,15 @@ impl NodeDescription {
 
     pub(crate) fn state_feature_level(&mut self) {
         self.plugins.push((FEATURE_LEVEL_ENTRY.to_owned(), FEATURE_LEVEL.to_string()));
+    }
+
+    /// The version of the node's Docker or Podman. The field `engine_version` has that of skep.
+    pub(crate) fn container_engine_version(&self) -> Option<&str> {
+        self.entries(ENGINE_VERSION).next()
+    }
+
+    pub(crate) fn state_container_engine_version(&mut self, version: &str) {
+        self.plugins.push((ENGINE_VERSION.to_owned(), version.chars().filter(char::is_ascii_graphic).collect()));
     }
 
     pub(crate) fn executor(&self, name: &str) -> ExecutorState<'_> {

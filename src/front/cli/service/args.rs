@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 
-use super::logs;
 use super::spec::{CreateFlags, UpdateFlags};
 use crate::cli::args::{LsArgs, VersionArg, WriteArgs};
 use crate::cli::exit::Failure;
@@ -219,7 +218,7 @@ pub struct LogArgs {
     #[arg(short = 'n', long, value_name = "N", value_parser = tail, allow_negative_numbers = true)]
     pub tail: Option<Tail>,
     /// Only lines since then: a duration such as 10m, an RFC 3339 time, or seconds since 1970
-    #[arg(long, value_name = "TIME", value_parser = logs::since_ns)]
+    #[arg(long, value_name = "TIME", value_parser = values::time_ns)]
     pub since: Option<u64>,
     /// Print the time of each line
     #[arg(short, long)]

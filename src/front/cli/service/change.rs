@@ -24,8 +24,8 @@ pub fn create(
 ) -> Result<(), CommandError> {
     warnings.iter().for_each(|warning| warn(context.out.json, warning));
     let name = spec.annotations.name.clone();
-    networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name))
-        .map_err(cannot("create service", &name))?;
+    let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
+    applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)
 }

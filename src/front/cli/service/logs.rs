@@ -7,9 +7,8 @@ use std::io::{IsTerminal as _, Write as _, stderr, stdout};
 use std::time::Duration;
 
 use serde_json::json;
-use time::format_description::well_known::Rfc3339;
+use time::UtcDateTime;
 use time::macros::format_description;
-use time::{OffsetDateTime, UtcDateTime};
 
 use super::args::LogArgs;
 use super::rows::SHORT_ID;
@@ -18,8 +17,6 @@ use crate::cli::exit::Failure;
 use crate::cli::output::{Output, Written, is_unsafe, warn};
 use crate::cli::watch::is_read;
 use crate::client::{Client, LogEvent, LogOptions};
-use crate::syntax::values::{self, BILLION};
-use crate::sys::time::wall_ms;
 use crate::types::ObjectId;
 use crate::types::workload::{LogLine, LogStream, TaskFilter};
 
@@ -146,25 +143,6 @@ fn timestamp(time_ns: u64) -> String {
     time.format(format).expect("a UTC time has every part of the format")
 }
 
-/// `--since`, in nanoseconds since 1970. A date or time without a zone is UTC.
-pub fn since_ns(text: &str) -> Result<u64, String> {
-    let time = ["", "Z", ":00Z", "T00:00:00Z"]
-        .iter()
-        .find_map(|rest| OffsetDateTime::parse(&format!("{text}{rest}"), &Rfc3339).ok());
-    let since_ns = if let Some(since_ns) = values::scaled(text, BILLION) {
-        since_ns
-    } else if let Some(time) = time {
-        time.unix_timestamp_nanos().try_into().unwrap_or(0)
-    } else if let Ok(ago_ms) = values::duration_ms(text) {
-        u128::from(wall_ms().saturating_sub(ago_ms)) * 1_000_000
-    } else {
-        return Err(
-            "expected a duration such as 10m, a time such as 2026-01-02T15:04:05Z, or seconds since 1970".to_owned()
-        );
-    };
-    since_ns.try_into().map_err(|_| "the time is too far in the future; a number counts seconds".to_owned())
-}
-
 /// The lines that the report of a failed service shows.
 const LAST_LINES: u64 = 10;
 const LAST_LINE_BYTES: usize = 2 << 10;
@@ -172,6 +150,7 @@ const LAST_LINE_BYTES: usize = 2 << 10;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::syntax::values::time_ns as since_ns;
 
     #[test]
     fn a_line_cannot_move_the_cursor_or_begin_another() {

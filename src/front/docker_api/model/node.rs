@@ -78,6 +78,7 @@ impl Node {
             addr: member.addr.clone(),
         });
         let (spec, it) = (node.spec, node.description);
+        let version = it.container_engine_version().unwrap_or(&it.engine_version).to_owned();
         let plugins = it.plugins.into_iter().map(|(kind, name)| Plugin { kind, name }).collect();
         let generic = convert_all(it.generic_resources);
         Self {
@@ -92,7 +93,7 @@ impl Node {
                 hostname: it.hostname,
                 platform: Some(Platform { architecture: it.architecture, os: it.os }),
                 resources: Some(Resources { nano_cpus: it.nano_cpus, memory_bytes: it.memory_bytes, generic }),
-                engine: Some(EngineDescription { version: it.engine_version, labels: it.engine_labels, plugins }),
+                engine: Some(EngineDescription { version, labels: it.engine_labels, plugins }),
                 tls: Some(tls),
             },
             status: NodeStatus { state: node.status.state.into(), message: node.status.message, addr },

@@ -7,6 +7,7 @@ use super::super::json::{Empty, Millis, Word, Words as _, is_default, model, non
 use super::super::read_only;
 use super::task::{NetworkConfig, ResolveNetwork, TaskSpec};
 use super::{Labels, Meta, Port, Version, annotations, convert_all};
+use crate::orchestrator::update::was_left_unchanged;
 use crate::settings;
 use crate::types::Timestamp;
 use crate::types::object::{self as stored, FailureAction, ResolutionMode, ServiceMode, UpdateOrder, UpdateState};
@@ -152,10 +153,13 @@ impl From<stored::Service> for Service {
             last_execution: status.last_execution,
         };
         let no_endpoint = || Endpoint { spec: Some(EndpointSpec::default()), ..Endpoint::default() };
+        // Tools compare the two specs to learn whether their update changed something.
+        let previous_spec =
+            if was_left_unchanged(&service) { Some(service.spec.clone().into()) } else { service.previous_spec };
         Self {
             meta: Meta::new(service.id, service.meta),
             spec: service.spec.into(),
-            previous_spec: service.previous_spec.map(|spec| (*spec).into()),
+            previous_spec: previous_spec.map(|spec| (*spec).into()),
             endpoint: service.endpoint.map_or_else(no_endpoint, Endpoint::from),
             update_status: service.update_status.filter(|it| it.state != UpdateState::Unknown).map(update_status),
             service_status: None,

@@ -113,27 +113,28 @@ impl From<stored::Cluster> for Swarm {
 }
 
 impl SwarmSpec {
-    /// Refuses changes that skep has no setting for. Docker's default values pass.
-    pub fn check_supported(&self, current: &stored::ClusterSpec) -> Result<()> {
+    /// Returns a warning for each change that skep has no setting for, and refuses those that concern keys, logs or
+    /// snapshots to keep. Docker's default values pass.
+    pub fn check_supported(&self, current: &stored::ClusterSpec) -> Result<Vec<String>> {
         refuse_if(!["", &current.annotations.name].contains(&self.name.as_str()), "Name", "a swarm keeps its name")?;
         let has_new_labels = self.labels.as_ref().is_some_and(|it| !it.is_empty() && *it != current.annotations.labels);
-        refuse_if(has_new_labels, "Labels", "a swarm has none")?;
+        let mut warnings = Vec::from_iter(has_new_labels.then(|| "Labels has no effect: a swarm has none".to_owned()));
         refuse_if(!self.ca.external.is_empty(), "CAConfig.ExternalCAs", "give a root certificate with its key")?;
         let has_log_driver = self.task_defaults.as_ref().is_some_and(|it| *it != TaskDefaults::default());
         refuse_if(has_log_driver, "TaskDefaults.LogDriver", "give each service its log driver")?;
-        let Some(raft) = &self.raft else { return Ok(()) };
+        let Some(raft) = &self.raft else { return Ok(warnings) };
+        refuse_if(raft.keep_old_snapshots != 0, "Raft.KeepOldSnapshots", "use `skep backup save`")?;
         let by_bytes = "use `skep cluster update --snapshot-bytes` and `--keep-bytes`";
         let by_profile = "the first manager's `skep run --profile` sets the timing";
         for (field, value, default, why) in [
             ("Raft.SnapshotInterval", raft.snapshot_interval, 10_000, by_bytes),
-            ("Raft.KeepOldSnapshots", raft.keep_old_snapshots, 0, "use `skep backup save`"),
             ("Raft.LogEntriesForSlowFollowers", raft.entries_for_slow_followers, 500, by_bytes),
             ("Raft.ElectionTick", raft.election_tick, 10, by_profile),
             ("Raft.HeartbeatTick", raft.heartbeat_tick, 1, by_profile),
         ] {
-            refuse_if(value != 0 && value != default, field, why)?;
+            warnings.extend((value != 0 && value != default).then(|| format!("{field} has no effect: {why}")));
         }
-        Ok(())
+        Ok(warnings)
     }
 }
 

@@ -10,7 +10,6 @@ use super::container::ContainerSpec;
 use super::network::TaskNetwork;
 use super::{Driver, GenericResource, Labels, Meta, Platform, Port, Resources, Version, convert_all};
 use crate::types::object::{self as stored, RestartCondition, Runtime, TaskState};
-use crate::types::workload::network::BRIDGE_NETWORK;
 use crate::types::{NodeId, ObjectId, Timestamp};
 
 /// The runtime of processes and containers.
@@ -105,7 +104,7 @@ model! {
         "Condition" condition: Word<RestartCondition>,
         "Delay" delay: Option<Millis>,
         "MaxAttempts" max_attempts: Option<u64>,
-        "Window" window: Millis,
+        "Window" window: Option<Millis>,
     }
 
     struct Placement {
@@ -229,14 +228,13 @@ impl TaskSpec {
             let target = resolve(&target)?;
             Ok(stored::NetworkAttachmentConfig { target, aliases, addresses: Vec::new(), driver_options })
         };
-        let networks = self.networks.into_iter().filter(|network| network.target != BRIDGE_NETWORK);
         Ok(stored::TaskSpec {
             runtime,
             resources: self.resources.map(ResourceRequirements::into_stored).transpose()?,
             restart: self.restart.map(RestartPolicy::into_stored),
             placement: self.placement.map(Placement::into_stored),
             log_driver: self.log_driver.map(Driver::into_stored),
-            networks: networks.map(network).collect::<Result<_>>()?,
+            networks: self.networks.into_iter().map(network).collect::<Result<_>>()?,
             force_update: self.force_update.unwrap_or(0),
             resource_references: Vec::new(),
         })
@@ -290,7 +288,7 @@ impl From<stored::RestartPolicy> for RestartPolicy {
             condition: policy.condition.into(),
             delay: Some(Millis(policy.delay_ms)),
             max_attempts: Some(policy.max_attempts),
-            window: Millis(policy.window_ms),
+            window: Some(Millis(policy.window_ms)),
         }
     }
 }
@@ -301,7 +299,7 @@ impl RestartPolicy {
             condition: self.condition.or_default(),
             delay_ms: self.delay.map_or(stored::RestartPolicy::default().delay_ms, |delay| delay.0),
             max_attempts: self.max_attempts.unwrap_or(0),
-            window_ms: self.window.0,
+            window_ms: self.window.unwrap_or_default().0,
         }
     }
 }

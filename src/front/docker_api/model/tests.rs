@@ -143,12 +143,13 @@ fn what_cannot_be_stored_is_refused_by_the_name_of_its_field() {
 }
 
 #[test]
-fn dockers_default_raft_settings_pass_and_others_are_refused() {
+fn dockers_default_raft_settings_pass_and_others_get_a_warning_unless_they_keep_data() {
     let current = Cluster::new(ClusterId(1), RootCa::default(), Profile::Lan).spec;
     let check = |spec: Value| json::parse::<SwarmSpec>(spec.to_string().as_bytes()).unwrap().check_supported(&current);
     assert_eq!(
         check(json!({ "Name": "default", "Raft": { "SnapshotInterval": 10_000, "KeepOldSnapshots": 0 } })),
-        Ok(())
+        Ok(Vec::new())
     );
-    assert!(check(json!({ "Raft": { "SnapshotInterval": 5 } })).unwrap_err().message.contains("--snapshot-bytes"));
+    assert!(check(json!({ "Raft": { "SnapshotInterval": 5 } })).unwrap()[0].contains("--snapshot-bytes"));
+    assert!(check(json!({ "Raft": { "KeepOldSnapshots": 5 } })).is_err());
 }

@@ -1,10 +1,12 @@
 //! The endpoints that skep serves itself.
 
+mod bridge;
 mod data;
 mod events;
 mod logs;
 mod networks;
 mod nodes;
+mod prune;
 mod services;
 mod swarm;
 mod system;
@@ -68,8 +70,11 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
         ("DELETE", ["configs", _]) => |call| data::remove(call, Kind::Config),
 
         ("GET", ["networks"]) => networks::list,
-        ("GET", ["networks", _]) => networks::inspect,
+        ("GET", ["networks", _]) => {
+            |call| if bridge::is_asked_for(call) { bridge::inspect(call) } else { networks::inspect(call) }
+        }
         ("POST", ["networks", "create"]) => networks::create,
+        ("POST", ["networks", "prune"]) => prune::networks,
         ("POST", ["networks", _, "connect"]) => networks::connect,
         ("POST", ["networks", _, "disconnect"]) => networks::disconnect,
         ("DELETE", ["networks", _]) => networks::remove,
@@ -83,6 +88,12 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
 
 fn created(written: Written) -> Reply {
     Reply::json(201, &json!({ "ID": written.id }))
+}
+
+/// The reply to an update of a node or of the swarm. Docker's has no body, so most clients show no warning.
+fn updated(what: &str, warnings: &[String]) -> Reply {
+    warnings.iter().for_each(|warning| log::warn!("an update of {what} through the Docker API: {warning}"));
+    if warnings.is_empty() { Reply::empty(200) } else { Reply::json(200, &json!({ "Warnings": warnings })) }
 }
 
 /// The keys to remove so that the labels `current` can become `wanted`.

@@ -1,10 +1,10 @@
 //! `/nodes`.
 
-use super::super::error::{ApiError, Result, refuse_if};
+use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::model::node::{Node, NodeSpec};
 use super::super::model::swarm::TrustRoots;
-use super::{dropped_labels, swarm};
+use super::{dropped_labels, swarm, updated};
 use crate::types::api::{Answer, Filter, MemberReport, QueryKind, Write};
 use crate::types::object::{self as stored, MembershipState};
 use crate::types::{Kind, Object, Role};
@@ -33,7 +33,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let (spec, node): (NodeSpec, _) = (call.json()?, find(call)?);
     let if_version = Some(call.expect_version(node.meta.version)?);
     let is_renamed = !["", &node.spec.annotations.name, &node.description.hostname].contains(&spec.name.as_str());
-    refuse_if(is_renamed, "Name", "`skep run --name` names a node")?;
+    let warning = is_renamed.then(|| "Name has no effect: `skep run --name` names a node".to_owned());
     let (Some(role), Some(availability)) = (spec.role.0, spec.availability.0) else {
         return Err(ApiError::invalid("a node's spec needs both Role and Availability"));
     };
@@ -41,7 +41,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let remove = dropped_labels(&node.spec.annotations.labels, &set);
     let (node, role, availability) = (node.id.to_string(), Some(role), Some(availability));
     call.manager()?.write(Write::UpdateNode { node, role, availability, set, remove, if_version }, TIMEOUT)?;
-    Ok(Reply::empty(200))
+    Ok(updated("a node", warning.as_slice()))
 }
 
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {

@@ -7,8 +7,9 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::super::model::service::{Service, ServiceSpec, ServiceStatus};
 use super::super::model::task::{CONTAINER_RUNTIME, runtime_name};
-use super::host_cidr;
+use super::{bridge, host_cidr};
 use crate::constraint;
+use crate::orchestrator::update::was_left_unchanged;
 use crate::settings;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::types::api::Filter;
@@ -51,11 +52,10 @@ pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
 }
 
 pub fn create(call: &mut Call<'_>) -> Result<Reply> {
-    let mut spec = read_spec(call)?;
+    let (mut spec, warnings) = read_spec(call)?;
     if spec.annotations.name.is_empty() {
         spec.annotations.name = format!("service_{:08x}", OsEntropy.next_u64() as u32);
     }
-    let warnings = warnings_of(&spec);
     let mut body = json!({ "ID": call.manager()?.create_service(spec, TIMEOUT)?.id });
     if let Some(warnings) = warnings {
         body["Warnings"] = warnings.into();
@@ -68,9 +68,16 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let (id, version) = (current.id.to_string(), call.expect_version(current.meta.version)?);
     let mut warnings = None;
     match call.query.get("rollback").unwrap_or_default() {
+        // `PreviousSpec` shows the present spec, and a client expects to get what it was shown.
+        "previous" if was_left_unchanged(&current) => {
+            let warning = "nothing was rolled back, because the last update changed nothing; `skep service rollback` \
+                           returns to the spec before the last change";
+            return Ok(Reply::json(200, &json!({ "Warnings": [warning] })));
+        }
         "previous" => call.manager()?.rollback_service(&id, TIMEOUT)?,
         "" | "none" => {
-            let mut spec = read_spec(call)?;
+            let mut spec;
+            (spec, warnings) = read_spec(call)?;
             if spec.annotations.name.is_empty() {
                 spec.annotations.name.clone_from(&current.spec.annotations.name);
             }
@@ -80,7 +87,6 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             if spec.mode.name() != current.spec.mode.name() {
                 return Err(ApiError::new(501, "service mode change is not allowed"));
             }
-            warnings = warnings_of(&spec);
             call.manager()?.update_service(&id, spec, Some(version), TIMEOUT)?
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),
@@ -112,25 +118,27 @@ fn render(call: &Call<'_>, service: stored::Service) -> Service {
     if call.options.is_read_only { service.read_only() } else { service }
 }
 
-/// Docker sends no empty list.
-fn warnings_of(spec: &stored::ServiceSpec) -> Option<Vec<String>> {
-    Some(settings::warnings::of_service(spec)).filter(|warnings| !warnings.is_empty())
-}
-
-fn read_spec(call: &mut Call<'_>) -> Result<stored::ServiceSpec> {
+/// The spec in the request's body, and its warnings. Docker sends no empty list of them.
+fn read_spec(call: &mut Call<'_>) -> Result<(stored::ServiceSpec, Option<Vec<String>>)> {
     let spec: ServiceSpec = call.json()?;
-    let client = call.manager()?;
-    let mut spec =
-        spec.into_stored(&mut |name| match client.network(name, false, TIMEOUT).map_err(ApiError::from) {
-            Ok(network) => Ok(network.id),
-            // To a client, 404 would mean that the service is missing.
-            Err(error) if error.is_not_found() => Err(ApiError::invalid(error.message)),
-            Err(error) => Err(error),
-        })?;
+    call.manager()?;
+    let mut resolve = |name: &str| match call.manager()?.network(name, false, TIMEOUT).map_err(ApiError::from) {
+        Ok(network) => Ok(network.id),
+        Err(error) if error.is_not_found() && bridge::is_target(call, name) => Ok(bridge::ID),
+        // To a client, 404 would mean that the service is missing.
+        Err(error) if error.is_not_found() => Err(ApiError::invalid(error.message)),
+        Err(error) => Err(error),
+    };
+    let mut spec = spec.into_stored(&mut resolve)?;
+    let names_bridge = spec.task.networks.extract_if(.., |network| network.target == bridge::ID).count() > 0;
+    let mut warnings = settings::warnings::of_service(&spec);
+    if names_bridge && !spec.task.networks.is_empty() {
+        warnings.push(settings::warnings::BRIDGE_WITH_OTHERS.to_owned());
+    }
     if let (Runtime::Container(container), Some(auth)) = (&mut spec.task.runtime, call.headers.get("X-Registry-Auth")) {
         container.registry_auth = Sensitive(auth.as_bytes().to_vec());
     }
-    Ok(spec)
+    Ok((spec, Some(warnings).filter(|warnings| !warnings.is_empty())))
 }
 
 /// Shows this node's address as the virtual IP on the ingress network, and for a service of processes on every network. No

@@ -6,6 +6,7 @@ use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::json::{model, non_default};
 use super::super::model::swarm::{CaConfig, JoinTokens, Swarm, SwarmSpec};
+use super::updated;
 use crate::client::{given_root, own_root};
 use crate::pki::{JoinToken, UnlockKey};
 use crate::sys::entropy::OsEntropy;
@@ -16,6 +17,10 @@ use crate::types::workload::wire::WorkloadWrite;
 use crate::types::{Kind, Object, Role};
 
 model! {
+    struct Join {
+        "RemoteAddrs" managers: Vec<String>,
+    }
+
     struct Unlock {
         "UnlockKey" key: String,
     }
@@ -31,7 +36,7 @@ pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
 pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     let (wanted, cluster): (SwarmSpec, _) = (call.json()?, cluster(call, false)?);
     let (mut version, current) = (call.expect_version(cluster.meta.version)?, &cluster.spec);
-    wanted.check_supported(current)?;
+    let warnings = wanted.check_supported(current)?;
 
     let heartbeat_period_ms = changed(non_default(wanted.dispatcher.heartbeat_period.0), current.heartbeat_period_ms);
     let task_history_limit = changed(wanted.orchestration.task_history_limit, current.task_history_retention_limit);
@@ -68,7 +73,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     for write in writes {
         call.manager()?.write(write, TIMEOUT)?;
     }
-    Ok(Reply::empty(200))
+    Ok(updated("the swarm", &warnings))
 }
 
 pub fn unlock_key(call: &mut Call<'_>) -> Result<Reply> {
@@ -86,12 +91,17 @@ pub fn unlock(call: &mut Call<'_>) -> Result<Reply> {
     Ok(Reply::empty(200))
 }
 
-/// `init` and `join`.
-pub fn enter(_: &mut Call<'_>) -> Result<Reply> {
+/// `init` and `join`. The `docker` command itself writes the line that `docker swarm join-token` prints, so this names the
+/// command that takes its token and address.
+pub fn enter(call: &mut Call<'_>) -> Result<Reply> {
+    let managers = call.json::<Join>().unwrap_or_default().managers;
+    let manager = managers.first().map_or("HOST:PORT", String::as_str);
     Err(ApiError::new(
         503,
-        "This node is already part of a swarm. `skep run` creates a swarm, and `skep run --join HOST:PORT --token TOKEN` on \
-         an empty data directory joins one.",
+        format!(
+            "This node is already part of a swarm. `skep run` creates a swarm, and `skep run --join {manager:.300} --token \
+             TOKEN` on an empty data directory joins one, with the token of `docker swarm join-token`."
+        ),
     ))
 }
 

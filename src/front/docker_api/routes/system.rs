@@ -16,6 +16,8 @@ use crate::types::{Kind, Object};
 /// The CLI gives a ping two seconds, and then assumes the oldest API.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Tools test the server's version for features. Without Docker's, this names the release that has [`ApiVersion::CURRENT`].
+const VERSION_WITHOUT_DOCKER: &str = concat!("28.3.0+skep.", env!("CARGO_PKG_VERSION"));
 
 pub fn ping(call: &mut Call<'_>) -> Result<Reply> {
     let mut headers = vec![("Content-Type", "text/plain; charset=utf-8"), ("Cache-Control", "no-cache")];
@@ -30,7 +32,8 @@ pub fn ping(call: &mut Call<'_>) -> Result<Reply> {
     Ok(Reply::Whole { status: 200, headers, body: b"OK".to_vec() })
 }
 
-pub fn version(_: &mut Call<'_>) -> Result<Reply> {
+/// The engine's version and components, with the API versions that skep speaks and skep as a further component.
+pub fn version(call: &mut Call<'_>) -> Result<Reply> {
     let uname = rustix::system::uname();
     let machine = uname.machine().to_string_lossy();
     let details = json!({
@@ -40,11 +43,27 @@ pub fn version(_: &mut Call<'_>) -> Result<Reply> {
         "Arch": constraint::architecture(&machine),
         "KernelVersion": uname.release().to_string_lossy(),
     });
-    let mut version = details.clone();
-    version["Version"] = VERSION.into();
+    let of_engine = call.engine().and_then(|engine| engine.get("/version").ok()).unwrap_or_default();
+    Ok(Reply::json(200, &merge_version(&of_engine, &details)))
+}
+
+/// Podman has no component `Engine`, and its version says nothing about the swarm's API.
+fn merge_version(of_engine: &Value, details: &Value) -> Value {
+    let overlaid = |base: &Value| {
+        let fields = [base, details].into_iter().filter_map(Value::as_object).flatten();
+        Value::Object(fields.map(|(key, value)| (key.clone(), value.clone())).collect())
+    };
+    let mut components = of_engine["Components"].as_array().cloned().unwrap_or_default();
+    if !components.first().is_some_and(|first| first["Name"] == "Engine") {
+        components.insert(0, json!({ "Name": "Engine", "Version": VERSION_WITHOUT_DOCKER }));
+    }
+    components[0]["Details"] = overlaid(&components[0]["Details"]);
+    components.push(json!({ "Name": "skep", "Version": VERSION, "Details": {} }));
+    let mut version = overlaid(of_engine);
+    version["Version"] = components[0]["Version"].clone();
     version["Platform"] = json!({ "Name": "skep" });
-    version["Components"] = json!([{ "Name": "Engine", "Version": VERSION, "Details": details }]);
-    Ok(Reply::json(200, &version))
+    version["Components"] = components.into();
+    version
 }
 
 /// The engine's information, or a few facts of the machine, with skep's swarm in it.
@@ -98,8 +117,9 @@ fn add_manager_info(call: &mut Call<'_>, status: &StatusReport, info: &mut Value
     let hosts = call.manager()?.list_as(Kind::Node, &Filter::default(), true, TIMEOUT, own_host)?;
     info["Nodes"] = hosts.len().into();
     info["NodeAddr"] = hosts.into_iter().flatten().next().unwrap_or_default().into();
-    let cluster = swarm::cluster(call, true)?;
-    info["Cluster"] = if call.options.is_read_only { json!({ "ID": cluster.id }) } else { json!(Swarm::from(cluster)) };
+    if !call.options.is_read_only {
+        info["Cluster"] = json!(Swarm::from(swarm::cluster(call, true)?));
+    }
     Ok(())
 }
 
@@ -108,7 +128,7 @@ fn machine_info(status: &StatusReport) -> Value {
     json!({
         "ID": status.node_id,
         "Name": status.name,
-        "ServerVersion": VERSION,
+        "ServerVersion": VERSION_WITHOUT_DOCKER,
         "OSType": "linux",
         "OperatingSystem": uname.sysname().to_string_lossy(),
         "KernelVersion": uname.release().to_string_lossy(),
@@ -129,5 +149,26 @@ fn local_state(status: &StatusReport) -> &'static str {
         "locked" => "locked",
         "joining" => "pending",
         _ => ACTIVE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_dockers_and_the_api_version_is_skeps() {
+        let of = |name: &str| {
+            let component = json!({ "Name": name, "Version": "4.5", "Details": { "ApiVersion": "1.41" } });
+            json!({ "Version": "4.5", "ApiVersion": "1.41", "Components": [component] })
+        };
+        let without = VERSION_WITHOUT_DOCKER;
+        for (engine, expected, count) in [(of("Engine"), "4.5", 2), (of("Podman"), without, 3), (json!(()), without, 2)]
+        {
+            let version = merge_version(&engine, &json!({ "ApiVersion": "1.51" }));
+            assert_eq!((&version["Version"], &version["ApiVersion"]), (&json!(expected), &json!("1.51")));
+            assert_eq!(version["Components"][0]["Details"]["ApiVersion"], "1.51");
+            assert_eq!(version["Components"][count - 1]["Version"], VERSION);
+        }
     }
 }

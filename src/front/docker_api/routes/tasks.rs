@@ -10,7 +10,7 @@ use super::{host_cidr, nodes, services};
 use crate::constraint;
 use crate::settings::TaskTemplate;
 use crate::types::api::Filter;
-use crate::types::object::{self as stored, NetworkAttachment};
+use crate::types::object::{self as stored, NetworkAttachment, PublishMode};
 use crate::types::workload::{PROCESS_EXECUTOR, TaskFilter};
 use crate::types::{Kind, NodeId, ObjectId, Revision};
 
@@ -56,6 +56,9 @@ pub fn find(call: &mut Call<'_>) -> Result<stored::Task> {
     Ok(call.manager()?.task(id, false, TIMEOUT)?.task)
 }
 
+/// Swarm lists only the ports in host mode with a task, and these clients show them as published. Others also get the port
+/// behind each ingress port, because Prometheus and its kin have no other way to a single task.
+const DOCKERS_CLIENTS: [&str; 2] = ["Docker-Client/", "docker-sdk-python/"];
 const UP_TO_DATE: &str = "_up-to-date";
 
 /// What the tasks of a service should be made from now.
@@ -96,7 +99,10 @@ fn render(call: &mut Call<'_>, tasks: Vec<stored::Task>) -> Result<Vec<Task>> {
     };
     let hosts = tasks.iter().flat_map(|task| task.networks.iter().filter_map(|attachment| host_of(task, attachment)));
     let addresses = node_addresses(call, hosts.map(ObjectId::from).collect())?;
-    let render = |task: stored::Task| {
+    let agent = call.headers.get("User-Agent").unwrap_or_default();
+    let hides_task_ports = DOCKERS_CLIENTS.iter().any(|name| agent.starts_with(name));
+    let render = |mut task: stored::Task| {
+        task.status.ports.retain(|port| !hides_task_ports || port.publish_mode == PublishMode::Host);
         // A network that was removed is not shown.
         let show = |attachment: &NetworkAttachment| {
             let own = match host_of(&task, attachment) {

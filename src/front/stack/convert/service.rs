@@ -105,7 +105,7 @@ impl Converter<'_> {
         if entries.is_empty() {
             entries.push((DEFAULT_NETWORK, &absent));
         }
-        let mut attachments = Vec::new();
+        let (mut attachments, has_several) = (Vec::new(), entries.len() > 1);
         for (network_key, node) in entries {
             if network_key == DEFAULT_NETWORK && !self.networks.contains_key(DEFAULT_NETWORK) {
                 self.networks.insert(DEFAULT_NETWORK.to_owned(), self.network(DEFAULT_NETWORK, &absent)?);
@@ -117,6 +117,9 @@ impl Converter<'_> {
                 Ok(NetworkAttachmentConfig { aliases, driver_options, ..NetworkAttachmentConfig::default() })
             })?;
             if network.name == BRIDGE_NETWORK && network.spec.is_none() {
+                if has_several {
+                    self.warnings.add(&node.location, crate::settings::warnings::BRIDGE_WITH_OTHERS.to_owned());
+                }
                 continue;
             } else if network.name == HOST_NETWORK {
                 attachment.target = HOST_NETWORK_ID;

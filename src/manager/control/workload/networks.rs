@@ -133,8 +133,6 @@ pub(super) fn check_attachments(task: &TaskSpec) -> Checked {
         let message = || "network: only a standalone container can ask for an address".to_owned();
         let may_ask = task.container().is_none();
         demand(attachment.addresses.is_empty() || may_ask, message, "reach a service by its name")?;
-        let message = || "network: driver options of an attachment are not supported".to_owned();
-        demand(attachment.driver_options.is_empty(), message, "leave out driver-opt or driver_opts")?;
         let message = || format!("network: at most {MAX_ALIASES} aliases on a network");
         demand(attachment.aliases.len() <= MAX_ALIASES, message, "use fewer")?;
         for alias in &attachment.aliases {
@@ -172,8 +170,6 @@ pub(crate) fn check_spec(spec: &NetworkSpec) -> Checked {
     let Some(ipam) = &spec.ipam else { return Ok(()) };
     let message = || format!("ipam-driver: {:.80?} is not supported", ipam.driver.name);
     demand(["", "default"].contains(&ipam.driver.name.as_str()), message, "leave it out")?;
-    let message = || "ipam-opt: the default IPAM driver has no options".to_owned();
-    demand(ipam.driver.options.is_empty(), message, "leave it out")?;
     demand(ipam.configs.len() <= 1, || "subnet: a network has one subnet".to_owned(), "name one that is large enough")?;
     ipam.configs.iter().try_for_each(check_subnet)
 }

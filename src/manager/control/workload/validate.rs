@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::validate::attributes;
-use crate::constraint::{self, Constraint, Key};
+use crate::constraint::{self, Constraint};
 use crate::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
 use crate::settings::{self, Settings};
 use crate::template::{Context, NodeFields};
@@ -107,11 +107,10 @@ fn resources(resources: &ResourceRequirements) -> Checked {
         demand(value == 0 || value >= least, || format!("{field} must be at least {shown}"), "0 means none")?;
         demand(value <= MAX_QUANTITY, || format!("{field} must be at most {most}"), "check its unit")?;
     }
-    let mut kinds = BTreeSet::new();
     for resource in &reserved.generic {
-        let is_valid = matches!(resource, GenericResource::Discrete { kind, value }
-            if !kind.is_empty() && (1..=MAX_QUANTITY).contains(value) && kinds.insert(kind));
-        let message = || "generic-resource: a service asks for each kind once, with a count from 1 to 2^50".to_owned();
+        let GenericResource::Discrete { kind, value } = resource else { continue };
+        let is_valid = !kind.is_empty() && (1..=MAX_QUANTITY).contains(value);
+        let message = || "generic-resource: a service asks for a kind, with a count from 1 to 2^50".to_owned();
         demand(is_valid, message, "such as `--generic-resource gpu=1`")?;
     }
     Ok(())
@@ -123,13 +122,7 @@ fn placement(placement: &Placement) -> Checked {
         Constraint::parse(text).map_err(|why| invalid(format!("constraint {text:.120}: {why}"), &hint))?;
     }
     let message = || "placement-pref: at most 8 preferences".to_owned();
-    demand(placement.preferences.len() <= 8, message, "spread over fewer labels")?;
-    for text in &placement.preferences {
-        let is_label = matches!(Key::parse(text), Ok(Key::NodeLabel(_) | Key::EngineLabel(_)));
-        let message = || format!("placement-pref: {text:.120} is not a label of nodes");
-        demand(is_label, message, "such as `--placement-pref spread=node.labels.zone`")?;
-    }
-    Ok(())
+    demand(placement.preferences.len() <= 8, message, "spread over fewer labels")
 }
 
 fn runtime(spec: &ServiceSpec) -> Checked {
@@ -199,7 +192,6 @@ fn files<'a>(kind: &str, files: impl Iterator<Item = (&'a String, Option<&'a Fil
         let base = target.name.rsplit('/').next().unwrap_or_default();
         let is_file = !["", ".", ".."].contains(&base) && base.len() <= 255 && !target.name.contains(char::is_control);
         demand(is_file, || format!("{kind} {source:.80}: target {:.120?} is not a file name", target.name), &hint)?;
-        demand(target.mode <= 0o777, || format!("{kind} {source:.80}: mode must be at most 0777"), &hint)?;
         let is_id = |id: &String| id.is_empty() || id.parse::<u32>().is_ok();
         demand(
             is_id(&target.uid) && is_id(&target.gid),

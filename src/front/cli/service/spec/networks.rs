@@ -1,9 +1,11 @@
 //! `--network`, `--network-add` and `--network-rm`. Flags name a network, and a spec holds its id.
 
 use crate::cli::exit::Failure;
+use crate::settings::warnings::BRIDGE_WITH_OTHERS;
 use crate::syntax::values::{fields, pair};
 use crate::types::ObjectId;
 use crate::types::object::{NetworkAttachmentConfig, ServiceSpec};
+use crate::types::workload::network::BRIDGE_NETWORK;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkFlag {
@@ -32,7 +34,7 @@ pub fn parse(text: &str) -> Result<NetworkFlag, String> {
 }
 
 /// Removes and then adds networks; `find` returns the id for a name. A network that is added again gets the new aliases.
-/// Returns a warning for each removal that matched nothing.
+/// Returns a warning for each removal that matched nothing. A spec leaves the network `bridge` out.
 pub fn apply(
     spec: &mut ServiceSpec,
     removed: &[String],
@@ -40,18 +42,21 @@ pub fn apply(
     mut find: impl FnMut(&str) -> Result<ObjectId, Failure>,
 ) -> Result<Vec<String>, Failure> {
     let (networks, mut warnings) = (&mut spec.task.networks, Vec::new());
-    for name in removed {
+    for name in removed.iter().filter(|name| *name != BRIDGE_NETWORK) {
         let id = find(name)?;
         if networks.extract_if(.., |network| network.target == id).count() == 0 {
             warnings.push(format!("--network-rm {name}: the service has no such entry"));
         }
     }
-    for flag in added {
+    for flag in added.iter().filter(|flag| flag.name != BRIDGE_NETWORK) {
         let attachment = NetworkAttachmentConfig { target: find(&flag.name)?, ..flag.attachment.clone() };
         match networks.iter_mut().find(|network| network.target == attachment.target) {
             Some(old) => *old = attachment,
             None => networks.push(attachment),
         }
+    }
+    if !networks.is_empty() && added.iter().any(|flag| flag.name == BRIDGE_NETWORK) {
+        warnings.push(BRIDGE_WITH_OTHERS.to_owned());
     }
     Ok(warnings)
 }
@@ -68,7 +73,9 @@ mod tests {
             let added = added.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
             apply(&mut spec, &removed, &added, |name| Ok(ObjectId(name.len() as u128))).map_err(|it| it.message)
         };
+        assert!(edit(&["bridge"], &["bridge"])?.is_empty());
         assert!(edit(&[], &["a", "name=bb,alias=old"])?.is_empty());
+        assert_eq!(edit(&[], &["bridge"])?, [BRIDGE_WITH_OTHERS]);
         let warnings = edit(&["a", "ccc"], &["name=bb,alias=x,alias=y,driver-opt=k=v"])?;
         assert_eq!(warnings, ["--network-rm ccc: the service has no such entry"]);
         for text in ["", "alias=a", "name=a,ip=10.0.0.2", "name=a,alias"] {
