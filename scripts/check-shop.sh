@@ -66,7 +66,8 @@ import_images() {
     local programs=(/usr/lib/postgresql/*/bin/postgres)
     postgres_bin=${programs[-1]%/*}
     traefik=$(command -v traefik) || die "traefik is not installed; conda-forge has it"
-    import_image traefik 1 "$traefik"
+    # `true` brings the dynamic loader, which Traefik needs and ldd does not list for it.
+    import_image traefik 1 "$traefik" /usr/bin/true
     import_image nginx "1 2 3" /usr/sbin/nginx
     import_image redis "1 2 3" /usr/bin/redis-{server,cli}
     import_image postgres "1 2 3" "$postgres_bin"/{postgres,initdb,psql,pg_isready} "$postgres_bin"/../lib/{plpgsql,dict_snowball}.so \
