@@ -18,7 +18,7 @@ pub struct Flow {
     pub destination: Ipv4Addr,
     /// The address that this is translated to.
     pub backend: Ipv4Addr,
-    /// It is a TCP connection that the backend has answered, which no other backend can take over.
+    /// It is a TCP or SCTP connection that the backend has answered, which no other backend can take over.
     pub is_established: bool,
 }
 
@@ -66,12 +66,12 @@ fn call(socket: &OwnedFd, kind: u16, flags: i32, attributes: &[u8], mut on_entry
 /// A flow, and the attribute that names it in a request.
 fn parse(entry: &[u8]) -> Option<(Flow, &[u8])> {
     let address = |tuple, side| value::<4>(entry, &[tuple, TUPLE_IP, side]).map(Ipv4Addr::from);
-    let is_tcp = value(entry, &[TUPLE_ORIGINAL, TUPLE_PROTOCOL, PROTOCOL_NUMBER])? == [libc::IPPROTO_TCP as u8];
+    let [protocol] = value(entry, &[TUPLE_ORIGINAL, TUPLE_PROTOCOL, PROTOCOL_NUMBER])?;
     let has_reply = u32::from_be_bytes(value(entry, &[STATUS])?) & SEEN_REPLY != 0;
     let flow = Flow {
         destination: address(TUPLE_ORIGINAL, IP_DESTINATION)?,
         backend: address(TUPLE_REPLY, IP_SOURCE)?,
-        is_established: is_tcp && has_reply,
+        is_established: has_reply && matches!(protocol.into(), libc::IPPROTO_TCP | libc::IPPROTO_SCTP),
     };
     Some((flow, find(entry, TUPLE_ORIGINAL)?))
 }

@@ -141,9 +141,9 @@ impl Kernel {
     }
 }
 
-/// The MTU that an overlay has on this node.
+/// The MTU of an overlay's containers on this node.
 pub fn mtu(overlay: &Overlay, node: NodeId, hosts: &Hosts) -> Result<u32, String> {
-    Ok(Plan::new(overlay, node, hosts, &system::links()?)?.mtu)
+    Ok(Plan::new(overlay, node, hosts, &system::links()?)?.container_mtu)
 }
 
 fn is_intact(plan: &Plan, links: &[Link]) -> bool {

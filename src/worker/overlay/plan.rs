@@ -17,7 +17,11 @@ use crate::types::{NodeId, ObjectId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub names: Names,
+    /// Of the links in the namespace.
     pub mtu: u32,
+    /// Swarm takes the network's option for the MTU of the nodes' links, so stack files have that value there. Containers
+    /// must not send more than the link carries.
+    pub container_mtu: u32,
     /// The ready tasks behind each virtual address.
     pub backends: BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>>,
     vxlan_id: u32,
@@ -53,12 +57,14 @@ impl Plan {
         let uplink = links.iter().find(|link| link.has_address(advertised) && !advertised.is_loopback());
         let overhead = if advertised.is_ipv4() { IPV4_OVERHEAD_BYTES } else { IPV6_OVERHEAD_BYTES };
         let underlay_mtu = uplink.map_or(ETHERNET_MTU, |link| link.mtu.min(ETHERNET_MTU));
+        let mtu = overlay.mtu.unwrap_or(underlay_mtu.saturating_sub(overhead));
         let peers = overlay.nodes.iter().filter(|other| other.id != node).filter_map(|other| hosts.get(&other.host));
         let nodes = overlay.nodes.iter().map(|node| (node.address, (node.id, None)));
         let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
         Ok(Self {
             names: Names::new(node, overlay.id),
-            mtu: overlay.mtu.unwrap_or(underlay_mtu.saturating_sub(overhead)),
+            mtu,
+            container_mtu: uplink.map_or(mtu, |link| mtu.min(link.mtu.saturating_sub(overhead))),
             backends: backends(overlay),
             vxlan_id: overlay.vxlan_id,
             address: own.address,

@@ -75,6 +75,12 @@ fn the_mtu_leaves_room_for_the_tunnel_unless_the_network_sets_one() {
 }
 
 #[test]
+fn containers_send_no_more_than_the_link_carries_whatever_the_network_sets() {
+    let overlay = Overlay { mtu: Some(1450), ..overlay() };
+    assert_eq!([1450, 1500, 9000].map(|mtu| plan_on(&overlay, "192.0.2.1", mtu).container_mtu), [1400, 1450, 1450]);
+}
+
+#[test]
 fn packets_leave_from_the_advertised_address_if_the_host_has_it() {
     assert!(plan(&overlay()).host_links().contains("id 4097 local 192.0.2.1 dstport"));
     assert!(plan_on(&overlay(), "172.16.0.5", 1500).host_links().contains("id 4097 dstport"));
