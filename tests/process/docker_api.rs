@@ -232,6 +232,17 @@ fn the_docker_command_manages_nodes_and_the_swarm() {
     docker.ok("node update --availability drain --label-add zone=a w1");
     assert_eq!(docker.ok("node ls -f node.label=zone=a --format '{{.Hostname}} {{.Availability}}'"), "w1 Drain");
     docker.fails("node demote m1", "last manager");
+    let labels = "'table {{.Name}}\\t{{.Labels}}\\t{{.Label \"a\"}}'";
+    docker.with_input("text", "secret create --label a=b key -").ok();
+    docker.ok("service create -d --name idle --replicas 0 -p 8001:80 -p 8002:81 host true");
+    for line in ["node ls --format table", "service ls --format table", &format!("secret ls --format {labels}")] {
+        assert_eq!(cluster.run(line).ok(), docker.ok(line), "{line}");
+    }
+    let (ours, theirs) = (cluster.run("node inspect --pretty w1").ok(), docker.ok("node inspect --pretty w1"));
+    let comparable = |page: &str| Vec::from_iter(page.lines().filter(|it| !it.starts_with("Joined")).map(String::from));
+    assert!(comparable(&ours).iter().all(|line| comparable(&theirs).contains(line)), "{ours}\n{theirs}");
+    assert!(ours.contains("Labels:\n - zone=a\n") && ours.contains("\tDrain\n"), "{ours}");
+    assert!(cluster.run("node update --role worker m1").stderr.contains("last manager"));
     worker.fails("service ls", "This node is not a swarm manager");
     worker.fails("swarm init", "This node is already part of a swarm");
 

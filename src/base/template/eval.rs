@@ -1,8 +1,8 @@
 //! From a parsed template to its output.
 
-use super::format::{print, printf};
+use super::format::{join, print, printf};
 use super::parse::{Node, Operand, Pipeline};
-use super::{Lookup, TemplateError, Value};
+use super::{Dialect, Lookup, TemplateError, Value, row};
 
 pub(super) fn run(
     nodes: &[Node<'_>],
@@ -10,8 +10,18 @@ pub(super) fn run(
     lookup: Lookup<'_>,
     limit: usize,
 ) -> Result<Vec<u8>, TemplateError> {
+    run_as(nodes, root, lookup, limit, Dialect::Task)
+}
+
+pub(super) fn run_as(
+    nodes: &[Node<'_>],
+    root: &Value,
+    lookup: Lookup<'_>,
+    limit: usize,
+    dialect: Dialect,
+) -> Result<Vec<u8>, TemplateError> {
     let mut evaluator =
-        Evaluator { root, lookup, limit, work_left: WORK_PER_OUTPUT * limit.max(1), output: Vec::new() };
+        Evaluator { dialect, root, lookup, limit, work_left: WORK_PER_OUTPUT * limit.max(1), output: Vec::new() };
     evaluator.nodes(nodes)?;
     Ok(evaluator.output)
 }
@@ -50,6 +60,7 @@ fn field<'a>(root: &'a Value, path: &[String]) -> Result<&'a Value, String> {
 }
 
 struct Evaluator<'a> {
+    dialect: Dialect,
     root: &'a Value,
     lookup: Lookup<'a>,
     limit: usize,
@@ -121,7 +132,11 @@ impl Evaluator<'_> {
     }
 
     fn call(&mut self, name: &str, arguments: &[Value]) -> Result<Value, String> {
-        let texts = |values: &[Value]| values.iter().map(Value::text).collect::<Result<Vec<_>, _>>();
+        if self.dialect != Dialect::Task
+            && let Some(result) = row::call(name, arguments, self.dialect)
+        {
+            return result;
+        }
         Ok(match (name, arguments) {
             ("index", [Value::Map(map), Value::Text(key)]) => {
                 map.get(&*String::from_utf8_lossy(key)).cloned().unwrap_or(Value::Text(Vec::new()))
@@ -130,7 +145,7 @@ impl Evaluator<'_> {
                 if separator.len().saturating_mul(parts.len()) > self.limit {
                     return Err(self.too_large());
                 }
-                Value::Text(texts(parts)?.join(separator.as_slice()))
+                Value::Text(join(parts, separator)?)
             }
             ("print", parts) => Value::Text(print(parts)?),
             ("printf", [Value::Text(format), values @ ..]) => Value::Text(printf(format, values)?),
@@ -139,7 +154,7 @@ impl Evaluator<'_> {
             ("eq", [first, others @ ..]) if !others.is_empty() => Value::Boolean(equals_any(first, others)?),
             ("ne", [first, others @ ..]) if others.len() == 1 => Value::Boolean(!equals_any(first, others)?),
             ("not", [value]) => Value::Boolean(!value.is_true()),
-            ("secret" | "config" | "env", [Value::Text(key)]) => {
+            ("secret" | "config" | "env" | row::LABEL, [Value::Text(key)]) => {
                 Value::Text((self.lookup)(name, &String::from_utf8_lossy(key))?)
             }
             _ => return Err(format!("{name} has the wrong number or type of arguments")),
@@ -162,6 +177,7 @@ impl Value {
             Self::Text(text) => Ok(text.clone()),
             Self::Integer(number) => Ok(number.to_string().into()),
             Self::Boolean(value) => Ok(value.to_string().into()),
+            Self::List(items) => Ok([&b"["[..], &join(items, b" ")?, b"]"].concat()),
             Self::Map(_) => Err("a group of fields is not text; name one of them".to_owned()),
         }
     }
@@ -171,6 +187,7 @@ impl Value {
             Self::Text(text) => !text.is_empty(),
             Self::Integer(number) => *number != 0,
             Self::Boolean(value) => *value,
+            Self::List(items) => !items.is_empty(),
             Self::Map(map) => !map.is_empty(),
         }
     }
@@ -179,6 +196,7 @@ impl Value {
         match self {
             Self::Text(text) => text.len(),
             Self::Integer(_) | Self::Boolean(_) => 0,
+            Self::List(items) => items.iter().map(Self::size).sum(),
             Self::Map(map) => map.iter().map(|(key, value)| key.len() + value.size()).sum(),
         }
     }

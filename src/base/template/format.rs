@@ -14,6 +14,10 @@ pub(super) fn print(values: &[Value]) -> Result<Vec<u8>, String> {
     Ok(output)
 }
 
+pub(super) fn join(values: &[Value], separator: &[u8]) -> Result<Vec<u8>, String> {
+    Ok(values.iter().map(Value::text).collect::<Result<Vec<_>, _>>()?.join(separator))
+}
+
 pub(super) fn printf(mut format: &[u8], values: &[Value]) -> Result<Vec<u8>, String> {
     let (mut output, mut values) = (Vec::new(), values.iter());
     while let Some(byte) = format.split_off_first() {

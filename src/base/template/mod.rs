@@ -2,7 +2,7 @@
 //!
 //! Supported: fields (`.Task.Slot`), string, integer and boolean literals, pipes, parentheses, comments, `{{-` and `-}}`,
 //! `if` with `else` and `else if`, and the functions `index`, `join`, `printf`, `print`, `len`, `eq`, `ne`, `not`, `and`, `or`.
-//! Anything else is an error. An unknown field is an error too, as in Swarm.
+//! Anything else is an error. An unknown field is an error too, as in Swarm. A [`RowTemplate`] has further functions.
 //!
 //! The Rust port of Go's package is unmaintained, and it bounds neither its recursion nor its output. Templates come from
 //! users and are expanded in the daemon, so both are bounded here.
@@ -15,8 +15,11 @@ use crate::types::object::{ContainerSpec, MountKind, Task};
 mod eval;
 mod format;
 mod parse;
+mod row;
 #[cfg(test)]
 mod tests;
+
+pub use row::RowTemplate;
 
 /// Why a template cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +53,16 @@ enum Value {
     Integer(i64),
     Boolean(bool),
     Map(BTreeMap<String, Value>),
+    List(Vec<Value>),
+}
+
+/// What a template is expanded for, which decides its functions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    /// A spec, a secret or a config. Nodes of every version must be able to expand it.
+    Task,
+    Row,
+    Header,
 }
 
 impl Context {

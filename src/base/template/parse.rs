@@ -1,6 +1,6 @@
 //! From the bytes of a template to a tree.
 
-use super::{TemplateError, Value};
+use super::{Dialect, TemplateError, Value, row};
 
 #[derive(Debug)]
 pub(super) enum Node<'a> {
@@ -25,7 +25,11 @@ pub(super) enum Operand {
 }
 
 pub(super) fn parse(template: &[u8]) -> Result<Vec<Node<'_>>, TemplateError> {
-    let mut parser = Parser { rest: template, line: 1, depth: 0, trims_next_text: false };
+    parse_as(template, Dialect::Task)
+}
+
+pub(super) fn parse_as(template: &[u8], dialect: Dialect) -> Result<Vec<Node<'_>>, TemplateError> {
+    let mut parser = Parser { dialect, rest: template, line: 1, depth: 0, trims_next_text: false };
     match parser.block()? {
         (nodes, BlockEnd::Input) => Ok(nodes),
         _ => Err(parser.error("{{else}} or {{end}} without {{if}}")),
@@ -33,6 +37,7 @@ pub(super) fn parse(template: &[u8]) -> Result<Vec<Node<'_>>, TemplateError> {
 }
 
 struct Parser<'a> {
+    dialect: Dialect,
     rest: &'a [u8],
     line: usize,
     depth: usize,
@@ -142,7 +147,11 @@ impl<'a> Parser<'a> {
                 while self.eat(b".") {
                     path.push(self.word());
                 }
-                Operand::Field(path)
+                match &path[..] {
+                    [name] if self.dialect != Dialect::Task && name.is_empty() => Operand::Field(Vec::new()),
+                    [name] if self.dialect != Dialect::Task && name == row::LABEL => Operand::Function(row::LABEL),
+                    _ => Operand::Field(path),
+                }
             }
             _ => {
                 let sign = if self.eat(b"-") { "-" } else { "" };
@@ -153,14 +162,15 @@ impl<'a> Parser<'a> {
     }
 
     fn word_operand(&self, word: &str) -> Result<Operand, TemplateError> {
-        if let Some(function) = FUNCTIONS.iter().find(|function| **function == word) {
+        let functions: &[&str] = if self.dialect == Dialect::Task { &FUNCTIONS } else { &row::FUNCTIONS };
+        if let Some(function) = functions.iter().find(|function| **function == word) {
             return Ok(Operand::Function(function));
         }
         let literal = word.parse().map(Value::Integer).ok().or_else(|| word.parse().map(Value::Boolean).ok());
         literal.map(Operand::Literal).ok_or_else(|| match (word, self.rest.first()) {
             ("", Some(b'$')) => self.error("variables are not supported"),
             ("", Some(other)) => self.error(&format!("unexpected {:?}", char::from(*other))),
-            _ => self.error(&format!("{word:.40} is not supported; the functions are {}", FUNCTIONS.join(", "))),
+            _ => self.error(&format!("{word:.40} is not supported; the functions are {}", functions.join(", "))),
         })
     }
 

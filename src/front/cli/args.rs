@@ -116,7 +116,7 @@ pub enum Command {
     /// Show this node's state; exits 4 unless the node is ready
     Status,
     /// List the managers
-    Members,
+    Members(super::format::FormatArg),
     /// Print changes as they are committed
     Watch(WatchArgs),
     /// Manage services

@@ -43,6 +43,7 @@ mod daemon;
 mod docker_socket;
 mod doctor;
 mod exit;
+mod format;
 #[doc(hidden)]
 pub mod fuzz;
 mod labels;
@@ -183,7 +184,7 @@ fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended
     use crate::types::Kind;
     match command {
         Command::Status => status::status(context),
-        Command::Members => nodes::members(context),
+        Command::Members(format) => nodes::members(context, format),
         Command::Watch(args) => watch::watch(context, args),
         Command::Node(command) => nodes::node(context, command),
         Command::Task(command) => service::task(context, command),

@@ -9,12 +9,14 @@ use super::args::{AvailabilityArg, LsArgs, NodeCommand, NodesArgs};
 use super::commands::{ids, inspect, list, pairs, write_and_show};
 use super::context::{CommandContext, unexpected};
 use super::exit::{DONE, Ended, Failure};
-use super::output::{clean, tell};
+use super::format::{FormatArg, pretty, rows};
+use super::output::{clean, tell, word};
 use super::parse::{self, FilterTerm};
 use super::service::{drain, node_ps};
 use super::{labels, objects, several};
 use crate::client::ClientError;
 use crate::control::even_managers;
+use crate::docker_api::node_documents;
 use crate::syntax::values::choice;
 use crate::sys::time::monotonic;
 use crate::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
@@ -22,7 +24,7 @@ use crate::types::object::Kind;
 use crate::types::{Code, MemberRole, Object, ObjectId, Role};
 
 /// `skep members`.
-pub fn members(context: &mut CommandContext) -> Ended {
+pub fn members(context: &mut CommandContext, format: &FormatArg) -> Ended {
     let members = member_reports(context)?;
     let rows: Vec<Value> = members.iter().map(member_row).collect();
     let columns = [
@@ -36,6 +38,9 @@ pub fn members(context: &mut CommandContext) -> Ended {
         ("MATCH", "match"),
         ("RTT MS", "rtt_ms"),
     ];
+    if let Some(format) = format.get(false) {
+        return format.print_own(&mut context.out, &columns, &rows);
+    }
     context.out.rows(&columns, &rows)?;
     show_tolerance(context, &members)?;
     DONE
@@ -59,8 +64,15 @@ fn member_row(member: &MemberReport) -> Value {
 /// `skep node`.
 pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
     match command {
-        NodeCommand::Ls { quiet, filter } => {
+        NodeCommand::Ls { quiet, filter, format } => {
             let objects = list_nodes(context, filter)?;
+            if let Some(format) = format.get(*quiet) {
+                let (own_id, (mut nodes, tls)) =
+                    (json!(context.client.hello().node_id), as_docker_shows(context, objects)?);
+                nodes.sort_by_cached_key(|node| word(&node["Description"]["Hostname"]));
+                let rows = nodes.iter().map(|node| rows::node(node, &tls, node["ID"] == own_id));
+                return format.print(&mut context.out, &rows::NODE, rows);
+            }
             if *quiet && !context.out.json {
                 return ids(context, objects.iter().map(Object::id));
             }
@@ -77,9 +89,9 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
             show_tolerance(context, &members)?;
             DONE
         }
-        NodeCommand::Inspect(names) => {
-            let names = resolve_all(context, &names.objects)?;
-            inspect(context, Kind::Node, &names)
+        NodeCommand::Inspect { objects, pretty } => {
+            let names = resolve_all(context, &objects.objects)?;
+            if *pretty { show_pretty(context, &names) } else { inspect(context, Kind::Node, &names) }
         }
         NodeCommand::Ps { nodes, list } => node_ps(context, nodes, list).and(DONE),
         NodeCommand::Approve { objects, write } => {
@@ -91,26 +103,60 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
         NodeCommand::Rm { force, nodes } => {
             each_node(context, nodes, "remove", |node| Write::RemoveNode { node, force: *force })
         }
-        NodeCommand::Update { object, availability, wait, label, label_rm, version, write } => {
-            if *wait && *availability != Some(AvailabilityArg::Drain) {
-                return Err(Failure::usage("--wait needs --availability drain"));
+        NodeCommand::Update { object, availability, role, wait, label, label_rm, version, write } => {
+            let drains = *availability == Some(AvailabilityArg::Drain);
+            if *wait && !drains && role.is_none() {
+                return Err(Failure::usage("--wait needs --availability drain or --role"));
             }
             let node = resolve_self(context, &object.object)?;
             let request = Write::UpdateNode {
                 node: node.clone(),
-                role: None,
+                role: role.map(Into::into),
                 availability: availability.map(Into::into),
                 set: pairs(label),
                 remove: labels::keys_to_remove(context, Kind::Node, &node, label_rm, write),
                 if_version: version.if_version,
             };
             write_and_show(context, write, request, || format!("cannot update node {}", clean(&object.object)))?;
-            if *wait {
-                context.out.flush()?;
+            context.out.flush()?;
+            if *wait && drains {
                 drain::wait(context, &node)?;
+            }
+            if *wait && role.is_some() {
+                wait_for_role(context, &node)?;
             }
             DONE
         }
+    }
+}
+
+fn show_pretty(context: &mut CommandContext, names: &[String]) -> Ended {
+    if context.out.json {
+        return Err(Failure::usage("--pretty cannot be used with --json"));
+    }
+    let nodes = names.iter().map(|name| find(context, Kind::Node, name)).collect::<Result<_, _>>()?;
+    let (nodes, _) = as_docker_shows(context, nodes)?;
+    context.out.text(&nodes.iter().map(pretty::node).collect::<Vec<_>>().join("\n"))?;
+    DONE
+}
+
+/// See [`node_documents`].
+fn as_docker_shows(context: &mut CommandContext, nodes: Vec<Object>) -> Result<(Vec<Value>, Value), Failure> {
+    let (cluster_id, members) = (context.client.hello().cluster_id.to_string(), member_reports(context)?);
+    let Object::Cluster(cluster) = find(context, Kind::Cluster, &cluster_id)? else { return Err(unexpected()) };
+    let shown = |object| {
+        let Object::Node(mut node) = object else { return None };
+        node.status.state = objects::shown_state(&node, &members);
+        Some(*node)
+    };
+    Ok(node_documents(nodes.into_iter().filter_map(shown).collect(), &members, &cluster.root_ca))
+}
+
+fn find(context: &mut CommandContext, kind: Kind, name: &str) -> Result<Object, Failure> {
+    match context.query(QueryKind::Inspect(kind, name.to_owned())) {
+        Ok(Answer::Object(object)) => Ok(*object),
+        Ok(_) => Err(unexpected()),
+        Err(failure) => Err(failure.while_attempting(|| format!("cannot show {kind} {}", clean(name)))),
     }
 }
 
@@ -148,7 +194,7 @@ fn list_nodes(context: &mut CommandContext, terms: &[NodeFilterTerm]) -> Result<
             NodeFilterTerm::Common(term) => filter.push(term.clone()),
         }
     }
-    let mut nodes = list(context, Kind::Node, &LsArgs { quiet: false, filter })?;
+    let mut nodes = list(context, Kind::Node, &LsArgs { quiet: false, filter, format: FormatArg::default() })?;
     for (name, values) in fields {
         nodes.retain(|node| objects::row(node)[name].as_str().is_some_and(|found| values.contains(&found)));
     }
@@ -275,7 +321,9 @@ fn untold(id: &str, failure: Failure) -> Failure {
 /// Whether the node that answers is this one, and a worker.
 fn is_worker(context: &mut CommandContext, id: &str) -> bool {
     match context.client.query(QueryKind::Status, true, context.timeout) {
-        Ok(Answer::Status(status)) => status.role == RaftState::Worker && status.node_id.to_string() == id,
+        Ok(Answer::Status(status)) => {
+            status.role == RaftState::Worker && (status.name == id || status.node_id.to_string().starts_with(id))
+        }
         _ => false,
     }
 }

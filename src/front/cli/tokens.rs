@@ -92,7 +92,8 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
         }
         TokenCommand::Ls(args) => {
             let objects = list(context, Kind::Token, args)?;
-            if args.quiet && !context.out.json {
+            let format = args.format.get(args.quiet);
+            if args.quiet && !context.out.json && format.is_none() {
                 return ids(context, objects.iter().map(Object::id));
             }
             let now = Timestamp(wall_ms());
@@ -104,6 +105,9 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
                     row
                 })
                 .collect();
+            if let Some(format) = format {
+                return format.print_own(&mut context.out, objects::columns(Kind::Token), &rows);
+            }
             context.out.rows(objects::columns(Kind::Token), &rows)?;
         }
         TokenCommand::Inspect(names) => return inspect(context, Kind::Token, &names.objects),

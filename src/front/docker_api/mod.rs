@@ -25,6 +25,7 @@ mod routes;
 mod server;
 mod version;
 
+pub(crate) use model::node::documents as node_documents;
 pub(crate) use server::{Options, serve};
 
 /// The socket's name in the data directory.

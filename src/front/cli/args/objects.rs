@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::{keyword, parse, values};
+use crate::cli::format::FormatArg;
 use crate::client::WriteId;
 use crate::types::Revision;
 use crate::types::object::Kind;
@@ -17,6 +18,8 @@ pub struct LsArgs {
     /// name=PREFIX, id=PREFIX, label=K[=V] or, for resources, kind=K; may be repeated
     #[arg(short, long, value_name = "FILTER", value_parser = parse::filter)]
     pub filter: Vec<parse::FilterTerm>,
+    #[command(flatten)]
+    pub format: FormatArg,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::{LsArgs, ObjectArg, ObjectsArg, VersionArg, WriteArgs, boolean, parse, values};
+use crate::cli::format::FormatArg;
 use crate::cli::nodes;
 use crate::cli::service::TaskListArgs;
 use crate::types::Role;
@@ -22,9 +23,17 @@ pub enum NodeCommand {
         /// name=PREFIX, id=PREFIX, label=K[=V], role=manager|worker or membership=accepted|pending; may be repeated
         #[arg(short, long, value_name = "FILTER", value_parser = nodes::filter)]
         filter: Vec<nodes::NodeFilterTerm>,
+        #[command(flatten)]
+        format: FormatArg,
     },
     /// Show nodes; `self` is this node
-    Inspect(ObjectsArg),
+    Inspect {
+        #[command(flatten)]
+        objects: ObjectsArg,
+        /// Print a short page, as Docker does
+        #[arg(long)]
+        pretty: bool,
+    },
     /// List the tasks of nodes
     Ps {
         /// Names, ids, or unambiguous prefixes of ids [default: this node]
@@ -44,7 +53,7 @@ pub enum NodeCommand {
     Promote(NodesArgs),
     /// Demote managers to workers; the last manager cannot be demoted
     Demote(NodesArgs),
-    /// Change a node's labels or availability
+    /// Change a node's labels, availability or role
     #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
     Update {
         #[command(flatten)]
@@ -52,9 +61,12 @@ pub enum NodeCommand {
         /// Whether the node takes tasks
         #[arg(long, value_name = "AVAILABILITY", ignore_case = true, group = "changes")]
         availability: Option<AvailabilityArg>,
-        /// With `--availability drain`: wait until the node's tasks have ended, or until --timeout (here 15m by
-        /// default)
-        #[arg(long, requires = "availability")]
+        /// Promote or demote the node
+        #[arg(long, value_name = "ROLE", ignore_case = true, group = "changes")]
+        role: Option<RoleArg>,
+        /// Wait until the node has its --role, and with `--availability drain` until its tasks have ended (for 15m,
+        /// unless --timeout is given)
+        #[arg(long)]
         wait: bool,
         /// Set a label; may be repeated
         #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "changes")]

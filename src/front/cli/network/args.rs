@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::cli::args::WriteArgs;
+use crate::cli::format::FormatArg;
 use crate::cli::parse::{self, FilterTerm};
 use crate::syntax::values;
 use crate::types::workload::network::OVERLAY_DRIVER;
@@ -118,6 +119,8 @@ pub struct ListArgs {
     /// Do not shorten ids
     #[arg(long)]
     pub no_trunc: bool,
+    #[command(flatten)]
+    pub format: FormatArg,
 }
 
 #[derive(Clone, Debug, Args)]

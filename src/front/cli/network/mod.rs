@@ -11,6 +11,7 @@ use super::args::WriteArgs;
 use super::commands::{ids, pairs};
 use super::context::CommandContext;
 use super::exit::{DONE, Ended, Failure};
+use super::format::rows;
 use super::output::warn;
 use super::service::cannot;
 use super::service::rows::SHORT_ID;
@@ -77,6 +78,13 @@ fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
     let mut networks = listed.map_err(cannot("list", "networks"))?;
     networks.retain(|network| drivers.is_empty() || drivers.contains(&driver(network)));
     networks.sort_by(|a, b| a.name().cmp(b.name()));
+    if let Some(format) = args.format.get(args.quiet) {
+        return format.print(
+            &mut context.out,
+            &rows::NETWORK,
+            networks.iter().map(|it| rows::network(it, args.no_trunc)),
+        );
+    }
     if args.quiet && !context.out.json {
         return ids(context, networks.iter().map(|network| network.id));
     }

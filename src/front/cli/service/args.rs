@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use super::spec::{CreateFlags, UpdateFlags};
 use crate::cli::args::{LsArgs, VersionArg, WriteArgs};
 use crate::cli::exit::Failure;
+use crate::cli::format::FormatArg;
 use crate::cli::parse::{self, FilterTerm};
 use crate::syntax::values;
 use crate::types::object::TaskState;
@@ -207,6 +208,8 @@ pub struct TaskListArgs {
     /// Do not shorten ids and errors
     #[arg(long)]
     pub no_trunc: bool,
+    #[command(flatten)]
+    pub format: FormatArg,
 }
 
 #[derive(Clone, Debug, Args)]

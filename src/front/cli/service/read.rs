@@ -10,6 +10,7 @@ use crate::cli::args::LsArgs;
 use crate::cli::commands::ids;
 use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
+use crate::cli::format::{self, Row};
 use crate::cli::nodes::resolve_self;
 use crate::cli::output::word;
 use crate::cli::parse;
@@ -25,7 +26,9 @@ pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failu
     let listed = context.client.services(&filter, context.stale, context.timeout);
     let mut services = listed.map_err(cannot("list", "services"))?;
     services.sort_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
-    if args.quiet && !context.out.json {
+    if let Some(format) = args.format.get(args.quiet) {
+        format.print(&mut context.out, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
+    } else if args.quiet && !context.out.json {
         ids(context, services.iter().map(|summary| summary.service.id))?;
     } else {
         let row = if context.out.json { rows::service } else { service_for_people };
@@ -56,9 +59,13 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     for node in &mut filter.nodes {
         *node = resolve_self(context, node)?;
     }
-    let (json, now_ms) = (context.out.json, wall_ms());
+    let (format, json, now_ms) = (args.format.get(args.quiet), context.out.json, wall_ms());
     let take = |summary: TaskSummary| {
-        let row = if json { rows::task(&summary) } else { task_for_people(&summary, args.no_trunc, now_ms) };
+        let row = match format {
+            Some(_) => format::rows::task(&summary, args.no_trunc, now_ms),
+            None if json => rows::task(&summary),
+            None => task_for_people(&summary, args.no_trunc, now_ms),
+        };
         let task = &summary.task;
         let is_live = !task.status.state.is_terminal();
         let live_on =
@@ -68,7 +75,7 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
     let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
     let mut tasks = listed.map_err(cannot("list", "tasks"))?;
     tasks.sort_by(|a, b| a.0.cmp(&b.0));
-    if args.quiet && !json {
+    if args.quiet && !json && format.is_none() {
         ids(context, tasks.iter().map(|(_, id, ..)| *id))?;
     } else {
         let nodes = tasks.iter().filter_map(|(_, _, live_on, _)| Some(live_on.as_ref()?.0)).collect();
@@ -79,7 +86,11 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
                 mark_unconfirmed(row, doubt, json);
             }
         }
-        context.out.rows(&TASK_COLUMNS, &tasks.into_iter().map(|(.., row)| row).collect::<Vec<_>>())?;
+        let rows = tasks.into_iter().map(|(.., row)| row);
+        match format {
+            Some(format) => drop(format.print(&mut context.out, &format::rows::TASK, rows.map(Row::new))?),
+            None => drop(context.out.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?),
+        }
     }
     context.out.flush().map(drop)
 }
@@ -137,7 +148,9 @@ fn doubt(node: &Node, executor: &str, state: TaskState) -> Option<&'static str> 
 }
 
 fn mark_unconfirmed(row: &mut Value, doubt: &str, json: bool) {
-    if json {
+    if let Some(state) = row.get_mut("CurrentState") {
+        *state = format!("{} (unconfirmed)", word(state)).into();
+    } else if json {
         row["confirmed"] = false.into();
     } else {
         row["state"] = format!("{}?", word(&row["state"])).into();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::cli::args::LsArgs;
+use crate::cli::format::FormatArg;
 use crate::cli::service::{LogArgs, TaskListArgs, WaitArgs};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -22,7 +23,7 @@ pub enum StackCommand {
     },
     /// List stacks
     #[command(alias = "list")]
-    Ls,
+    Ls(FormatArg),
     /// List the services of a stack
     Services {
         /// The name of the stack

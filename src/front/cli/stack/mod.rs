@@ -12,6 +12,7 @@ use serde_json::json;
 use super::args::Common;
 use super::context::CommandContext;
 use super::exit::{Exit, Failure};
+use super::format::{FormatArg, rows};
 use super::output::{Output, warn};
 use super::parse::FilterTerm;
 use super::service::{CommandError, cannot, logs, read};
@@ -27,7 +28,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
             change::deploy(&mut CommandContext::open(common, out)?, &stack, args)?;
         }
         StackCommand::Config { files, quiet } => config(&mut out, files, *quiet)?,
-        StackCommand::Ls => list(&mut CommandContext::open(common, out)?)?,
+        StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
         StackCommand::Services { stack, list } => {
             let context = &mut CommandContext::open(common, out)?;
             require(context, stack)?;
@@ -71,13 +72,17 @@ fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Fa
     out.flush().map(drop)
 }
 
-fn list(context: &mut CommandContext) -> Result<(), Failure> {
+fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure> {
     let services = services_of(context, None)?;
     let mut stacks: BTreeMap<&String, Vec<&ServiceSummary>> = BTreeMap::new();
     for summary in &services {
         if let Some(name) = summary.service.spec.annotations.labels.get(NAMESPACE_LABEL) {
             stacks.entry(name).or_default().push(summary);
         }
+    }
+    if let Some(format) = format.get(false) {
+        let rows = stacks.iter().map(|(name, services)| rows::stack(name, services.len()));
+        return format.print(&mut context.out, &rows::STACK, rows).map(drop);
     }
     let row = |(name, services): (&String, Vec<&ServiceSummary>)| {
         // The tasks of a job are not meant to keep running.

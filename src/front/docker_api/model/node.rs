@@ -1,6 +1,7 @@
 //! Nodes.
 
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::super::json::{Word, model, words};
 use super::swarm::{TlsInfo, TrustRoots};
@@ -67,6 +68,12 @@ words! {
     Availability { "active" Active, "pause" Pause, "drain" Drain, }
     NodeState { "unknown" Unknown, "down" Down, "ready" Ready, "disconnected" Disconnected, }
     MembershipState { "pending" Pending, "accepted" Accepted, "leaving" Leaving, }
+}
+
+/// The nodes as the API shows them, and the `TLSInfo` that a node has once it is on the swarm's present root.
+pub fn documents(nodes: Vec<stored::Node>, members: &[MemberReport], root_ca: &stored::RootCa) -> (Vec<Value>, Value) {
+    let roots = TrustRoots::new(root_ca);
+    (nodes.into_iter().map(|node| json!(Node::new(node, members, &roots))).collect(), json!(roots.of_swarm()))
 }
 
 impl Node {

@@ -166,7 +166,7 @@ impl<'a> TrustRoots<'a> {
         Self { root_ca, issuers: roots.filter_map(issuer).collect() }
     }
 
-    fn of_swarm(&self) -> TlsInfo {
+    pub fn of_swarm(&self) -> TlsInfo {
         self.info(true, self.issuers.first())
     }
 
