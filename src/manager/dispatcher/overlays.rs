@@ -85,7 +85,12 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
             host: host(node).to_owned(),
             address: of_node,
         });
-        let names = if service.is_some() { task_names(task, node) } else { attachment.aliases.clone() };
+        let names = match service {
+            Some(_) => task_names(task, node),
+            // A stopped standalone container keeps its address, and has no names.
+            None if task.status.state == TaskState::Running && !task.is_serving() => Vec::new(),
+            None => attachment.aliases.clone(),
+        };
         endpoints.push(OverlayEndpoint { task: task.id, service, node: node.id, address, names, state });
     }
     let services = state.find(Kind::Service, &[Selector::ReferencedNetwork(id)]).into_iter();

@@ -225,6 +225,24 @@ fn a_node_attaches_and_detaches_only_its_own_containers_on_attachable_networks()
 }
 
 #[test]
+fn a_stopped_container_keeps_its_address_but_neither_its_names_nor_its_network() {
+    let mut world = World::new(1, 1);
+    world.create_network("open", "10.1.0.0/24");
+    let wanted = Ipv4Addr::new(10, 1, 0, 77);
+    let id = request(&mut world, 1, "open", attach(1, Some(wanted))).unwrap();
+    world.settle();
+    let mut task = world.state().task(id).unwrap().clone();
+    "its container is stopped".clone_into(&mut task.status.error);
+    world.commit(vec![crate::types::Operation::Update(task.into())]);
+    world.run(100);
+    let endpoint = &world.nodes[0].overlays[0].endpoints[0];
+    assert_eq!((endpoint.address, endpoint.names.len()), (wanted, 0));
+    remove_network(&mut world, "open").unwrap();
+    world.settle();
+    assert_eq!((world.state().all_tasks().count(), world.nodes[0].overlays.len()), (0, 0));
+}
+
+#[test]
 fn a_process_with_only_internal_networks_is_refused() {
     let mut world = World::new(1, 1);
     let inner = world.try_create_network("inner", "", |spec| spec.internal = true).unwrap();

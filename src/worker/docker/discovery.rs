@@ -2,10 +2,12 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use super::engine::{Engine, EngineError};
+use super::table::Shared;
+use super::view::ExecutorView;
 use crate::client::connect_unix;
 
 /// Where to look for the engine. Clones share what they have found.
@@ -16,12 +18,14 @@ pub struct Discovery {
     own_socket: Option<PathBuf>,
     /// The engine that answered first. No other is used afterwards, because that one has the containers.
     chosen: Arc<OnceLock<PathBuf>>,
+    /// The executor that runs tasks on that engine.
+    executor: Arc<OnceLock<Weak<Shared>>>,
 }
 
 impl Discovery {
     /// Looks at these sockets, in order.
     pub fn at(candidates: Vec<PathBuf>) -> Self {
-        Self { candidates, own_socket: None, chosen: Arc::default() }
+        Self { candidates, own_socket: None, chosen: Arc::default(), executor: Arc::default() }
     }
 
     /// Looks at the usual sockets of Docker and Podman.
@@ -58,6 +62,15 @@ impl Discovery {
         let candidates = self.chosen.get().map_or(self.candidates.as_slice(), std::slice::from_ref);
         let listens = |socket: &&PathBuf| !self.is_own(socket) && connect_unix(socket, Duration::from_secs(1)).is_ok();
         candidates.iter().find(listens).cloned()
+    }
+
+    /// `None` until the node has started, and on a node that runs no containers.
+    pub fn executor(&self) -> Option<ExecutorView> {
+        self.executor.get()?.upgrade().map(ExecutorView)
+    }
+
+    pub(super) fn set_executor(&self, shared: &Arc<Shared>) {
+        self.executor.get_or_init(|| Arc::downgrade(shared));
     }
 
     /// Keeps to this socket, if it is a candidate and none was chosen before.

@@ -75,6 +75,11 @@ impl DockerExecutor {
         Self { shim, own_shim: None, discovery, api_socket: None, is_required: true, shared: OnceLock::new() }
     }
 
+    #[cfg(test)]
+    pub(super) fn view(&self) -> super::ExecutorView {
+        self.discovery.executor().expect("the executor is attached")
+    }
+
     fn order(&self, task: ObjectId, order: Order) {
         if let Some(shared) = self.shared.get() {
             shared.update(|table| table.entries.get_mut(&task).map(|entry| entry.command(order)));
@@ -106,6 +111,7 @@ impl Executor for DockerExecutor {
         let shared = Arc::new(Shared::new(node, self.api_socket.clone(), self.shim.clone(), reporter));
         let shared = self.shared.get_or_init(|| shared).clone();
         let monitor = Monitor::new(shared.clone(), self.discovery.clone(), self.is_required);
+        self.discovery.set_executor(&shared);
         thread::spawn("containers", move || shared.dispatch())?;
         thread::spawn("engine", move || monitor.run()).map(drop)
     }

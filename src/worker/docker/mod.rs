@@ -8,6 +8,7 @@
 //!                         ID.json  its seccomp profile, while Podman creates its container
 //!                         engine   whether the engine answers, for `skep doctor`
 //! <data-dir>/networks/    ID.*     /etc/hosts and /etc/resolv.conf of a container on overlays
+//!                         standalone/*  /etc/resolv.conf of a standalone container
 //! ```
 //!
 //! A task advances in steps (`task`). The thread `containers` gives each task that is due to a pool (`table`), and a task has
@@ -22,12 +23,14 @@
 //! A container is touched only if a record names it, or if it has this node's id in its labels and its task's id in its name.
 //! No named volume is deleted. Secrets and registry credentials are in no record, status or log.
 
+mod attachment;
 mod boot;
 mod create;
 mod discovery;
 mod ending;
 mod engine;
 mod executor;
+mod health;
 mod log_limits;
 mod logs;
 mod monitor;
@@ -44,10 +47,13 @@ mod table;
 mod task;
 #[cfg(test)]
 mod tests;
+mod view;
 mod volumes;
 mod warnings;
 
 pub(crate) use discovery::Discovery;
 pub use executor::DockerExecutor;
 pub(crate) use executor::remove_containers;
+pub(crate) use health::{CheckResult, ContainerHealth, HealthEvent, HealthStatus};
 pub(crate) use record::{engine_state, forget_engine_state, has_records};
+pub(crate) use view::{Attachment, EngineNetworks, ExecutorView};

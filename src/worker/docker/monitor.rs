@@ -79,7 +79,7 @@ impl Monitor {
     fn follow(&mut self, engine: &Engine) -> Result<(), EngineError> {
         self.is_required = true;
         // First the events, so that none falls between the list of containers and the stream.
-        let query = Query::default().with("filters", json!({ "type": ["container"] }));
+        let query = Query::default().with("filters", json!({ "type": ["container", "network"] }));
         let (mut events, socket) = engine.open(Request::new("GET", format!("/events?{query}")), None, PING_TIMEOUT)?;
         socket.set_read_timeout(Some(PING_INTERVAL / 2))?;
         self.recover(engine)?;
@@ -98,6 +98,7 @@ impl Monitor {
             }
             if monotonic().since(compared) >= COMPARE_INTERVAL {
                 self.compare(engine)?;
+                self.shared.networks.delete_unused_resolvers(engine)?;
                 compared = monotonic();
             }
         }
@@ -178,6 +179,11 @@ impl Monitor {
     }
 
     fn on_event(&self, event: &Value) {
+        if event["Type"] == "network" {
+            // A standalone container may have lost its way out.
+            let (container, is_lost) = (&event["Actor"]["Attributes"]["container"], event["Action"] == "disconnect");
+            return self.mark_stale(|_, it| is_lost && it.record.is_attachment && *container == it.record.container);
+        }
         // The engine may have forgotten it by the end of the grace period.
         if ending::is_stop(event) {
             let mut table = self.shared.table();
@@ -187,7 +193,10 @@ impl Monitor {
         if event["Action"] == "start" {
             let container = text(&event["Actor"]["ID"]);
             self.shared.networks.on_start(&container);
-            self.mark_stale(|_, entry| entry.record.container == container && entry.record.status.state.is_terminal());
+            self.mark_stale(|_, entry| {
+                let record = &entry.record;
+                record.container == container && (record.is_attachment || record.status.state.is_terminal())
+            });
         }
         if matches!(event["Action"].as_str(), Some("die" | "died" | "destroy" | "remove")) {
             let (container, label) = (&event["Actor"]["ID"], &event["Actor"]["Attributes"][TASK_ID_LABEL]);

@@ -6,19 +6,18 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, PING_TIMEOUT, text};
+use super::health::CheckResult;
 use super::record::Record;
 use super::task::Step;
 use crate::http::{Frame, Request};
 use crate::shim::{Call, ContainerProcess, HealthCheck, ShimHandle};
 use crate::sys::queue::Latest;
-use crate::sys::time::{Instant, monotonic};
+use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::types::ObjectId;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
-    Healthy,
-    /// With the end of its output.
-    Failed(String),
+    Ran(CheckResult),
     /// The engine did not answer, which says nothing about the container.
     Unknown,
 }
@@ -28,11 +27,13 @@ pub fn submit(step: &Step<'_>, task: ObjectId, record: &Record, check: HealthChe
     let (outcome, container) = (Latest::default(), record.container.clone());
     let (shared, engine, sender) = (step.shared.clone(), step.engine.clone(), outcome.clone());
     step.shared.probes.submit(record.group(), move || {
+        let start_ms = wall_ms();
+        let ran = |exit_code, output| Outcome::Ran(CheckResult { start_ms, end_ms: wall_ms(), exit_code, output });
         sender.put(match run(&engine, &shared.shim, &container, &check) {
-            Ok(outcome) => outcome,
+            Ok((exit_code, output)) => ran(exit_code, output),
             // As in Docker, a paused container is not checked.
             Err(EngineError::Refused { message, .. }) if message.contains("is paused") => Outcome::Unknown,
-            Err(EngineError::Refused { message, .. }) => Outcome::Failed(message),
+            Err(EngineError::Refused { message, .. }) => ran(-1, message),
             Err(EngineError::Unreachable(_)) => Outcome::Unknown,
         });
         shared.wake(task);
@@ -40,16 +41,29 @@ pub fn submit(step: &Step<'_>, task: ObjectId, record: &Record, check: HealthChe
     outcome
 }
 
-fn run(engine: &Engine, shim: &ShimHandle, container: &str, check: &HealthCheck) -> Result<Outcome, EngineError> {
+/// The end of a failed check's output on one line, for the task's status.
+pub fn summary(result: &CheckResult) -> String {
+    match one_line(&result.output) {
+        _ if result.exit_code == -1 => result.output.clone(),
+        line if line.is_empty() => format!("non-zero exit ({})", result.exit_code),
+        line => line,
+    }
+}
+
+fn one_line(output: &str) -> String {
+    let end = String::from_utf8_lossy(&output.as_bytes()[output.len().saturating_sub(SUMMARY_BYTES)..]);
+    end.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Returns the exit code and the output.
+fn run(engine: &Engine, shim: &ShimHandle, container: &str, check: &HealthCheck) -> Result<(i64, String), EngineError> {
     let config = json!({ "Cmd": check.argv, "AttachStdout": true, "AttachStderr": true });
     let exec = text(&engine.call("POST", &format!("/containers/{container}/exec"), Some(&config))?["Id"]);
     let (output, deadline) = read_output(engine, &exec, check.timeout)?;
-    let or = |otherwise: String| if output.is_empty() { otherwise } else { output.clone() };
     loop {
         let state: Value = engine.call("GET", &format!("/exec/{exec}/json"), None)?;
         match state["ExitCode"].as_i64().filter(|_| state["Running"] != true) {
-            Some(0) => return Ok(Outcome::Healthy),
-            Some(code) => return Ok(Outcome::Failed(or(format!("non-zero exit ({code})")))),
+            Some(code) => return Ok((code, output)),
             // The engine notes the exit a moment after the end of the output.
             None if monotonic() < deadline => std::thread::sleep(EXIT_POLL),
             None => {
@@ -57,13 +71,14 @@ fn run(engine: &Engine, shim: &ShimHandle, container: &str, check: &HealthCheck)
                 if let Some(pid) = pid {
                     shim.notify(Call::Kill(ContainerProcess { container_id: container.to_owned(), pid }));
                 }
-                return Ok(Outcome::Failed(format!("the health check timed out: {}", or("no output".to_owned()))));
+                let line = Some(one_line(&output)).filter(|line| !line.is_empty());
+                return Ok((-1, format!("the health check timed out: {}", line.as_deref().unwrap_or("no output"))));
             }
         }
     }
 }
 
-/// Starts the exec. Returns the end of its output on one line, and when its time is over.
+/// Starts the exec. Returns the end of its output, and when its time is over.
 fn read_output(engine: &Engine, exec: &str, timeout: Duration) -> Result<(String, Instant), EngineError> {
     let request = Request::new("POST", format!("/exec/{exec}/start"));
     let (mut stream, socket) = engine.open(request, Some(&json!({ "Detach": false })), PING_TIMEOUT)?;
@@ -78,8 +93,10 @@ fn read_output(engine: &Engine, exec: &str, timeout: Duration) -> Result<(String
         }
         output = output.split_off(output.len().saturating_sub(OUTPUT_BYTES));
     }
-    Ok((String::from_utf8_lossy(&output).split_whitespace().collect::<Vec<_>>().join(" "), deadline))
+    Ok((String::from_utf8_lossy(&output).into_owned(), deadline))
 }
 
 const EXIT_POLL: Duration = Duration::from_millis(50);
-const OUTPUT_BYTES: usize = 512;
+/// Docker keeps as much.
+const OUTPUT_BYTES: usize = 4096;
+const SUMMARY_BYTES: usize = 512;

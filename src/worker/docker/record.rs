@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::boot::Boot;
+use super::health::ContainerHealth;
 use super::networks::Member;
 use crate::shim::{HealthCheck, Status};
 use crate::sys::time::wall_ms;
@@ -34,10 +35,14 @@ pub struct Record {
     /// The container is not skep's own, and is never stopped or removed.
     pub is_attachment: bool,
     pub member: Member,
+    /// The names of its overlays. The container of a task that has ended still shows them.
+    pub network_names: BTreeMap<ObjectId, String>,
     pub has_tty: bool,
     /// The settings that have no effect, as the end of every status message; empty if there are none.
     pub warnings: String,
     pub health_check: Option<HealthCheck>,
+    /// The results of that check. They are saved only with a change of the status.
+    pub health: Option<ContainerHealth>,
     pub stop_grace_ms: u64,
     /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
     pub drain_ms: u64,

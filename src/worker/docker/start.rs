@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::engine::{Engine, EngineError, if_found, text};
+use super::health::{ContainerHealth, HealthStatus};
 use super::mounts::is_docker_socket;
 use super::networks::{Member, Plan};
 use super::pull::{self, Progress};
@@ -85,21 +86,15 @@ impl Task {
             Runtime::Attachment { container_id } => self.attach(step, container_id)?,
             Runtime::Generic { kind, .. } => return Err(Obstacle::Reject(format!("{kind} is not a container"))),
         }
+        self.record.network_names = step.shared.networks.names(&self.record.member);
+        self.record.health =
+            self.record.health_check.clone().map(|it| ContainerHealth::new(it, HealthStatus::Starting));
         let mut starting = self.record.clone();
         starting.set_state(TaskState::Starting, "starting", "");
         step.shared.records.save(self.id, &starting).and_then(|()| step.shared.records.sync()).map_err(unwritable)?;
         self.record = starting;
         step.shared.publish(self.id, &self.record);
         Ok(())
-    }
-
-    fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {
-        let found = step.engine.inspect(container)?;
-        let found = found.ok_or_else(|| Obstacle::Reject(format!("the node has no container {container}")))?;
-        self.record.member.standalone = Some(found.id.clone());
-        (self.record.container, self.record.is_attachment) = (found.id, true);
-        step.shared.records.save(self.id, &self.record).map_err(unwritable)?;
-        step.shared.networks.attach(&step.engine, &self.record.member, &self.record.container)
     }
 
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
@@ -231,7 +226,7 @@ fn api_inode(node: &NodeInfo, is_read_only: bool) -> Option<u64> {
     std::fs::metadata(shim::api_socket(&node.data_dir, is_read_only)).ok().map(|socket| socket.ino())
 }
 
-fn unwritable(error: std::io::Error) -> Obstacle {
+pub fn unwritable(error: std::io::Error) -> Obstacle {
     Obstacle::Reject(format!("cannot write the task's record: {}", describe(&error)))
 }
 

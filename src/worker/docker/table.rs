@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::boot::Boot;
 use super::engine::{Engine, EngineError};
+use super::health::HealthEvents;
 use super::log_limits::LogLimits;
 use super::networks::Networks;
 use super::pool::{Limits, Pool, lock};
@@ -30,6 +31,7 @@ pub struct Shared {
     pub records: Records,
     pub networks: Networks,
     pub log_limits: LogLimits,
+    pub health_events: HealthEvents,
     pub pulls: Pulls,
     pub probes: Pool,
     starts: Pool,
@@ -75,6 +77,7 @@ impl Shared {
             reporter,
             records: Records::of(&node.data_dir),
             log_limits: LogLimits::default(),
+            health_events: HealthEvents::default(),
             pulls: Pulls::new(PULLS),
             probes: Pool::new("health-check", PROBES),
             starts: Pool::new("container-start", STARTS),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::boot::uptime_ms;
 use super::ending::{self, Ending};
 use super::engine::{Container, Engine, EngineError};
+use super::health::{CheckResult, ContainerHealth, HealthStatus};
 use super::probe::{self, Outcome};
 use super::pull::Pull;
 use super::record::Record;
@@ -122,6 +123,7 @@ impl Task {
         }
         let (state, error) = self.stopped_as().unwrap_or((TaskState::Failed, ENDED_BY_REBOOT.to_owned()));
         self.set_exit_code(-1);
+        self.record.health.iter_mut().for_each(|health| health.status = HealthStatus::Unhealthy);
         self.record.set_state(state, state.name(), &error);
         self.save(shared);
     }
@@ -182,6 +184,8 @@ impl Task {
     /// Sets the terminal status, and drops what only a live task needs.
     pub(super) fn end(&mut self, step: &Step<'_>, state: TaskState, error: &str) {
         (self.launch, self.pull, self.probe, self.record.health_check) = (None, None, None, None);
+        // As in Docker, a container that has ended is unhealthy.
+        self.record.health.iter_mut().for_each(|health| health.status = HealthStatus::Unhealthy);
         if std::mem::take(&mut self.record.uses_shim) {
             step.shared.shim.notify(Call::Release(self.id));
         }
@@ -211,6 +215,9 @@ impl Task {
 
     /// Inspects the container, and starts it if that is still to do.
     fn observe(&mut self, step: &Step<'_>) -> Result<(), EngineError> {
+        if self.record.is_attachment {
+            return self.observe_attachment(step);
+        }
         let mut found = step.engine.inspect(&self.record.container)?;
         let is_due = self.record.status.state == TaskState::Starting && self.record.stop_error.is_none();
         if is_due && found.as_ref().is_some_and(|it| it.was_never_started() && it.error.is_empty()) {
@@ -228,7 +235,7 @@ impl Task {
             found = step.engine.inspect(&self.record.container)?;
         }
         match found {
-            Some(it) if it.is_alive() || self.record.is_attachment && it.was_never_started() => self.on_alive(step, it),
+            Some(it) if it.is_alive() => self.on_alive(step, it),
             found => {
                 if self.find_cause(step, found.as_ref())? {
                     self.on_exit(step, found.as_ref());
@@ -243,7 +250,7 @@ impl Task {
     /// A program that exits with 0 on a stop signal has not finished its work. If it is not known whether it got one, because
     /// the engine may have restarted, it is safer to run it again.
     fn find_cause(&mut self, step: &Step<'_>, container: Option<&Container>) -> Result<bool, EngineError> {
-        if self.record.stop_error.is_some() || self.record.is_attachment {
+        if self.record.stop_error.is_some() {
             return Ok(true);
         }
         if step.shared.boot.may_be_after(&self.record) {
@@ -287,7 +294,7 @@ impl Task {
             self.save(step.shared);
         }
         let first_pid = self.record.status.process.as_ref().map_or(0, |process| process.pid);
-        if first_pid > 0 && container.pid > 0 && container.pid != first_pid && !self.record.is_attachment {
+        if first_pid > 0 && container.pid > 0 && container.pid != first_pid {
             self.begin_stop(step, STOPPED_FROM_OUTSIDE);
         }
         if self.record.status.process.is_none() && self.record.stop_error.is_none() {
@@ -309,7 +316,6 @@ impl Task {
         let exit_code = container.map_or(-1, |container| container.exit_code);
         self.set_exit_code(exit_code);
         let (state, error) = match (self.stopped_as(), container) {
-            _ if self.record.is_attachment => (TaskState::Complete, String::new()),
             (Some(stopped), _) => stopped,
             (None, None) => (TaskState::Failed, "its container was removed".to_owned()),
             (None, Some(it)) if it.was_never_started() => {
@@ -322,16 +328,6 @@ impl Task {
             (None, Some(_)) => (TaskState::Failed, format!("non-zero exit ({exit_code})")),
         };
         self.end(step, state, &error);
-    }
-
-    fn follow_attachment(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
-        if step.order == Order::Run {
-            return Ok(Next::OnChange);
-        }
-        // First, because the container keeps its address until it is disconnected.
-        self.release(step.shared, &step.engine)?;
-        self.end(step, TaskState::Shutdown, "");
-        self.clean_up(step)
     }
 
     fn check_health(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
@@ -348,12 +344,15 @@ impl Task {
         let Some(outcome) = probe.take() else { return Ok(Next::OnChange) };
         self.probe = None;
         match outcome {
-            Outcome::Healthy => {
+            Outcome::Ran(result) if result.exit_code == 0 => {
                 health.on_success(&check, now);
+                note_check(step, &mut self.record, result, 0);
                 self.report(step, TaskState::Running, "started", "");
             }
-            Outcome::Failed(output) => {
+            Outcome::Ran(result) => {
                 health.on_failure(&check, now);
+                let output = probe::summary(&result);
+                note_check(step, &mut self.record, result, health.failures());
                 if step.engine.is_podman && !is_running {
                     health.next_probe = health.next_probe.max(now + PODMAN_PROBE_PAUSE);
                 }
@@ -437,7 +436,7 @@ impl Task {
     }
 
     /// The container of a task that has ended is kept for its log, until the task is removed.
-    fn clean_up(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
+    pub(super) fn clean_up(&mut self, step: &Step<'_>) -> Result<Next, EngineError> {
         if let Some(outage) = &step.outage {
             return Err(EngineError::Unreachable(outage.clone()));
         }
@@ -448,7 +447,7 @@ impl Task {
         self.delete(step.shared, &step.engine).map(|()| Next::Deleted)
     }
 
-    fn release(&mut self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
+    pub(super) fn release(&mut self, shared: &Shared, engine: &Engine) -> Result<(), EngineError> {
         if !self.record.is_released {
             if std::mem::take(&mut self.record.uses_shim) {
                 shared.shim.notify(Call::Release(self.id));
@@ -467,6 +466,18 @@ impl Task {
         }
         shared.records.delete(self.id);
         Ok(())
+    }
+}
+
+/// Makes the result of a health check known to the Docker API.
+fn note_check(step: &Step<'_>, record: &mut Record, result: CheckResult, failing_streak: u32) {
+    // The record of an earlier version has no results.
+    let status = if record.status.state == TaskState::Running { HealthStatus::Healthy } else { HealthStatus::Starting };
+    record.health = record.health.take().or_else(|| Some(ContainerHealth::new(record.health_check.clone()?, status)));
+    let changed = record.health.as_mut().and_then(|health| health.add(result, failing_streak).then_some(health.status));
+    step.shared.publish(record.member.task, record);
+    if let Some(status) = changed {
+        step.shared.health_events.add(&step.engine, &record.container, status);
     }
 }
 

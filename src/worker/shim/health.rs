@@ -12,10 +12,10 @@ use crate::types::object::HealthConfig;
 pub struct HealthCheck {
     pub argv: Vec<String>,
     pub timeout: Duration,
-    interval: Duration,
-    retries: u32,
-    start_period: Duration,
-    start_interval: Duration,
+    pub interval: Duration,
+    pub retries: u32,
+    pub start_period: Duration,
+    pub start_interval: Duration,
 }
 
 /// The health of one task.
@@ -88,6 +88,11 @@ impl Health {
         }
         self.report_from = now + (now.since(self.started) / 2).clamp(FIRST_REPORT, LONGEST_REPORT_PAUSE);
         Some(message)
+    }
+
+    /// The failures in a row that count.
+    pub const fn failures(&self) -> u32 {
+        self.failures
     }
 
     pub const fn is_unhealthy(&self, check: &HealthCheck) -> bool {

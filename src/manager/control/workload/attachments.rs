@@ -76,7 +76,7 @@ fn attach(
     let refuse =
         |code, message: String, hint: &str| Err(Reject::Precondition(Status::new(code, message).with_hint(hint)));
     if !network.spec.attachable {
-        let message = format!("network {} is not manually attachable", network.name());
+        let message = format!("network {} not manually attachable", network.name());
         return refuse(Code::PermissionDenied, message, "create the network with --attachable");
     }
     if !state.node(node).is_some_and(|node| node.description.executor(DOCKER_EXECUTOR) == ExecutorState::Ready) {

@@ -15,7 +15,7 @@ use crate::allocator::networks::{self, INGRESS_ID};
 use crate::codec::envelope;
 use crate::store::State;
 use crate::types::api::{Filter, PAGE_BYTES};
-use crate::types::object::{AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec};
+use crate::types::object::{AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec, TaskState};
 use crate::types::workload::network::{
     HOST_NETWORK_ID, MTU_OPTION, OVERLAY_DRIVER, REMOVED_NAME_LABEL, VXLAN_ID_OPTION,
 };
@@ -62,8 +62,10 @@ pub(super) fn remove(state: &State, reference: &str) -> Result<Vec<Operation>, R
     }
     let is_heard =
         |task: &Task| task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.status.state != NodeState::Down);
-    let mut attached =
-        state.tasks(Selector::ReferencedNetwork(id)).filter(|task| is_attachment(task) && is_heard(task));
+    // As in Swarm, a stopped container does not use its networks.
+    let is_stopped = |task: &Task| task.status.state == TaskState::Running && !task.is_serving();
+    let is_user = |task: &&Task| is_attachment(task) && !is_stopped(task) && is_heard(task);
+    let mut attached = state.tasks(Selector::ReferencedNetwork(id)).filter(is_user);
     if let Some(task) = attached.next() {
         let container = task.networks.iter().flat_map(|it| &it.aliases).next().map_or("", String::as_str);
         let node = super::read::node_name(state, task.node_id);

@@ -59,7 +59,7 @@ impl Files {
 }
 
 /// As Docker does, it takes from the host's file what the spec leaves out, and tries a name as it is first.
-fn resolver(server: Ipv4Addr, dns: &DnsConfig, of_host: &str) -> String {
+pub fn resolver(server: Ipv4Addr, dns: &DnsConfig, of_host: &str) -> String {
     let words = |keyword: &str, own: &[String]| -> Vec<String> {
         let inherited = of_host.lines().rev().find_map(|line| line.strip_prefix(keyword)).unwrap_or_default();
         let line = if own.is_empty() { inherited.to_owned() } else { own.join(" ") };

@@ -9,7 +9,7 @@
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,12 +20,13 @@ use super::start::Obstacle;
 use crate::allocator::networks::parse_address;
 use crate::executor::{Detach, NodeInfo};
 use crate::shim::{ShimHandle, describe};
-use crate::types::ObjectId;
 use crate::types::object::{ContainerSpec, NetworkAttachment};
 use crate::types::workload::network::{HOST_NETWORK, Overlay};
+use crate::types::{NodeId, ObjectId};
 
 mod bridges;
 mod files;
+mod standalone;
 mod sync;
 
 use files::Files;
@@ -35,6 +36,11 @@ use sync::Shared;
 pub struct Networks {
     shared: Arc<Shared>,
     files: Files,
+    node: NodeId,
+    /// The directory of the `resolv.conf` files of standalone containers.
+    resolvers: PathBuf,
+    /// Held while the networks of a standalone container change.
+    standalone_turn: Mutex<()>,
 }
 
 /// What the networks need to know of a task. It is part of the task's record, so a new field needs a default.
@@ -80,7 +86,13 @@ impl Member {
 
 impl Networks {
     pub fn new(node: &NodeInfo, shim: ShimHandle) -> Self {
-        Self { shared: Arc::new(Shared::new(node, shim)), files: Files::of(&node.data_dir) }
+        Self {
+            shared: Arc::new(Shared::new(node, shim)),
+            files: Files::of(&node.data_dir),
+            node: node.id,
+            resolvers: node.data_dir.join("networks/standalone"),
+            standalone_turn: Mutex::default(),
+        }
     }
 
     /// All overlays of the node's containers.
@@ -137,16 +149,6 @@ impl Networks {
         Ok(())
     }
 
-    /// Connects a standalone container, for a task with `Runtime::Attachment`.
-    pub fn attach(&self, engine: &Engine, member: &Member, container: &str) -> Result<(), Obstacle> {
-        self.shared.join(engine, member)?;
-        self.shared.confirm(member)?;
-        let name = |(network, address)| (self.shared.bridges.name(network), Some(address));
-        bridges::connect(engine, container, &member.addresses().map(name).collect::<Vec<_>>())?;
-        self.shared.find_namespace(engine, container)?;
-        self.shared.confirm(member)
-    }
-
     /// After a task has ended, also one that never had a container. A standalone container may still run, and is
     /// disconnected. An error makes the call repeat.
     pub fn release(&self, engine: &Engine, member: &Member) -> Result<(), EngineError> {
@@ -154,9 +156,7 @@ impl Networks {
             return Ok(());
         }
         if let Some(container) = &member.standalone {
-            for (network, _) in member.addresses() {
-                bridges::disconnect(engine, container, &self.shared.bridges.name(network))?;
-            }
+            return self.detach_standalone(engine, member, container);
         }
         self.files.delete(member.task);
         self.shared.leave(engine, member.task)

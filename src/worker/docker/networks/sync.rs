@@ -97,6 +97,16 @@ impl Shared {
         Ok(())
     }
 
+    /// `read` must not block.
+    pub fn with_overlays<T>(&self, read: impl FnOnce(&[Overlay]) -> T) -> T {
+        read(lock(&self.state).overlays.as_deref().unwrap_or_default())
+    }
+
+    /// The tasks of a standalone container.
+    pub fn members_of(&self, container: &str) -> Vec<Member> {
+        lock(&self.state).members.values().filter(|it| it.standalone.as_deref() == Some(container)).cloned().collect()
+    }
+
     /// A container gets a new namespace each time it starts.
     pub fn on_start(&self, container: &str) {
         if lock(&self.state).is_attached(container) {
@@ -121,8 +131,7 @@ impl Shared {
         let overlays = lock(&self.state).overlays_of(member, self.node);
         let overlays =
             overlays.ok_or_else(|| Obstacle::Wait("waiting for the addresses of its networks".to_owned()))?;
-        let has_way_out = member.publishes_ports || overlays.iter().any(|(overlay, _)| !overlay.internal);
-        let has_gateway = has_way_out && member.standalone.is_none();
+        let has_gateway = member.publishes_ports || overlays.iter().any(|(overlay, _)| !overlay.internal);
         let _turn = lock(&self.engine_turn);
         self.list(engine)?;
         for (overlay, router) in &overlays {

@@ -7,6 +7,7 @@ mod create;
 mod logs;
 mod mock;
 mod spec;
+mod views;
 
 use std::collections::BTreeMap;
 use std::path::Path;

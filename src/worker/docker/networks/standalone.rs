@@ -1,0 +1,231 @@
+//! Puts standalone containers on overlays.
+//!
+//! Such a container has one task for each overlay. Its gateway network and its `/etc/resolv.conf` depend on all of them, so
+//! one lock orders the changes to standalone containers.
+//!
+//! The shim can redirect a container's queries only after the container has started. A container that is created for an
+//! overlay therefore mounts a `resolv.conf` that names the node's address on the overlay, which answers from the start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write as _};
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::{Member, Networks, bridges, files};
+use crate::docker::engine::{Engine, EngineError, if_found, text};
+use crate::docker::pool::lock;
+use crate::docker::start::Obstacle;
+use crate::docker::view::EngineNetworks;
+use crate::http::encode_path;
+use crate::shim::describe;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::types::ObjectId;
+use crate::types::object::DnsConfig;
+use crate::types::workload::network::Overlay;
+
+impl Networks {
+    /// Connects a standalone container, for a task with `Runtime::Attachment`.
+    pub fn attach(&self, engine: &Engine, member: &Member, container: &str) -> Result<(), Obstacle> {
+        let _turn = lock(&self.standalone_turn);
+        self.connect_standalone(engine, member, container)?;
+        self.adjust(engine, container, true)?;
+        self.shared.confirm(member)
+    }
+
+    /// After a standalone container has started or stopped, or its other networks have changed.
+    pub fn follow(&self, engine: &Engine, container: &str) -> Result<(), EngineError> {
+        let _turn = lock(&self.standalone_turn);
+        self.shared.find_namespace(engine, container)?;
+        self.adjust(engine, container, false)
+    }
+
+    /// The engine lets anybody remove a network whose containers are all stopped.
+    pub fn prepare_start(&self, engine: &Engine, container: &str) -> Result<(), Obstacle> {
+        let _turn = lock(&self.standalone_turn);
+        self.shared.members_of(container).iter().try_for_each(|it| self.connect_standalone(engine, it, container))?;
+        Ok(self.adjust(engine, container, true)?)
+    }
+
+    pub(super) fn detach_standalone(
+        &self,
+        engine: &Engine,
+        member: &Member,
+        container: &str,
+    ) -> Result<(), EngineError> {
+        let _turn = lock(&self.standalone_turn);
+        for (network, _) in member.addresses() {
+            bridges::disconnect(engine, container, &self.shared.bridges.name(network))?;
+        }
+        if self.shared.members_of(container).iter().all(|other| other.task == member.task) {
+            bridges::disconnect(engine, container, &self.shared.bridges.gateway_name())?;
+        }
+        self.shared.leave(engine, member.task)?;
+        self.adjust(engine, container, true)
+    }
+
+    pub fn overlays(&self) -> Vec<Overlay> {
+        self.shared.with_overlays(<[Overlay]>::to_vec)
+    }
+
+    /// The names of a task's overlays.
+    pub fn names(&self, member: &Member) -> BTreeMap<ObjectId, String> {
+        let is_joined = |overlay: &&Overlay| member.addresses().any(|(network, _)| network == overlay.id);
+        self.shared.with_overlays(|all| all.iter().filter(is_joined).map(|it| (it.id, it.name.clone())).collect())
+    }
+
+    /// `names` are those of the overlays of tasks, which may have ended.
+    pub fn describe(&self, mut names: BTreeMap<ObjectId, String>) -> EngineNetworks {
+        self.shared.with_overlays(|overlays| {
+            names.extend(overlays.iter().map(|it| (it.id, it.name.clone())).filter(|(_, name)| !name.is_empty()));
+        });
+        let (bridges, gateway) = (&self.shared.bridges, self.shared.bridges.gateway_name());
+        EngineNetworks {
+            overlays: names.into_iter().map(|(id, name)| (bridges.name(id), (id, name))).collect(),
+            prefix: gateway.trim_end_matches("gateway").to_owned(),
+            gateway,
+            files: self.resolvers.parent().map(Path::to_owned).unwrap_or_default(),
+        }
+    }
+
+    pub fn create_resolver(&self, container: &str, host_config: &Value) -> io::Result<PathBuf> {
+        // Usually they exist, and otherwise the write says what is wrong. A deleted data directory is not made anew.
+        for dir in self.resolvers.parent().into_iter().chain([self.resolvers.as_path()]) {
+            let _ = DirBuilder::new().mode(0o700).create(dir);
+        }
+        let path = self.resolvers.join(ObjectId(OsEntropy.next_u128()).to_string());
+        let router = self.joined(container).into_iter().flatten().find_map(|(router, _)| router);
+        write(&path, &resolver(router, true, host_config))?;
+        File::open(&self.resolvers)?.sync_all().map(|()| path)
+    }
+
+    /// Deletes the files of [`Self::create_resolver`] that no container mounts.
+    pub fn delete_unused_resolvers(&self, engine: &Engine) -> Result<(), EngineError> {
+        let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
+        let paths = fs::read_dir(&self.resolvers).into_iter().flatten().flatten().map(|entry| entry.path());
+        let mut old: BTreeSet<PathBuf> = paths.filter(|path| age(path) > Some(LONGEST_CREATE)).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        let Value::Array(containers) = engine.call("GET", "/containers/json?all=1", None)? else { return Ok(()) };
+        for path in containers.iter().filter_map(|container| self.resolver_of(container)) {
+            old.remove(&path);
+        }
+        // One that stays is tried again.
+        old.iter().for_each(|path| drop(fs::remove_file(path)));
+        Ok(())
+    }
+
+    fn connect_standalone(&self, engine: &Engine, member: &Member, container: &str) -> Result<(), Obstacle> {
+        self.shared.join(engine, member)?;
+        self.shared.find_namespace(engine, container)?;
+        self.shared.confirm(member)?;
+        let name = |(network, address)| (self.shared.bridges.name(network), Some(address));
+        let networks: Vec<_> = member.addresses().map(name).collect();
+        let found = engine.inspect_json(container)?.unwrap_or_default();
+        for name in networks.iter().map(|(name, _)| name).chain([&self.shared.bridges.gateway_name()]) {
+            // The engine looks for a container's network by its id, and a network that was made again has another.
+            let id = text(&found["NetworkSettings"]["Networks"][name]["NetworkID"]);
+            if !id.is_empty() && inspect_network(engine, &id)?.is_none() {
+                bridges::disconnect(engine, container, name)?;
+            }
+        }
+        Ok(bridges::connect(engine, container, &networks)?)
+    }
+
+    /// Gives a container the gateway network and the `resolv.conf` that its networks call for. `has_changed`: its overlays have.
+    fn adjust(&self, engine: &Engine, container: &str, has_changed: bool) -> Result<(), EngineError> {
+        let Some(found) = engine.inspect_json(container)? else { return Ok(()) };
+        let Some(joined) = self.joined(container) else { return Ok(()) };
+        let own = self.describe(BTreeMap::new());
+        let networks = || found["NetworkSettings"]["Networks"].as_object().into_iter().flatten().map(|(name, _)| name);
+        if let Some(path) = self.resolver_of(&found) {
+            let has_engine_resolver = networks().any(|name| name != "bridge");
+            let router = joined.iter().find_map(|(router, _)| *router);
+            let wanted = resolver(router, has_engine_resolver, &found["HostConfig"]);
+            // As with Docker, a change that a running container has made to the file lasts.
+            let is_kept = found["State"]["Running"] == true && !has_changed;
+            let is_same = || {
+                path.metadata().is_ok_and(|it| it.len() == wanted.len() as u64)
+                    && fs::read(&path).is_ok_and(|bytes| bytes == wanted.as_bytes())
+            };
+            if !is_kept
+                && !is_same()
+                && let Err(error) = write(&path, &wanted)
+            {
+                log::warn!("cannot write the resolv.conf of container {container}: {}", describe(&error));
+            }
+        }
+        let has_gateway = networks().any(|name| *name == own.gateway);
+        match (joined.iter().any(|(_, is_internal)| !is_internal), has_gateway) {
+            (false, true) => bridges::disconnect(engine, container, &own.gateway),
+            (true, false) => {
+                for name in networks().filter(|name| !own.is_bridge(name)) {
+                    if inspect_network(engine, name)?.is_some_and(|network| network["Internal"] != true) {
+                        return Ok(());
+                    }
+                }
+                bridges::connect(engine, container, &[(own.gateway, None)])
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// For each overlay of a container: the node's address on it, and whether it is internal. `None` until the managers
+    /// have sent them.
+    fn joined(&self, container: &str) -> Option<Vec<(Option<Ipv4Addr>, bool)>> {
+        let members = self.shared.members_of(container);
+        self.shared.with_overlays(|overlays| {
+            let find = |(id, _)| overlays.iter().find(|overlay| overlay.id == id);
+            let overlays = members.iter().flat_map(Member::addresses).map(find);
+            overlays.map(|it| it.map(|it| (it.address_of(self.node), it.internal))).collect()
+        })
+    }
+
+    /// The file of [`Self::create_resolver`] that an inspected or listed container mounts.
+    fn resolver_of(&self, container: &Value) -> Option<PathBuf> {
+        let mut sources = container["Mounts"].as_array()?.iter().filter_map(|it| it["Source"].as_str().map(Path::new));
+        sources.find(|source| source.parent() == Some(&self.resolvers)).map(Path::to_owned)
+    }
+}
+
+fn inspect_network(engine: &Engine, reference: &str) -> Result<Option<Value>, EngineError> {
+    if_found(engine.call("GET", &format!("/networks/{}", encode_path(reference)), None))
+}
+
+/// `router` knows the names of the overlays, and the engine's resolver all others. A container that has only the engine's
+/// default network gets no such resolver when it starts.
+fn resolver(router: Option<Ipv4Addr>, has_engine_resolver: bool, host_config: &Value) -> String {
+    let words = |name: &str| serde_json::from_value::<Vec<String>>(host_config[name].clone()).unwrap_or_default();
+    let dns = DnsConfig { nameservers: words("Dns"), search: words("DnsSearch"), options: words("DnsOptions") };
+    let of_host = |path| fs::read_to_string(path).unwrap_or_default();
+    let mut text = router.map(|router| format!("nameserver {router}\n")).unwrap_or_default();
+    text += &files::resolver(ENGINE_RESOLVER, &dns, &of_host(HOST_FILES[0]));
+    if !has_engine_resolver {
+        let lines = HOST_FILES.map(of_host).join("\n");
+        let inherited = lines.lines().filter_map(|line| line.strip_prefix("nameserver"));
+        let servers =
+            dns.nameservers.iter().map(String::as_str).chain(inherited.filter(|_| dns.nameservers.is_empty()));
+        let servers = servers.filter_map(|server| server.trim().parse::<IpAddr>().ok()).filter(|it| !it.is_loopback());
+        text.extend(servers.map(|server| format!("nameserver {server}\n")));
+    }
+    text
+}
+
+/// In place, because a mount keeps the inode. Synced, because the engine starts containers after a loss of power.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(text.as_bytes())?;
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    file.sync_all()
+}
+
+const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+/// The second has the servers behind the loopback address of systemd-resolved.
+const HOST_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+/// A file is written before its container is created, which may copy a large directory into a volume.
+const LONGEST_CREATE: Duration = Duration::from_secs(900);
