@@ -1,5 +1,6 @@
 //! The node's container engine, to which everything that is not the swarm's is passed.
 
+use std::cell::OnceCell;
 use std::io::{self, BufReader, Write as _};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
@@ -11,6 +12,7 @@ use serde_json::Value;
 
 use super::Options;
 use super::error::{ApiError, Result};
+use super::exchange::Reply;
 use super::server::{SERVER_PREFIX, send_error};
 use super::version::ApiVersion;
 use crate::client::connect_unix;
@@ -18,11 +20,16 @@ use crate::http::{Body, Request, Response};
 
 /// For the requests whose answers are merged with the swarm's. An engine that hangs delays those by this much.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_MERGED_BYTES: usize = 16 << 20;
+/// A create may copy a large directory into a volume, and a list with sizes reads the files of every container.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Holds a list of several thousand containers.
+const MAX_ANSWER_BYTES: usize = 32 << 20;
 
 #[derive(Debug)]
 pub struct Engine {
     socket: PathBuf,
+    wanted: ApiVersion,
+    agreed: OnceCell<ApiVersion>,
 }
 
 pub struct EngineStream {
@@ -31,28 +38,56 @@ pub struct EngineStream {
     pub body: Body<BufReader<UnixStream>>,
 }
 
+/// A whole response of the engine.
+pub struct EngineReply {
+    pub status: u16,
+    body: Vec<u8>,
+}
+
 impl Engine {
     pub fn find(options: &Options) -> Option<Self> {
-        options.engine.as_ref()?.listening_socket().map(|socket| Self { socket })
+        let socket = options.engine.as_ref()?.listening_socket()?;
+        Some(Self { socket, wanted: ApiVersion::CURRENT, agreed: OnceCell::new() })
     }
 
-    /// Reads a JSON document. `target` has no version.
-    pub fn get(&self, target: &str) -> Result<Value> {
-        let (response, mut body) = self.open(target)?;
-        let bytes = body.read_all(MAX_MERGED_BYTES).map_err(|error| self.failure(&error))?;
-        let value: Value = serde_json::from_slice(&bytes).map_err(|error| self.failure(&error))?;
-        match response.status {
-            200 => Ok(value),
-            status => Err(ApiError::new(status, value["message"].as_str().unwrap_or("the engine refused"))),
+    /// The same engine, for a client of this version.
+    pub fn at(&self, wanted: ApiVersion) -> Self {
+        Self { socket: self.socket.clone(), wanted, agreed: OnceCell::new() }
+    }
+
+    /// The version of all requests: the client's, or the nearest one that the engine speaks.
+    pub fn version(&self) -> Result<ApiVersion> {
+        if let Some(version) = self.agreed.get() {
+            return Ok(*version);
         }
+        let (response, _) = self.open("/_ping")?;
+        let newest = response.headers.get("Api-Version").and_then(ApiVersion::parse).unwrap_or(ApiVersion::CURRENT);
+        let mut version = self.wanted.min(newest);
+        // Only `/version` names the oldest version, and the engine runs several programs to answer it.
+        if version < newest && self.open(&format!("/v{version}/_ping"))?.0.status == 400 {
+            let about = self.read(self.open("/version")?)?.into_json()?;
+            version = version.max(about["MinAPIVersion"].as_str().and_then(ApiVersion::parse).unwrap_or(version));
+        }
+        Ok(*self.agreed.get_or_init(|| version))
+    }
+
+    /// Reads a JSON document that is merged with the swarm's. `target` has no version.
+    pub fn get(&self, target: &str) -> Result<Value> {
+        self.read(self.open(&format!("/v{}{target}", self.version()?))?)?.into_json()
+    }
+
+    /// Makes a request in the client's place, and waits as a client would. `target` has no version.
+    pub fn send(&self, method: &str, target: &str, body: Option<&Value>) -> Result<EngineReply> {
+        let head = Request::new(method, format!("/v{}{target}", self.version()?));
+        self.read(request(self.connect()?, head, body, CALL_TIMEOUT).map_err(|error| self.failure(&error))?)
     }
 
     /// Begins a stream that may be silent for any time.
     pub fn stream(&self, target: &str) -> Result<EngineStream> {
-        let connection = self.connect()?;
+        let (head, connection) = (Request::new("GET", format!("/v{}{target}", self.version()?)), self.connect()?);
         let begin = || {
             let socket = connection.try_clone()?;
-            match request(connection, target)? {
+            match request(connection, head, None, MERGE_TIMEOUT)? {
                 (Response { status: 200, .. }, body) => {
                     socket.set_read_timeout(None).map(|()| EngineStream { socket, body })
                 }
@@ -68,9 +103,11 @@ impl Engine {
     /// are told to close after this exchange, since the next request may be the swarm's. An error means that nothing has
     /// been sent to the client.
     pub fn pass_through(&self, mut request: Request, early: &[u8], client: &UnixStream) -> Result<()> {
-        let limit = self.version()?;
-        if let (Some(version), rest) = ApiVersion::split(&request.target) {
-            request.target = format!("/v{}{rest}", version.min(limit));
+        let (wanted, rest) = ApiVersion::split(&request.target);
+        let version = self.at(wanted.unwrap_or(ApiVersion::CURRENT)).version()?;
+        // Without a version an engine uses its newest, which may be newer than skep's. Podman's own API has other numbers.
+        if wanted.is_some() || version == ApiVersion::CURRENT && !rest.starts_with("/libpod") {
+            request.target = format!("/v{version}{rest}");
         }
         if request.headers.get("Upgrade").is_none() {
             request.headers.set("Connection", "close");
@@ -96,14 +133,19 @@ impl Engine {
         relay().map_err(|error: io::Error| self.failure(&error))
     }
 
-    /// The newest API version that the engine speaks.
-    fn version(&self) -> Result<ApiVersion> {
-        let (response, _) = self.open("/_ping")?;
-        Ok(response.headers.get("Api-Version").and_then(ApiVersion::parse).unwrap_or(ApiVersion::CURRENT))
+    fn open(&self, target: &str) -> Result<Opened> {
+        request(self.connect()?, Request::new("GET", target), None, MERGE_TIMEOUT).map_err(|error| self.failure(&error))
     }
 
-    fn open(&self, target: &str) -> Result<(Response, Body<BufReader<UnixStream>>)> {
-        request(self.connect()?, target).map_err(|error| self.failure(&error))
+    fn read(&self, (response, mut body): Opened) -> Result<EngineReply> {
+        match body.read_all(MAX_ANSWER_BYTES) {
+            Ok(body) => Ok(EngineReply { status: response.status, body }),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+                let limit = MAX_ANSWER_BYTES >> 20;
+                Err(ApiError::new(502, format!("the engine's answer has more than {limit} MiB\nhint: use a filter")))
+            }
+            Err(error) => Err(self.failure(&error)),
+        }
     }
 
     fn connect(&self) -> Result<UnixStream> {
@@ -114,6 +156,35 @@ impl Engine {
         ApiError::new(502, format!("the container engine at {} does not answer: {why}", self.socket.display()))
     }
 }
+
+impl EngineReply {
+    /// `None` unless it is a success with a JSON document.
+    pub fn json(&self) -> Option<Value> {
+        serde_json::from_slice(&self.body).ok().filter(|_| self.status < 300)
+    }
+
+    /// An empty body is `null`.
+    pub fn into_json(self) -> Result<Value> {
+        match (self.status, serde_json::from_slice::<Value>(&self.body)) {
+            (..300, Ok(value)) => Ok(value),
+            (..300, Err(_)) if self.body.is_empty() => Ok(Value::Null),
+            (..300, Err(error)) => Err(ApiError::new(502, format!("the engine's answer is not JSON: {error}"))),
+            (status, value) => Err(ApiError::new(
+                status,
+                value.unwrap_or_default()["message"].as_str().unwrap_or("the engine refused"),
+            )),
+        }
+    }
+}
+
+impl From<EngineReply> for Reply {
+    fn from(EngineReply { status, body }: EngineReply) -> Self {
+        let is_json = matches!(body.first(), Some(b'{' | b'['));
+        Self::Whole { status, headers: Vec::from_iter(is_json.then_some(("Content-Type", "application/json"))), body }
+    }
+}
+
+type Opened = (Response, Body<BufReader<UnixStream>>);
 
 /// The answer to a request for the engine on a node that has none. `docker inspect` goes on to the swarm's objects after 404.
 pub fn missing(method: &str, path: &str) -> ApiError {
@@ -149,18 +220,24 @@ const ENGINE_RESOURCES: [&str; 14] = [
     "volumes",
 ];
 
-fn request(socket: UnixStream, target: &str) -> io::Result<(Response, Body<BufReader<UnixStream>>)> {
-    socket.set_read_timeout(Some(MERGE_TIMEOUT))?;
-    Request::new("GET", target).with("Host", "docker").with("Connection", "close").write(&mut &socket)?;
+fn request(socket: UnixStream, head: Request, body: Option<&Value>, timeout: Duration) -> io::Result<Opened> {
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
+    let (mut head, body) = (head.with("Host", "docker").with("Connection", "close"), body.map(Value::to_string));
+    if let Some(body) = &body {
+        head = head.with("Content-Type", "application/json").with("Content-Length", body.len());
+    }
+    head.write(&mut &socket)?;
+    (&socket).write_all(body.unwrap_or_default().as_bytes())?;
     let mut reader = BufReader::new(socket);
     let response = Response::read(&mut reader).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => io::Error::other(format!("it was silent for {} s", MERGE_TIMEOUT.as_secs())),
+        io::ErrorKind::WouldBlock => io::Error::other(format!("it was silent for {} s", timeout.as_secs())),
         _ => error,
     })?;
     if response.headers.get("Server").is_some_and(|server| server.starts_with(SERVER_PREFIX)) {
         return Err(io::Error::other("it is skep's own Docker API"));
     }
-    let framing = response.framing("GET")?;
+    let framing = response.framing(&head.method)?;
     Ok((response, Body::new(reader, framing)))
 }
 
@@ -189,4 +266,47 @@ fn download(engine: &UnixStream, mut client: &UnixStream) -> io::Result<()> {
         log::debug!("a response of the container engine was cut off: {error}");
     }
     Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use serde_json::json;
+
+    use super::*;
+
+    /// The target with which an engine that speaks `oldest` to `newest` is asked for `/info` by a client of `wanted`.
+    fn asked(oldest: &str, newest: &str, wanted: &str) -> Value {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("engine.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let serve = || {
+            for mut stream in listener.incoming().flatten() {
+                let target = Request::read(&mut BufReader::new(&stream)).unwrap().unwrap().target;
+                let is_refused = ApiVersion::split(&target).0.is_some_and(|it| Some(it) < ApiVersion::parse(oldest));
+                let head = Response::new(if is_refused { 400 } else { 200 }).with("Api-Version", newest);
+                let body = json!({ "MinAPIVersion": oldest, "Target": target });
+                // The body of a ping is not read.
+                let _ = head.write(&mut stream).and_then(|()| write!(stream, "{body}"));
+                if target.ends_with("/info") {
+                    return;
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(serve);
+            let engine = Engine { socket, wanted: ApiVersion::parse(wanted).unwrap(), agreed: OnceCell::new() };
+            engine.get("/info").unwrap()["Target"].take()
+        })
+    }
+
+    #[test]
+    fn the_engine_is_asked_in_the_clients_version_or_the_nearest_that_it_speaks() {
+        assert_eq!(asked("1.12", "1.41", "1.51"), "/v1.41/info");
+        assert_eq!(asked("1.12", "1.41", "1.30"), "/v1.30/info");
+        assert_eq!(asked("1.44", "1.52", "1.51"), "/v1.51/info");
+        assert_eq!(asked("1.44", "1.52", "1.24"), "/v1.44/info");
+    }
 }

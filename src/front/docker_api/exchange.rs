@@ -13,7 +13,9 @@ use super::engine::Engine;
 use super::error::{ApiError, Result};
 use super::filters::Filters;
 use super::json::{self, FromJson};
+use super::version::ApiVersion;
 use crate::client::Client;
+use crate::docker::ExecutorView;
 use crate::http::{ChunkedWriter, Headers, Query};
 use crate::types::api::{Answer, Filter, QueryKind, StatusReport};
 use crate::types::{Kind, Object, Revision};
@@ -28,6 +30,8 @@ pub struct Call<'a> {
     pub client: &'a mut Option<Client>,
     /// The object that the path names, decoded; empty if it names none.
     pub id: &'a str,
+    /// The version in the path, or else the newest.
+    pub version: ApiVersion,
     pub query: Query,
     pub headers: &'a Headers,
     pub body: &'a [u8],
@@ -66,7 +70,12 @@ impl Call<'_> {
     }
 
     pub fn engine(&self) -> Option<Engine> {
-        Engine::find(self.options)
+        Engine::find(self.options).map(|engine| engine.at(self.version))
+    }
+
+    /// What runs the node's tasks on its engine.
+    pub fn executor(&self) -> Option<ExecutorView> {
+        self.options.engine.as_ref()?.executor()
     }
 
     /// What this node says of itself. It needs no leader.

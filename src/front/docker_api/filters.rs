@@ -10,18 +10,42 @@ use crate::http::Query;
 use crate::types::api::Filter;
 
 /// An object must match every key, and any value of a key. Labels are the exception: it must have them all.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Filters(BTreeMap<String, Values>);
 
 impl Filters {
     /// Refuses keys that are not in `keys`.
     pub fn parse(query: &Query, keys: &[&str]) -> Result<Self> {
-        let Some(text) = query.get("filters").filter(|text| !text.is_empty()) else { return Ok(Self::default()) };
-        let filters = Self(json::parse(text.as_bytes()).map_err(|error| error.within("invalid filter"))?);
+        let filters = Self::parse_any(query)?;
         match filters.0.keys().find(|key| !keys.contains(&key.as_str())) {
             Some(key) => Err(ApiError::invalid(format!("invalid filter '{key:.80}': use {}", keys.join(", ")))),
             None => Ok(filters),
         }
+    }
+
+    /// For filters that go on to the engine.
+    pub fn parse_any(query: &Query) -> Result<Self> {
+        let Some(text) = query.get("filters").filter(|text| !text.is_empty()) else { return Ok(Self::default()) };
+        Ok(Self(json::parse(text.as_bytes()).map_err(|error| error.within("invalid filter"))?))
+    }
+
+    /// Removes a key, and returns its values.
+    pub fn take(&mut self, key: &str) -> Vec<String> {
+        self.0.remove(key).unwrap_or_default().0
+    }
+
+    pub fn set(&mut self, key: &str, values: Vec<String>) {
+        self.0.insert(key.to_owned(), Values(values));
+    }
+
+    /// As the engine takes them.
+    pub fn to_json(&self) -> Value {
+        let set = |values: &Values| values.0.iter().map(|value| (value.clone(), true)).collect::<Value>();
+        self.0
+            .iter()
+            .filter(|(_, values)| !values.0.is_empty())
+            .map(|(key, values)| (key.clone(), set(values)))
+            .collect()
     }
 
     pub fn values(&self, key: &str) -> &[String] {
@@ -71,7 +95,7 @@ impl Filters {
 }
 
 /// Go clients send `{"a":true}`, and others `["a"]`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Values(Vec<String>);
 
 impl FromJson for Values {

@@ -171,7 +171,8 @@ impl Connection {
         };
         let body = self.read_body(&request, framing).map_err(|error| unreadable(&error, 413))?;
         let (options, client, query) = (&*self.options, &mut self.client, request.query());
-        let mut call = Call { options, client, id, query, headers: &request.headers, body: &body };
+        let version = version.unwrap_or(ApiVersion::CURRENT);
+        let mut call = Call { options, client, id, version, query, headers: &request.headers, body: &body };
         let reply = match handler(&mut call).unwrap_or_else(Reply::from) {
             Reply::PassThrough => match Engine::find(options) {
                 Some(engine) => {

@@ -12,6 +12,10 @@ impl ApiVersion {
     pub const CURRENT: Self = Self(1, 51);
     /// The first version with swarm mode.
     pub const OLDEST: Self = Self(1, 24);
+    /// The first version that creates a container on more than one network.
+    pub const SEVERAL_ENDPOINTS: Self = Self(1, 44);
+    /// The last version whose start takes a `HostConfig`.
+    pub const START_WITH_CONFIG: Self = Self(1, 23);
 
     pub fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split('.').map(|number| number.parse().ok());

@@ -6,6 +6,7 @@ use super::super::filters::Filters;
 use super::super::json::Words as _;
 use super::Labels;
 use super::network::driver_name;
+use crate::docker::HealthEvent;
 use crate::types::api::{Action, WatchEvent};
 use crate::types::object::{ServiceMode, UpdateState};
 use crate::types::{Kind, Object, ObjectId};
@@ -80,6 +81,20 @@ impl Event {
     }
 }
 
+/// Applies the filters as the engine does to the events of containers.
+pub fn matches_health(event: &HealthEvent, filters: &Filters) -> bool {
+    let attribute = |key: &str| event.attributes.get(key).map_or("", String::as_str);
+    let is_named = |prefix: &str| attribute("name").starts_with(prefix) || event.container.starts_with(prefix);
+    let (image, action) = (attribute("image"), format!("health_status: {}", event.status.name()));
+    let untagged = image.split('@').next().unwrap_or(image);
+    let untagged = untagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(untagged, |(name, _)| name);
+    filters.allows_exactly("type", "container")
+        && filters.allows("event", |wanted| wanted == "health_status" || wanted == action)
+        && filters.allows("image", |wanted| wanted == image || wanted == untagged)
+        && filters.allows_labels("label", &event.attributes)
+        && NAME_FILTERS.iter().all(|key| *key == "image" || filters.allows(key, is_named))
+}
+
 /// The values whose changes an update event names.
 fn tracked(object: &Object) -> Vec<(&'static str, Option<String>)> {
     match object {
@@ -104,5 +119,39 @@ fn tracked(object: &Object) -> Vec<(&'static str, Option<String>)> {
         .map(|(key, word)| (key, Some(word.to_owned())))
         .into(),
         _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::docker::HealthStatus;
+    use crate::http::Query;
+
+    #[test]
+    fn a_health_event_is_filtered_like_those_of_the_engine() {
+        let attributes = [("name", "web.1.x"), ("image", "registry:5000/web:2@sha256:0"), ("team", "a")];
+        let event = HealthEvent {
+            number: 1,
+            time_ms: 0,
+            container: "c0ffee".to_owned(),
+            status: HealthStatus::Healthy,
+            attributes: attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        };
+        for (key, accepted, refused) in [
+            ("type", "container", "service"),
+            ("event", "health_status", "start"),
+            ("event", "health_status: healthy", "health_status: unhealthy"),
+            ("container", "web.1", "db"),
+            ("container", "c0f", "ffee"),
+            ("image", "registry:5000/web", "registry"),
+            ("label", "team=a", "team=b"),
+        ] {
+            let matches = |value| {
+                let filters = Filters::parse_any(&Query::default().with("filters", json!({ key: [value] })));
+                filters.is_ok_and(|filters| matches_health(&event, &filters))
+            };
+            assert!(matches(accepted) && !matches(refused), "{key}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod container;
 pub mod data;
+pub mod engine_view;
 pub mod event;
 pub mod mount;
 pub mod network;

@@ -1,16 +1,21 @@
 //! `/events`: the store's changes as Docker's events, merged with those of the node's engine.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Read as _};
 use std::net::Shutdown;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::super::engine::EngineStream;
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::super::filters::Filters;
-use super::super::model::event::{Event, KINDS, NAME_FILTERS};
+use super::super::model::engine_view::{health_event, show_network_event};
+use super::super::model::event::{Event, KINDS, NAME_FILTERS, matches_health};
 use crate::client::{Client, ClientError, Watch};
+use crate::docker::ExecutorView;
 use crate::sys::time::{monotonic, wall_ms};
 use crate::types::api::{WatchItem, WatchRequest};
 use crate::types::{Code, Revision};
@@ -42,11 +47,18 @@ pub fn stream(call: &mut Call<'_>) -> Result<Reply> {
     let is_engines = |kind: &str| kind == "network" || KINDS.iter().all(|own| own.name() != kind);
     let engine =
         call.engine().filter(|_| filters.allows("type", is_engines) && filters.allows_exactly("scope", "local"));
+    let executor = call.executor().filter(|_| engine.is_some());
+    // Without `since` or `until`, only new events are wanted.
+    let known = executor.iter().flat_map(|it| it.health_events(0)).filter(|_| since_ns.or(until_ns).is_none());
+    let health_number = known.last().map_or(0, |event| event.number);
     let engine = engine.and_then(|engine| {
-        let stream = engine.stream(&format!("/events?{}", call.query));
+        // The engine knows an overlay by another name, so `relay` applies that filter.
+        let mut for_engine = filters.clone();
+        for_engine.take("network");
+        let stream = engine.stream(&format!("/events?{}", call.query.clone().with("filters", for_engine.to_json())));
         stream.inspect_err(|error| log::warn!("the engine's events are left out: {}", error.message)).ok()
     });
-    let events = Events { filters, window, watch };
+    let events = Events { filters, window, watch, executor, health_number };
     Ok(Reply::Stream { content_type: "application/json", write: Box::new(move |sink| events.run(past, engine, sink)) })
 }
 
@@ -60,15 +72,20 @@ struct Events {
     filters: Filters,
     window: Window,
     watch: Option<Watch>,
+    executor: Option<ExecutorView>,
+    /// The last of the executor's events that was looked at.
+    health_number: u64,
 }
 
 impl Events {
     fn run(mut self, past: Vec<Event>, engine: Option<EngineStream>, sink: &Sink<'_>) -> io::Result<()> {
         past.iter().try_for_each(|event| self.send(event, sink))?;
+        self.send_health(sink)?;
+        let (filters, executor) = (self.filters.clone(), self.executor.clone());
         let Some(EngineStream { socket, body }) = engine else { return self.follow(sink, || false) };
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name("docker-api-events".to_owned());
-            let relay = thread.spawn_scoped(scope, || relay(body, sink))?;
+            let relay = thread.spawn_scoped(scope, || relay(body, &filters, executor.as_ref(), sink))?;
             // When the engine restarts, the stream ends as Docker's would, so that the client connects again.
             let is_endless = self.window.until_ns == u64::MAX;
             let result = self.follow(sink, || is_endless && relay.is_finished());
@@ -87,6 +104,7 @@ impl Events {
     /// Sends the swarm's events until `until`, or until `is_over` says so.
     fn follow(&mut self, sink: &Sink<'_>, is_over: impl Fn() -> bool) -> io::Result<()> {
         while now_ns() < self.window.until_ns && !is_over() {
+            self.send_health(sink)?;
             let Some(watch) = &mut self.watch else {
                 sink.check_open(POLL_PERIOD)?;
                 continue;
@@ -101,6 +119,18 @@ impl Events {
                 }
             }
         }
+        self.send_health(sink)
+    }
+
+    fn send_health(&mut self, sink: &Sink<'_>) -> io::Result<()> {
+        for event in self.executor.as_ref().map(|it| it.health_events(self.health_number)).unwrap_or_default() {
+            self.health_number = event.number;
+            let is_in_window =
+                (self.window.since_ns..=self.window.until_ns).contains(&event.time_ms.saturating_mul(1_000_000));
+            if is_in_window && matches_health(&event, &self.filters) {
+                sink.send(format!("{}\n", health_event(&event)).as_bytes())?;
+            }
+        }
         Ok(())
     }
 
@@ -110,14 +140,26 @@ impl Events {
 }
 
 /// Copies whole lines, so that the swarm's events come between two of the engine's.
-fn relay(mut body: impl BufRead, sink: &Sink<'_>) {
+fn relay(mut body: impl BufRead, filters: &Filters, executor: Option<&ExecutorView>, sink: &Sink<'_>) {
     let mut line = Vec::new();
     while body.by_ref().take(MAX_ENGINE_EVENT_BYTES).read_until(b'\n', &mut line).is_ok()
         && line.ends_with(b"\n")
-        && sink.send(&line).is_ok()
+        && translate(&line, filters, executor).is_none_or(|line| sink.send(&line).is_ok())
     {
         line.clear();
     }
+}
+
+/// `None` for an event of the engine that the client does not get.
+fn translate<'a>(line: &'a [u8], filters: &Filters, executor: Option<&ExecutorView>) -> Option<Cow<'a, [u8]>> {
+    let (mut event, mut line) = (serde_json::from_slice::<Value>(line).unwrap_or_default(), Cow::Borrowed(line));
+    if let Some(executor) = executor.filter(|_| event["Type"] == "network") {
+        show_network_event(&mut event, &executor.networks()).then_some(())?;
+        line = format!("{event}\n").into_bytes().into();
+    }
+    let names = [&event["Actor"]["ID"], &event["Actor"]["Attributes"]["name"]];
+    let is_named = |prefix: &str| names.iter().any(|name| name.as_str().is_some_and(|it| it.starts_with(prefix)));
+    filters.allows("network", is_named).then_some(line)
 }
 
 fn watch_from(client: &Client, revision: Revision) -> std::result::Result<Watch, ClientError> {

@@ -1,6 +1,7 @@
 //! The endpoints that skep serves itself.
 
 mod bridge;
+mod containers;
 mod data;
 mod events;
 mod logs;
@@ -8,6 +9,7 @@ mod networks;
 mod nodes;
 mod prune;
 mod services;
+mod standalone;
 mod swarm;
 mod system;
 mod tasks;
@@ -75,9 +77,15 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
         }
         ("POST", ["networks", "create"]) => networks::create,
         ("POST", ["networks", "prune"]) => prune::networks,
-        ("POST", ["networks", _, "connect"]) => networks::connect,
-        ("POST", ["networks", _, "disconnect"]) => networks::disconnect,
+        ("POST", ["networks", _, "connect"]) => standalone::connect,
+        ("POST", ["networks", _, "disconnect"]) => standalone::disconnect,
         ("DELETE", ["networks", _]) => networks::remove,
+
+        ("GET", ["containers", "json"]) => containers::list,
+        ("GET", ["containers", _, "json"]) => containers::inspect,
+        ("POST", ["containers", "create"]) => standalone::create,
+        ("POST", ["containers", _, "start"]) => |call| standalone::start(call, false),
+        ("POST", ["containers", _, "restart"]) => |call| standalone::start(call, true),
 
         // The engine's own swarm mode must stay out of reach.
         (_, ["swarm" | "nodes" | "services" | "tasks" | "secrets" | "configs", ..]) => system::not_found,

@@ -1,36 +1,39 @@
 //! `/networks`: the swarm's networks, merged with those of the node's engine.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::super::error::{ApiError, Result, refuse_if};
+use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
-use super::super::json::non_default;
-use super::super::model::network::{Connection, Network, NetworkCreate, SWARM_SCOPE, driver_name};
+use super::super::model::engine_view;
+use super::super::model::network::{Network, NetworkCreate, SWARM_SCOPE, driver_name};
+use super::standalone;
 use crate::http::{Query, encode_path};
 use crate::types::api::Filter;
 use crate::types::object as stored;
+use crate::types::workload::network::{OVERLAY_DRIVER, Overlay};
 use crate::types::{Kind, Object, ObjectId};
-
-/// The node may have to build the overlay first.
-const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "label", "driver", "scope", "type", "dangling"])?;
     let mut networks = Vec::new();
-    // A worker has the engine's networks only.
     if filters.allows_exactly("scope", SWARM_SCOPE) && call.manager().is_ok() {
         let used = if filters.values("dangling").is_empty() { BTreeSet::new() } else { used_networks(call)? };
         let all = call.manager()?.networks(&Filter::default(), false, TIMEOUT)?;
         networks.extend(all.into_iter().filter(|it| matches(&filters, it, &used)).map(|it| json!(Network::from(it))));
+    } else if filters.allows_exactly("scope", SWARM_SCOPE) {
+        let joined = joined_overlays(call).into_iter().filter(|overlay| matches_joined(&filters, overlay));
+        networks.extend(joined.map(|overlay| engine_view::network(&overlay, &bridge(call, &overlay))));
     }
     if filters.allows("scope", |scope| scope != SWARM_SCOPE) {
         let mut local = engine_networks(call);
         // `host` is one network, which both have.
         local.retain(|own| own["Driver"] != "host" || networks.iter().all(|it| it["Driver"] != "host"));
+        if let Some(own) = call.executor().map(|executor| executor.networks()) {
+            local.retain(|network| !own.is_bridge(network["Name"].as_str().unwrap_or_default()));
+        }
         networks.extend(local);
     }
     Ok(Reply::json(200, &networks))
@@ -46,12 +49,23 @@ pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
         _ if call.engine().is_some() => return Ok(Reply::PassThrough),
         _ => Err(not_found(call)),
     };
-    match found {
-        Ok(network) => Ok(Reply::json(200, &Network::from(network))),
+    let joined = match &found {
+        Ok(network) => joined_overlays(call).into_iter().find(|overlay| overlay.id == network.id),
+        Err(error) if error.status < 500 => None,
+        Err(_) => find_joined(call),
+    };
+    let bridge = joined.as_ref().map(|overlay| bridge(call, overlay)).unwrap_or_default();
+    let mut network = match (found, &joined) {
+        (Ok(network), _) => json!(Network::from(network)),
+        (Err(_), Some(overlay)) => engine_view::network(overlay, &bridge),
         // `docker inspect` tries networks for every name, also on a worker.
-        Err(_) if call.manager().is_err() => Err(not_found(call)),
-        Err(error) => Err(error),
+        (Err(_), None) if call.manager().is_err() => return Err(not_found(call)),
+        (Err(error), None) => return Err(error),
+    };
+    if let Some((overlay, executor)) = joined.zip(call.executor()) {
+        engine_view::show_members(&mut network, &overlay, &bridge, executor.node(), call.flag("verbose"));
     }
+    Ok(Reply::json(200, &network))
 }
 
 pub fn create(call: &mut Call<'_>) -> Result<Reply> {
@@ -69,40 +83,14 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
 pub fn remove(call: &mut Call<'_>) -> Result<Reply> {
     let Owner::Swarm(found) = owner(call) else { return Ok(Reply::PassThrough) };
     let id = found?.id.to_string();
+    standalone::await_reports(call);
     call.manager()?.remove_network(&id, TIMEOUT)?;
     Ok(Reply::empty(204))
 }
 
-pub fn connect(call: &mut Call<'_>) -> Result<Reply> {
-    if matches!(owner(call), Owner::Engine) {
-        return Ok(Reply::PassThrough);
-    }
-    let Connection { container, endpoint } = call.json()?;
-    for (field, is_set) in [
-        ("IPAMConfig.IPv6Address", !endpoint.ipam.ipv6.is_empty()),
-        ("IPAMConfig.LinkLocalIPs", !endpoint.ipam.link_local.is_empty()),
-        ("Links", !endpoint.links.is_empty()),
-        ("MacAddress", !endpoint.mac_address.is_empty()),
-        ("DriverOpts", !endpoint.driver_options.is_empty()),
-        ("GwPriority", endpoint.gateway_priority != 0),
-    ] {
-        refuse_if(is_set, field, "a container gets an IPv4 address and aliases on an overlay network")?;
-    }
-    let address = non_default(endpoint.ipam.ipv4).map(|text| text.parse()).transpose();
-    let address = address.map_err(|_| ApiError::invalid("IPAMConfig.IPv4Address is not an IPv4 address"))?;
-    let (network, (id, name)) = (call.id, find_container(call, &container)?);
-    let names = std::iter::once(name).chain(endpoint.aliases).collect();
-    call.client()?.attach_container(network, &id, names, address, ATTACH_TIMEOUT)?;
-    Ok(Reply::empty(200))
-}
-
-pub fn disconnect(call: &mut Call<'_>) -> Result<Reply> {
-    if matches!(owner(call), Owner::Engine) {
-        return Ok(Reply::PassThrough);
-    }
-    let (network, (id, _)) = (call.id, find_container(call, &call.json::<Connection>()?.container)?);
-    call.client()?.detach_container(network, &id, ATTACH_TIMEOUT)?;
-    Ok(Reply::empty(200))
+/// Whether the network that the path names is one of the engine's.
+pub fn is_engines(call: &mut Call<'_>) -> bool {
+    matches!(owner(call), Owner::Engine)
 }
 
 /// Who answers for the network that a path names.
@@ -131,14 +119,27 @@ fn not_found(call: &Call<'_>) -> ApiError {
     ApiError::new(404, format!("network {:.200} not found", call.id))
 }
 
-/// The id and the name of one of the engine's containers.
-fn find_container(call: &Call<'_>, reference: &str) -> Result<(String, String)> {
-    let engine = call.engine().ok_or_else(|| ApiError::new(501, "this node has no container engine"))?;
-    let container = engine.get(&format!("/containers/{}/json", encode_path(reference)))?;
-    match (container["Id"].as_str(), container["Name"].as_str()) {
-        (Some(id), Some(name)) => Ok((id.to_owned(), name.trim_start_matches('/').to_owned())),
-        _ => Err(ApiError::new(404, format!("No such container: {reference:.200}"))),
+/// The overlays on which this node has containers. A worker knows no others.
+fn joined_overlays(call: &Call<'_>) -> Vec<Overlay> {
+    let overlays = call.executor().map(|executor| executor.overlays()).unwrap_or_default();
+    overlays.into_iter().filter(|overlay| !overlay.name.is_empty()).collect()
+}
+
+/// By its name or id, or by a prefix that no other id has.
+fn find_joined(call: &Call<'_>) -> Option<Overlay> {
+    let mut overlays = joined_overlays(call);
+    if let Some(named) = overlays.iter().position(|overlay| overlay.name.eq_ignore_ascii_case(call.id)) {
+        return Some(overlays.swap_remove(named));
     }
+    overlays.retain(|overlay| overlay.id.to_string().starts_with(call.id));
+    overlays.pop().filter(|_| overlays.is_empty())
+}
+
+/// The engine's network for an overlay; `null` if it has none or does not answer.
+fn bridge(call: &Call<'_>, overlay: &Overlay) -> Value {
+    let (own, id) = (call.executor().map(|executor| executor.networks()).unwrap_or_default(), overlay.id.to_string());
+    let inspect = |name: &str| call.engine()?.get(&format!("/networks/{name}")).ok();
+    own.bridges_of(&id).next().and_then(inspect).unwrap_or_default()
 }
 
 /// An engine that fails must not hide the swarm's networks.
@@ -176,6 +177,16 @@ fn matches(filters: &Filters, network: &stored::Network, used: &BTreeSet<ObjectI
         && filters.allows_exactly("driver", driver_name(network))
         && filters.allows_exactly("type", if network.is_host() { "builtin" } else { "custom" })
         && filters.allows("dangling", |value| is_dangling != matches!(value, "0" | "false"))
+}
+
+/// A node is not told the labels of an overlay.
+fn matches_joined(filters: &Filters, overlay: &Overlay) -> bool {
+    filters.allows("id", |prefix| overlay.id.to_string().starts_with(prefix))
+        && filters.allows("name", |pattern| matches_name(pattern, &overlay.name))
+        && filters.values("label").is_empty()
+        && filters.allows_exactly("driver", OVERLAY_DRIVER)
+        && filters.allows_exactly("type", "custom")
+        && filters.allows("dangling", |value| matches!(value, "0" | "false"))
 }
 
 /// Docker takes a regular expression. Scripts use only its anchors.
