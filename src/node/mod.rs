@@ -50,6 +50,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use common::exposure::{PortNotes, TaskPortClients};
 pub(crate) use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};

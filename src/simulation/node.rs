@@ -22,6 +22,7 @@ pub struct SimNode {
     pub processes: BTreeMap<ObjectId, Process>,
     pub routes: Vec<Route>,
     pub overlays: Vec<Overlay>,
+    pub peers: Option<Vec<String>>,
     /// Its stream of assignments, and the beginning of a record.
     pub stream: Option<(u64, Vec<u8>)>,
     /// Its stream has something to send.
@@ -58,6 +59,7 @@ impl SimNode {
             processes: BTreeMap::new(),
             routes: Vec::new(),
             overlays: Vec::new(),
+            peers: None,
             stream: None,
             is_woken: false,
             unread: Vec::new(),
@@ -174,6 +176,7 @@ impl SimNode {
                     process.stop(now_ms);
                 }),
                 Effect::Publish(routes) => self.routes = routes,
+                Effect::Peers(hosts) => self.peers = hosts,
                 Effect::Networks(overlays) => self.overlays = overlays,
             }
         }

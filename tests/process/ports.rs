@@ -157,3 +157,28 @@ fn in_host_mode_the_task_binds_the_published_port() {
     await_tasks(cluster.host("w1"), 1);
     assert_eq!(request(cluster.host("m1")).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 }
+
+#[test]
+fn a_daemon_gets_its_ports_whatever_is_published() {
+    let Some(mut cluster) = start(0) else { return };
+    let own_port = cluster.node("m1").addr.rsplit_once(':').unwrap().1.to_owned();
+    let refused = cluster.run(&format!("service create -d --name own -p {own_port}:80 host sleep 600"));
+    assert!(refused.stderr.contains("as --listen of node m1"), "{}", refused.stderr);
+    create(&cluster, "");
+    await_tasks(cluster.host("m1"), 1);
+    let http = format!("{}:{}", cluster.host("m1"), port());
+    let node = cluster.node_mut("m1");
+    node.kill();
+    node.arguments.extend(["--http".to_owned(), http.clone()]);
+    node.start();
+    eventually("the port is explained", || {
+        cluster.run("service why web").stdout.contains("it is the port of the node's --http").then_some(())
+    });
+    let node = cluster.node_mut("m1");
+    node.kill();
+    node.arguments.truncate(node.arguments.len() - 2);
+    node.arguments.extend(["--publish-addr".to_owned(), "127.0.31.1,127.0.31.2".to_owned()]);
+    node.start();
+    assert_eq!(await_tasks("127.0.31.1", 1), await_tasks("127.0.31.2", 1));
+    assert_eq!(TcpStream::connect(http).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+}

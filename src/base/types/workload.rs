@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::object::{ContainerSpec, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec, TaskState};
 use super::{NodeId, ObjectId};
 
+pub(crate) mod addresses;
 pub(crate) mod capabilities;
 pub(crate) mod change;
 pub(crate) mod docker_socket;

@@ -80,6 +80,17 @@ pub fn choose(
     }
 }
 
+/// Refuses a loopback address for a node that joins a manager on another machine, which would not use it.
+pub fn check_reachable(advertise: &str, join: &str, interfaces: impl FnOnce() -> Vec<IpAddr>) -> Result<(), Failure> {
+    let is_elsewhere = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified() && !interfaces().contains(&ip);
+    if ip_of(advertise).is_some_and(|ip| ip.is_loopback()) && ip_of(join).is_some_and(is_elsewhere) {
+        let why =
+            format!("cannot advertise {advertise}: the manager at {join} cannot connect to this machine's loopback");
+        return Err(Failure::usage(why).with_hint("give the address at which other nodes reach this one"));
+    }
+    Ok(())
+}
+
 fn ip_of(address: &str) -> Option<IpAddr> {
     address.rsplit_once(':')?.0.trim_matches(['[', ']']).parse().ok()
 }
@@ -222,6 +233,17 @@ fd00000000000000000000000000beef 02 40 00 01 eth0
         assert_eq!(restart("10.0.0.7:4242", &["10.0.0.8"]), one("10.0.0.8:4242"));
         assert_eq!(restart("10.0.0.5:4242", &["10.0.0.6", "10.0.0.7"]).unwrap_err().exit as u8, 4);
         assert!(restart("m1.example:4242", &["10.0.0.6", "10.0.0.7"]).is_err());
+    }
+
+    #[test]
+    fn a_loopback_address_is_advertised_only_to_a_manager_on_this_machine() {
+        let check = |advertise, join| check_reachable(advertise, join, || vec![[10, 0, 0, 7].into()]).is_ok();
+        assert!(
+            check("127.0.0.2:1", "127.0.0.1:1")
+                && check("127.0.0.2:1", "10.0.0.7:1")
+                && check("10.1.0.7:1", "10.0.0.1:1")
+        );
+        assert!(!check("127.0.0.2:1", "10.0.0.1:1") && !check("[::1]:1", "10.0.0.1:1"));
     }
 
     #[test]

@@ -172,29 +172,44 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
             autolock,
             heartbeat,
             task_history_limit,
+            default_addr_pool,
+            default_addr_pool_mask_length,
             version,
             write,
         } => {
             let attempted = || "cannot update the swarm's settings".to_owned();
             let mut if_version = version.if_version;
-            if heartbeat.is_some() || task_history_limit.is_some() {
-                let has_others = snapshot_bytes.or(*keep_bytes).is_some()
-                    || cert_expiry.or(*expired_grace).is_some()
-                    || approve_joins.or(*autolock).is_some();
-                if has_others && write.change_id.is_some() {
-                    return Err(Failure::usage("--change-id repeats one change, and these settings are two")
-                        .with_hint("give --heartbeat and --task-history-limit in a command of their own"));
-                }
+            let has_timing = heartbeat.is_some() || task_history_limit.is_some();
+            let has_pool = !default_addr_pool.is_empty() || default_addr_pool_mask_length.is_some();
+            let has_others = snapshot_bytes.or(*keep_bytes).is_some()
+                || cert_expiry.or(*expired_grace).is_some()
+                || approve_joins.or(*autolock).is_some();
+            if write.change_id.is_some() && u8::from(has_timing) + u8::from(has_pool) + u8::from(has_others) > 1 {
+                return Err(Failure::usage("--change-id repeats one change, and these settings are several")
+                    .with_hint(
+                        "give --heartbeat and --task-history-limit in a command of their own, and the address pool too",
+                    ));
+            }
+            let mut last = None;
+            if has_pool {
+                let (pools, mask_length) = (default_addr_pool.clone(), *default_addr_pool_mask_length);
+                let request = WorkloadWrite::SetAddressPool { pools, mask_length, if_version };
+                let written = context.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
+                if_version = if_version.and(Some(written.revision));
+                last = Some(written);
+            }
+            if has_timing {
                 let request = WorkloadWrite::UpdateCluster {
                     heartbeat_period_ms: *heartbeat,
                     task_history_limit: *task_history_limit,
                     if_version,
                 };
                 let written = context.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
-                if !has_others {
-                    return show_written(context, written);
-                }
                 if_version = if_version.and(Some(written.revision));
+                last = Some(written);
+            }
+            if let Some(written) = last.filter(|_| !has_others) {
+                return show_written(context, written);
             }
             let key = unlock::generate();
             let request = Write::UpdateCluster {

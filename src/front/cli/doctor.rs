@@ -4,6 +4,7 @@
 //! only read; nothing needs a leader, a majority or even a manager. [`checks`] judges, from the facts alone. A new check
 //! is one row of its table.
 
+mod addresses;
 mod checks;
 pub mod facts;
 

@@ -300,6 +300,9 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     if let Some(warning) = ignored_profile(args.profile.into(), join.is_some(), &data_dir) {
         warn(common.json, warning);
     }
+    if let (Some(advertised), Some(join), false) = (&advertised, &join, crate::node::is_member(&data_dir)) {
+        advertise::check_reachable(advertised, join, advertise::interfaces)?;
+    }
     let first = crate::node::first_advertised(&data_dir);
     let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
         Some(first) => advertise::interfaces_by(monotonic() + NETWORK_PATIENCE, first),

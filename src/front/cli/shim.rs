@@ -1,11 +1,13 @@
 //! `skep shim`, and the flags of `skep run` that choose how a node runs tasks.
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::Args;
+use ipnet::IpNet;
 
 use super::args::{Common, RunArgs};
 use super::context::data_dir;
@@ -13,7 +15,7 @@ use super::docker_socket::DockerSocket;
 use super::exit::{Ended, Exit, Failure};
 use super::{logger, run};
 use crate::docker::{self, Discovery, DockerExecutor};
-use crate::node;
+use crate::node::{self, TaskPortClients};
 use crate::shim::{self, ProcessExecutor, ServeOptions};
 use crate::types::Code;
 use crate::types::object::GenericResource;
@@ -46,6 +48,14 @@ pub struct ExecutorArgs {
     /// The ports that tasks with published ports listen on [default: 20000-29999]
     #[arg(long, value_name = "FIRST-LAST", value_parser = port_range)]
     task_ports: Option<RangeInclusive<u16>>,
+    /// Who may reach the task ports of containers: nodes, all, or addresses and subnets besides the nodes [default: nodes; all
+    /// with a data directory of version 0.1.0]
+    #[arg(long, value_name = "nodes|all|CIDR,...", value_parser = task_port_clients)]
+    task_ports_allow: Option<TaskPortClients>,
+    /// The addresses that published ports listen on, or all [default: all; that of --listen if it is a loopback address, or
+    /// with a data directory of version 0.1.0]
+    #[arg(long, value_name = "all|ADDR,...", value_delimiter = ',', value_parser = publish_ip)]
+    publish_addr: Vec<IpAddr>,
     /// Never start a shim: a service manager runs `skep shim --stay`
     #[arg(long)]
     external_shim: bool,
@@ -79,7 +89,13 @@ impl ExecutorArgs {
     }
 
     fn options(&self, processes: ProcessExecutor, discovery: Option<Discovery>, api_socket: &Path) -> node::Options {
-        let options = node::Options { generic_resources: self.generic_resource.clone(), ..node::Options::default() };
+        let options = node::Options {
+            generic_resources: self.generic_resource.clone(),
+            publish_ips: self.publish_addr.clone(),
+            task_port_clients: self.task_ports_allow.clone(),
+            task_ports: self.task_ports.clone(),
+            ..node::Options::default()
+        };
         let choice = self.choice();
         let Some(discovery) = discovery.filter(|_| choice.docker) else {
             return if choice.process { options.with_executor(processes) } else { options };
@@ -104,6 +120,10 @@ enum EngineSocket {
 pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     let (flags, choice) = (&args.executors, args.executors.choice());
     check_generic_resources(&flags.generic_resource).map_err(Failure::usage)?;
+    if flags.publish_addr.len() > MAX_PUBLISH_ADDRESSES {
+        return Err(Failure::usage(format!("--publish-addr takes at most {MAX_PUBLISH_ADDRESSES} addresses"))
+            .with_hint("use `--publish-addr all`, and close the other addresses in the host's firewall"));
+    }
     if choice.docker && flags.engine_socket == Some(EngineSocket::None) {
         return Err(Failure::usage("--executor docker needs an engine, and --engine-socket is none")
             .with_hint("name the engine's socket, or leave out --engine-socket and SKEP_ENGINE_SOCKET"));
@@ -198,7 +218,13 @@ pub fn run(common: &Common, args: &ShimArgs) -> Ended {
 fn stop_all(data_dir: &Path) -> std::io::Result<()> {
     let lock = docker::has_records(data_dir).then(|| node::lock_data_dir(data_dir).ok()).flatten();
     let removed = lock.map_or(Ok(()), |_lock| docker::remove_containers(data_dir));
-    shim::stop(data_dir).and(removed)
+    // Stopping the shim may change the working directory.
+    let data_dir = std::path::absolute(data_dir)?;
+    shim::stop(&data_dir).and(removed)?;
+    if !docker::has_records(&data_dir) {
+        shim::remove_firewall(&data_dir);
+    }
+    Ok(())
 }
 
 fn executor(text: &str) -> Result<ExecutorChoice, String> {
@@ -249,9 +275,55 @@ fn port_range(text: &str) -> Result<RangeInclusive<u16>, String> {
     range.ok_or_else(|| "expected FIRST-LAST between 1 and 65535, such as 20000-29999".to_owned())
 }
 
+fn publish_ip(text: &str) -> Result<IpAddr, String> {
+    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    match bare.parse::<IpAddr>() {
+        _ if text == "all" => Ok(Ipv6Addr::UNSPECIFIED.into()),
+        Ok(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
+            Err("a link-local IPv6 address is served only with `all`".to_owned())
+        }
+        Ok(ip) if !ip.is_multicast() => Ok(ip),
+        _ => Err("expected all, or IP addresses without ports, such as 203.0.113.7,127.0.0.1".to_owned()),
+    }
+}
+
+fn task_port_clients(text: &str) -> Result<TaskPortClients, String> {
+    if text == "all" {
+        return Ok(TaskPortClients::All);
+    }
+    let network = |text: &str| match text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+        Ok(network) if network == network.trunc() => Ok(network),
+        Ok(network) => Err(format!("write {} for the subnet, or {} for one address", network.trunc(), network.addr())),
+        Err(_) => Err("expected nodes, all, or IP addresses and subnets, such as 10.0.5.7,10.0.6.0/24".to_owned()),
+    };
+    text.split(',').filter(|word| *word != "nodes").map(network).collect::<Result<_, _>>().map(TaskPortClients::Nodes)
+}
+
+/// Each takes a socket for each published port.
+const MAX_PUBLISH_ADDRESSES: usize = 64;
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_published_address_has_no_port_and_no_prefix() {
+        assert_eq!(publish_ip("all"), publish_ip("[::]"));
+        assert_eq!(publish_ip("10.0.0.1"), Ok([10, 0, 0, 1].into()));
+        for text in ["", "10.0.0.1:80", "10.0.0.0/24", "eth0", "fe80::1", "224.0.0.1"] {
+            assert!(publish_ip(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn task_ports_admit_all_or_the_nodes_and_some_subnets() {
+        assert_eq!(task_port_clients("all"), Ok(TaskPortClients::All));
+        assert_eq!(task_port_clients("nodes"), Ok(TaskPortClients::Nodes(Vec::new())));
+        assert_eq!(task_port_clients("nodes,10.0.0.7,fd00::/8"), task_port_clients("10.0.0.7/32,fd00::/8"));
+        for text in ["", "nodes,all", "10.0.0.7/24", "prometheus"] {
+            assert!(task_port_clients(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn a_kind_of_generic_resource_has_one_count_or_different_names() {

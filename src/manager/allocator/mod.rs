@@ -6,6 +6,8 @@
 //! | `subnets` | a network its subnet and VXLAN id | in the change that creates the network |
 //! | `addresses` | services their virtual addresses, and containers their addresses | as a controller |
 //!
+//! `links` says which addresses the nodes have themselves, and `task_ports` which ports a node may report for a task.
+//!
 //! A container gets its addresses once it has a node, together with that node's own address on each network. A task that
 //! fits nowhere therefore holds none, and a subnet cannot run out between a task and its node. The dispatcher holds a task
 //! back until it has them.
@@ -15,11 +17,14 @@
 //! of its tasks has ended.
 
 mod addresses;
+pub mod links;
 pub mod networks;
 mod pool;
 mod ports;
 mod subnets;
+mod task_ports;
 
 pub use addresses::Allocator;
 pub use ports::{allocate_ports, choose_ports, port_name, rival_modes};
-pub use subnets::allocate_subnet;
+pub use subnets::{allocate_subnet, set_default_pool};
+pub use task_ports::TaskPorts;

@@ -6,12 +6,13 @@
 //!
 //! Two services may publish one port in host mode: the scheduler keeps their tasks on different nodes.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::settings;
 use crate::store::State;
-use crate::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use crate::types::object::{Endpoint, NodeState, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
 use crate::types::{Code, Kind, Operation, Selector, Status};
 
 /// Ingress ports that a spec leaves open come from here.
@@ -21,8 +22,22 @@ const DYNAMIC_PORTS: RangeInclusive<u32> = 30_000..=32_767;
 /// addresses of its present endpoint. Returns the demands that must precede the write of the service in its change.
 pub fn allocate_ports(state: &State, service: &mut Service) -> Result<Vec<Operation>, Status> {
     let former = service.endpoint.take();
-    let is_free = |port: &PortConfig| state.find_some(Kind::Service, &rivals(port), 1).is_empty();
+    let of_daemons = LazyCell::new(|| daemon_ports(state));
+    let daemon = |port: &PortConfig| {
+        let is_proxied = (port.protocol, port.publish_mode) == (Protocol::Tcp, PublishMode::Ingress);
+        is_proxied.then(|| of_daemons.get(&port.published_port)).flatten()
+    };
+    let is_free =
+        |port: &PortConfig| state.find_some(Kind::Service, &rivals(port), 1).is_empty() && daemon(port).is_none();
     let ports = choose_ports(&service.spec, former.as_ref(), is_free)?;
+    // A port that the service has already must not stop it from being scaled or updated.
+    let key = |port: &PortConfig| (port.protocol, port.published_port, port.publish_mode);
+    let is_new = |port: &&PortConfig| former.iter().flat_map(|it| &it.ports).all(|held| key(held) != key(port));
+    if let Some((port, (node, flag))) = ports.iter().filter(is_new).find_map(|port| Some((port, daemon(port)?))) {
+        let message = format!("port {} is already in use by skep itself, as {flag} of node {node}", port_name(port));
+        return Err(Status::new(Code::InvalidArgument, message)
+            .with_hint(format!("publish another port, or give that node another {flag}")));
+    }
     let Endpoint { virtual_ips, .. } = former.unwrap_or_default();
     let (mut indices, mut any_of) = (BTreeMap::new(), Vec::new());
     for port in ports.iter().filter(|port| port.published_port != 0) {
@@ -90,6 +105,14 @@ pub fn port_name(port: &PortConfig) -> String {
         Protocol::Sctp => "sctp",
     };
     format!("{}/{protocol}", port.published_port)
+}
+
+/// The TCP ports that some node cannot publish, each with the name of such a node and the flag of its daemon.
+fn daemon_ports(state: &State) -> BTreeMap<u32, (&str, &str)> {
+    let descriptions = state.nodes().filter(|node| node.status.state != NodeState::Down).map(|node| &node.description);
+    descriptions
+        .flat_map(|it| it.daemon_ports().map(|(port, flag)| (port.into(), (it.hostname.as_str(), flag))))
+        .collect()
 }
 
 /// The ports of an endpoint that its spec left open. Both lists have the same order.

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 
 use ipnet::Ipv4Net;
 
+use super::links;
 use super::networks::{self, INGRESS_ID, subnet, vxlan_id};
 use crate::store::State;
 use crate::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
+use crate::types::workload::addresses::is_relative;
 use crate::types::workload::network::{OVERLAY_DRIVER, VXLAN_ID_OPTION};
 use crate::types::{Code, Expect, Kind, Operation, Selector, Status};
 
@@ -70,18 +72,78 @@ fn check_given(state: &State, given: Ipv4Net) -> Result<Ipv4Net, Status> {
     }
 }
 
+/// Stays out of the networks of the nodes' links. If they leave no room, as on a LAN that is all of 10.0.0.0/8, it avoids the
+/// nodes' own addresses at least.
 fn next_default(state: &State) -> Result<Ipv4Net, Status> {
     let ingress = networks::get(state, INGRESS_ID);
-    let taken = Ipv4Net::aggregate(&state.networks().chain(ingress.as_deref()).filter_map(subnet).collect());
-    let is_free = |candidate: &Ipv4Net| {
-        // `taken` is sorted, and its subnets do not overlap.
-        let next = taken.partition_point(|other| other.broadcast() < candidate.network());
-        taken.get(next).is_none_or(|other| !overlap(*other, *candidate))
+    let overlays: Vec<Ipv4Net> = state.networks().chain(ingress.as_deref()).filter_map(subnet).collect();
+    let links: Vec<Ipv4Net> = state.nodes().flat_map(links::of_node).collect();
+    let beside = |avoided: fn(&Ipv4Net) -> Ipv4Net| {
+        first_free(state.cluster()?, &Ipv4Net::aggregate(&links.iter().map(avoided).chain(overlays.clone()).collect()))
     };
-    state.cluster().and_then(|cluster| default_subnets(cluster).find(is_free)).ok_or_else(|| {
-        Status::new(Code::FailedPrecondition, "the default address pool has no free subnet")
-            .with_hint("name one, such as `--subnet 172.28.0.0/24`, or remove a network")
+    beside(Ipv4Net::trunc).or_else(|| beside(|link| link.addr().into())).ok_or_else(|| {
+        Status::new(Code::FailedPrecondition, "the default address pool has no free subnet").with_hint(
+            "name one, such as `--subnet 172.28.0.0/24`, remove a network, or use `skep cluster update --default-addr-pool`",
+        )
     })
+}
+
+/// `taken` is sorted, and its subnets do not overlap.
+fn first_free(cluster: &Cluster, taken: &[Ipv4Net]) -> Option<Ipv4Net> {
+    let prefix_len = u8::try_from(cluster.subnet_size).ok()?;
+    let in_pool = |pool: Ipv4Net| {
+        let mut candidate = pool.subnets(prefix_len).ok()?.next()?;
+        for other in taken {
+            if overlap(*other, candidate) {
+                let next = other.broadcast().max(candidate.broadcast()).to_bits().checked_add(1)?;
+                candidate = Ipv4Net::new(next.into(), prefix_len).ok()?;
+            }
+        }
+        pool.contains(&candidate).then_some(candidate)
+    };
+    cluster.default_address_pool.iter().filter_map(|pool| pool.parse().ok()).find_map(in_pool)
+}
+
+/// Sets where new networks get their subnets. An empty list and `None` keep what the swarm has.
+pub fn set_default_pool(cluster: &mut Cluster, pools: &[String], mask_length: Option<u32>) -> Result<(), Status> {
+    let invalid = |message: String, hint: &str| Status::new(Code::InvalidArgument, message).with_hint(hint);
+    if cluster.feature_level < POOL_LEVEL {
+        let message = "setting the default address pool needs this version of skep on every manager";
+        return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade the managers one at a time"));
+    }
+    let mask_length = mask_length.unwrap_or(cluster.subnet_size);
+    if !(8..=29).contains(&mask_length) {
+        return Err(invalid(
+            "the mask length must be from 8 to 29".to_owned(),
+            "24 gives a network about 250 addresses",
+        ));
+    }
+    let pools = if pools.is_empty() { &cluster.default_address_pool } else { pools };
+    if pools.len() > MAX_POOLS {
+        return Err(invalid(format!("a swarm has at most {MAX_POOLS} address pools"), "name fewer and larger ones"));
+    }
+    let check = |text: &String| match text.parse::<Ipv4Net>() {
+        Err(_) => Err(invalid(format!("pool {text:.80?} is not an IPv4 subnet"), "such as 10.200.0.0/16")),
+        Ok(pool) if pool != pool.trunc() => Err(invalid(
+            format!("pool {pool} does not begin at the start of its range"),
+            &format!("write {}", pool.trunc()),
+        )),
+        Ok(pool) if pool.prefix_len() < 8 || is_relative(pool.addr().into()) || pool.addr().octets()[0] >= 224 => {
+            Err(invalid(
+                format!("pool {pool} is larger than a /8, or reserved for another purpose"),
+                "such as 10.200.0.0/16",
+            ))
+        }
+        // The first subnet is that of `ingress`.
+        Ok(pool) if u32::from(pool.prefix_len()) + u32::from(pools.len() == 1) > mask_length => Err(invalid(
+            format!("pool {pool} is too small for networks of /{mask_length}"),
+            "name a larger pool, or raise --default-addr-pool-mask-length",
+        )),
+        Ok(pool) => Ok(pool.to_string()),
+    };
+    cluster.default_address_pool = pools.iter().map(check).collect::<Result<_, _>>()?;
+    cluster.subnet_size = mask_length;
+    Ok(())
 }
 
 fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
@@ -90,3 +152,5 @@ fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
 
 const VXLAN_INDEX: &str = "vxlan";
 const MAX_VXLAN_ID: u32 = (1 << 24) - 1;
+const POOL_LEVEL: u32 = 4;
+const MAX_POOLS: usize = 64;

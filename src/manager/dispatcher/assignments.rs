@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
+use super::address::changes_routes;
 use super::overlays::Overlays;
+use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
 use crate::allocator::networks::{lacks_addresses, overlays_of};
 use crate::codec::envelope;
@@ -48,6 +50,7 @@ struct Stream {
     /// For each network of the node's containers, how many of them have not ended, and what was sent last.
     overlays: BTreeMap<ObjectId, (usize, Option<Arc<Overlay>>)>,
     dirty_overlays: BTreeSet<ObjectId>,
+    peers: PeerFeed,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
@@ -97,6 +100,7 @@ impl<K: Copy + Ord> Assignments<K> {
             files: BTreeMap::new(),
             overlays: BTreeMap::new(),
             dirty_overlays: BTreeSet::new(),
+            peers: PeerFeed::default(),
             heartbeat_ms: None,
             is_synced: false,
             to_confirm: None,
@@ -197,8 +201,15 @@ impl<K: Copy + Ord> Assignments<K> {
             Changed::Service { old, new } => {
                 services.extend(old.into_iter().chain(new).filter(|it| has_routes(it)).map(|it| it.id))
             }
-            Changed::Node { old: Some(old), new: Some(new) } if old.status == new.status => {}
-            Changed::Node { old, .. } => services.extend(old.iter().flat_map(|_| self.routes.keys())),
+            Changed::Node { old, new } => {
+                if old.is_some_and(|old| new.is_none_or(|new| changes_routes(old, new))) {
+                    services.extend(self.routes.keys());
+                }
+                let Some(node) = new.or(old).filter(|_| peers::is_changed(old, new)) else { return };
+                for (key, stream) in &mut self.streams {
+                    self.woken.extend(stream.peers.mark(stream.node, node.id).then_some(*key));
+                }
+            }
             Changed::Network { .. } => {}
             Changed::Cluster => self.woken.extend(self.streams.keys()),
         }
@@ -211,6 +222,7 @@ impl<K: Copy + Ord> Assignments<K> {
         for (key, stream) in &mut self.streams {
             let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
+            stream.peers.mark_all(&state);
             self.woken.insert(*key);
         }
         self.mark_overlays(&state, self.overlays.ids().collect());
@@ -256,6 +268,8 @@ impl Stream {
             if let Some(service) = self.dirty_routes.pop_first() {
                 let routes = routes.get(&service).map(|routes| routes.to_vec()).unwrap_or_default();
                 self.push(&Assignment::Routes { service, routes });
+            } else if let Some(record) = self.peers.next(state, self.node) {
+                self.push(&record);
             } else if let Some(id) = self.dirty_overlays.pop_first() {
                 self.sync_overlay(id, overlays.get(state, id));
             } else if let Some(id) = self.dirty_tasks.pop_first() {

@@ -36,11 +36,14 @@ use crate::store::{State, Store};
 use crate::sys::time::Instant;
 use crate::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
 use crate::types::object::{IssuanceState, MembershipState, Node, NodeState};
+use crate::types::workload::addresses::AddressCheck;
 use crate::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
 
+mod address;
 pub(crate) mod assignments;
 pub(crate) mod attendance;
 mod overlays;
+mod peers;
 pub mod presence;
 mod routes;
 pub(crate) mod status;
@@ -205,7 +208,10 @@ pub fn report<W>(store: &Store, request: &Incoming, confirmed: bool, now_ms: u64
         next.certificate.in_use = true;
         next.status.state = NodeState::Ready;
         next.status.message.clear();
-        next.status.addr = if report.addr.is_empty() { host(&request.addr) } else { report.addr.clone() };
+        let check = address::check(node.role, &report.addr, &request.addr);
+        next.description.set_address_check(check);
+        let is_stated = !report.addr.is_empty() && !matches!(check, AddressCheck::Refused(_));
+        next.status.addr = if is_stated { report.addr.clone() } else { host(&request.addr) };
         Ok(Ok((next != *node).then_some(next)))
     });
     match decided {

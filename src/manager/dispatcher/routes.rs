@@ -1,5 +1,6 @@
 //! Where the connections of a published port go.
 
+use crate::allocator::TaskPorts;
 use crate::constraint::host;
 use crate::settings::Settings;
 use crate::store::State;
@@ -18,26 +19,32 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
     let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
     let reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.status.state != NodeState::Down).collect();
     let proxy_protocol = Settings::of(&service.spec).proxy_protocol;
+    let task_ports = TaskPorts::of(state);
     let route = |port: &PortConfig| Route {
         service: service.id,
         protocol: port.protocol,
         published_port: port.published_port as u16,
         proxy_protocol,
-        backends: reachable.iter().filter_map(|(task, node)| backend(port, task, node)).take(MAX_BACKENDS).collect(),
+        backends: reachable
+            .iter()
+            .filter_map(|(task, node)| backend(port, task, node, &task_ports))
+            .take(MAX_BACKENDS)
+            .collect(),
     };
     ports.into_iter().map(route).collect()
 }
 
 /// A task's status lists the port of its node that each target port was mapped to. While an update changes the target of a
 /// published port, the old tasks go on serving it with their own target.
-fn backend(port: &PortConfig, task: &Task, node: &Node) -> Option<Backend> {
+fn backend(port: &PortConfig, task: &Task, node: &Node, task_ports: &TaskPorts<'_>) -> Option<Backend> {
     let mapping = |wanted: &PortConfig| {
         let target = |it: &PortConfig| (it.protocol, it.target_port, it.publish_mode);
         task.status.ports.iter().find(|it| target(it) == target(wanted))
     };
     let published = |it: &PortConfig| (it.protocol, it.published_port, it.publish_mode);
     let own = || task.endpoint.as_ref()?.spec.ports.iter().find(|it| published(it) == published(port));
-    let mapped = u16::try_from(mapping(port).or_else(|| mapping(own()?))?.published_port).ok()?;
+    let reported = mapping(port).or_else(|| mapping(own()?)).filter(|it| task_ports.admits(node, task, it))?;
+    let mapped = u16::try_from(reported.published_port).ok()?;
     Some(Backend { task: task.id, node: node.id, host: host(node).to_owned(), port: mapped })
 }
 

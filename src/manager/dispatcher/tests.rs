@@ -205,6 +205,7 @@ fn a_report_is_written_once_and_only_when_it_says_something_new() {
     let Step::Propose(change) = swarm.report(52, &description, "m7.example:4242") else { panic!("it is news") };
     swarm.commit(&change);
     assert_eq!(swarm.node(WORKER).status.addr, "m7.example:4242");
+    assert_eq!(swarm.node(WORKER).description.address_check(), AddressCheck::Unconfirmed);
 }
 
 #[test]
@@ -242,4 +243,13 @@ fn what_would_spoil_a_terminal_is_refused() {
     assert!(matches!(report::<()>(&swarm.state, &garbage, false, NOW_MS), Step::Refuse(_)));
     let nobody = Incoming { caller: Caller::Local, ..incoming(Call::Session, WORKER, garbage.body.to_vec()) };
     assert!(matches!(session(at(0), &swarm.state, &Attendance::default(), &nobody, false), Step::Refuse(_)));
+}
+
+#[test]
+fn a_worker_that_states_a_loopback_address_is_recorded_where_it_connects_from() {
+    let swarm = Swarm::new();
+    let Step::Propose(change) = swarm.report(1, &NodeDescription::default(), "127.0.0.1") else { panic!() };
+    let [Operation::Update(Object::Node(node))] = &change.operations[..] else { panic!() };
+    assert_eq!(node.status.addr, "10.9.9.9");
+    assert_eq!(node.description.address_check(), AddressCheck::Refused("127.0.0.1"));
 }

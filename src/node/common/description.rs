@@ -5,8 +5,22 @@ use crate::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
 use crate::types::object::NodeDescription;
 use crate::types::{Lineage, Position, Revision};
 
-/// Describes this machine. `name` replaces the host name.
+/// Describes this machine as it is now. `name` replaces the host name.
 pub fn describe(name: Option<&str>) -> NodeDescription {
+    with_links(describe_machine(name))
+}
+
+/// Adds the addresses that the machine has now.
+pub fn with_links(mut description: NodeDescription) -> NodeDescription {
+    match super::links::addresses() {
+        Ok(addresses) => description.add_link_addresses(&addresses),
+        Err(error) => log::debug!("cannot list the addresses of this machine: {error}"),
+    }
+    description
+}
+
+/// What does not change while a node runs.
+pub fn describe_machine(name: Option<&str>) -> NodeDescription {
     let system = rustix::system::uname();
     let text = |name: &std::ffi::CStr| name.to_string_lossy().into_owned();
     let (memory, cores) = (rustix::system::sysinfo(), std::thread::available_parallelism().map_or(1, usize::from));

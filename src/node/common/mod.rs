@@ -3,6 +3,8 @@
 mod config;
 pub mod description;
 pub mod error;
+pub mod exposure;
+pub mod links;
 mod options;
 pub mod sockets;
 pub mod startup_server;

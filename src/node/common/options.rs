@@ -1,7 +1,10 @@
 //! What a node is started with besides its [`Config`](crate::node::Config).
 
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::exposure::TaskPortClients;
 use crate::executor::Executor;
 use crate::net::Pages;
 use crate::types::object::GenericResource;
@@ -14,6 +17,13 @@ pub struct Options {
     pub executors: Vec<Arc<dyn Executor>>,
     /// What tasks can reserve besides processors and memory.
     pub generic_resources: Vec<GenericResource>,
+    /// The addresses of published ports; `::` is every IPv4 and IPv6 address. Empty means every address, unless the node listens
+    /// on the loopback or its data directory is from version 0.1.0.
+    pub publish_ips: Vec<IpAddr>,
+    /// `None` for the default of the data directory.
+    pub(crate) task_port_clients: Option<TaskPortClients>,
+    /// The range that the executors were given, if it is not the default.
+    pub(crate) task_ports: Option<RangeInclusive<u16>>,
     /// Answers the requests for the status page.
     pub(crate) pages: Option<Pages>,
     /// The address to advertise was picked from the machine's, and not given. A worker then leaves the choice to the managers.

@@ -1,12 +1,12 @@
 //! The node's task manager, its way to a manager in either role, and what the node says of itself.
 
 use std::collections::VecDeque;
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::description::{describe, hello_without_place};
+use super::description::{describe_machine, hello_without_place, with_links};
+use super::exposure::Addresses;
 use super::{Config, Options};
 use crate::agent::{Link, Own};
 use crate::client::{Client, ClientError};
@@ -49,14 +49,41 @@ struct Uplink {
 }
 
 impl TaskHost {
-    pub fn start(config: &Config, options: Options, own: &Own, metrics: &Metrics) -> std::io::Result<Self> {
-        let description =
-            NodeDescription { generic_resources: options.generic_resources, ..describe(config.name.as_deref()) };
+    pub fn start(
+        config: &Config,
+        options: Options,
+        is_worker: bool,
+        own: &Own,
+        metrics: &Metrics,
+    ) -> std::io::Result<Self> {
+        let addresses = Addresses::of(config, &options, own.identity().node_id, is_worker);
+        let mut description = NodeDescription {
+            generic_resources: options.generic_resources,
+            ..describe_machine(config.name.as_deref())
+        };
+        options.task_ports.iter().for_each(|ports| description.state_task_ports(ports));
+        // A node without executors publishes nothing.
+        let notes = if options.executors.is_empty() { Default::default() } else { addresses.notes.clone() };
+        for (port, flag) in addresses.daemon_ports().into_iter().filter(|_| !options.executors.is_empty()) {
+            description.add_daemon_port(port, flag);
+        }
+        for ip in notes.absent_ips() {
+            log::warn!(
+                "this machine does not have the address {ip} of --publish-addr; ports answer there once it does"
+            );
+        }
+        notes.write(&config.data_dir);
         let uplink = Uplink { own: own.clone(), source: Arc::default(), fallback: Arc::default() };
         let (id, hostname) = (own.identity().node_id, description.hostname.clone());
         let (architecture, os) = (description.architecture.clone(), description.os.clone());
         let fields = NodeFields { id, hostname: hostname.clone(), architecture, os };
-        let node = NodeInfo { id, hostname, data_dir: config.data_dir.clone(), listen_ip: listen_ip(config) };
+        let node = NodeInfo {
+            id,
+            hostname,
+            data_dir: config.data_dir.clone(),
+            listen_ip: addresses.task_ip,
+            exposure: addresses.exposure,
+        };
         let start = || TaskManager::start(&node, fields, options.executors.clone(), Box::new(uplink.clone()), metrics);
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         Ok(Self { description, manager, uplink })
@@ -64,7 +91,7 @@ impl TaskHost {
 
     /// The node's description as it is now.
     pub fn describe(&self) -> NodeDescription {
-        let mut description = self.description.clone();
+        let mut description = with_links(self.description.clone());
         self.manager.iter().for_each(|manager| manager.describe(&mut description));
         description
     }
@@ -150,10 +177,4 @@ impl Connector for Uplink {
             link.set_heartbeat(period);
         }
     }
-}
-
-/// A name that does not resolve must not open published ports to the world.
-fn listen_ip(config: &Config) -> IpAddr {
-    let first = config.listen.to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
-    first.map_or(Ipv4Addr::LOCALHOST.into(), |address| address.ip())
 }

@@ -3,6 +3,8 @@
 //! ```text
 //! LOCK                     held while a process uses the directory
 //! node.json                who this node is and how far its start has come
+//! defaults                 the directory was begun by version 0.3.0 or later, and has its defaults for ports
+//! ports.json               what `skep doctor` says of the ports
 //! peers.json               the newest start seen of each peer
 //! managers.json            where the managers are, for a node that has no log to tell it
 //! pki/root.crt node.crt    the swarm's root and this node's chain (`node.crt.next` while it is replaced)
@@ -11,7 +13,7 @@
 //! raft.next/               a log that is to take its place (`replace`)
 //! ```
 //!
-//! `node.json` is written before anything else of a new node and again when it has become a member: a start that a crash
+//! `node.json` is written before the keys and the log of a new node and again when it has become a member: a start that a crash
 //! cut off is begun again, and a directory whose log is there but whose `node.json` is not is never taken for a new one.
 
 pub mod bootstrap;
@@ -36,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use self::keys::{KEY_FILE, KeyStore};
 use self::replace::NEXT_LOG;
 use crate::agent;
+use crate::node::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
 use crate::node::common::{StartError, StartFailure};
 use crate::pki::{self, KeyFile, NodeIdentity, UnlockKey};
 use crate::sys::files::{self, Disk, RealDisk};
@@ -159,7 +162,10 @@ impl NodeFile {
 /// What stands in a new state directory besides ours without meaning that it is somebody else's.
 /// Some of it a node writes that ends, when somebody has moved the rest away already.
 /// The shim makes its folder before the daemon starts, where it has a unit of its own.
-const HARMLESS: [&str; 9] = [
+const HARMLESS: [&str; 12] = [
+    DEFAULTS_FILE,
+    ".defaults.new",
+    NOTES_FILE,
     "shim",
     "containers",
     "lost+found",
@@ -374,6 +380,11 @@ impl DataDir {
     /// Replaces `node.json`, durably.
     pub fn write(&self, file: &NodeFile) -> Result<(), StartError> {
         self.replace(NODE_FILE, &encode(file))
+    }
+
+    /// Gives a directory that has no `node.json` yet the defaults of this version.
+    pub fn mark_new(&self) -> Result<(), StartError> {
+        self.replace(DEFAULTS_FILE, b"0.3.0\n")
     }
 
     /// Replaces a file of the directory, durably.

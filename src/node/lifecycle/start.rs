@@ -8,6 +8,7 @@ use super::worker::{Worker, reachable_host};
 use crate::agent::Own;
 use crate::node::common::description::describe;
 use crate::node::common::error::internal;
+use crate::node::common::exposure;
 use crate::node::common::sockets::{self, Sockets};
 use crate::node::common::startup_server::{Joiner, Progress, StartupServer};
 use crate::node::common::task_host::TaskHost;
@@ -65,6 +66,7 @@ pub fn start(
         }
     };
     let is_worker = known.as_ref().is_some_and(|file| file.phase == Phase::Worker);
+    crate::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
     let sockets = sockets::bind(&config, is_worker)?;
     let (mut sockets, unlock) = match &known {
         Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,
@@ -136,7 +138,7 @@ pub fn start(
     let pages = options.pages.clone();
     let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
-    let tasks = TaskHost::start(&config, options, &own, &metrics).map_err(internal)?;
+    let tasks = TaskHost::start(&config, options, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
     let context = NodeContext {
         config,
         tasks,
@@ -243,11 +245,12 @@ fn check_new(config: &Config, dir: &DataDir) -> Result<(), StartError> {
     Ok(())
 }
 
-/// `node.json` of a new node, written before anything else.
+/// `node.json` of a new node, written before its keys and its log.
 fn begin(config: &Config, dir: &DataDir) -> Result<NodeFile, StartError> {
     let phase = if config.join.is_some() { Phase::Joining } else { Phase::Founding };
     let mut file = NodeFile::new(phase, config.profile);
     file.join.clone_from(&config.join);
+    dir.mark_new()?;
     dir.write(&file)?;
     Ok(file)
 }

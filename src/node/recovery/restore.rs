@@ -113,7 +113,7 @@ fn restore_on(
     let root_pem = cluster.root_ca.certificate.clone();
     let mut file = NodeFile::new(Phase::Restoring, profile);
     file.advertise = Some(addr.to_owned()).filter(|addr| addr != NOT_TOLD);
-    dir.write(&file).map_err(unwritten)?;
+    dir.mark_new().and_then(|()| dir.write(&file)).map_err(unwritten)?;
 
     let mut entropy = OsEntropy;
     let (mut node, identity) = newcomer(path, &state, name)?;

@@ -7,6 +7,7 @@ use crate::types::object::*;
 use crate::types::workload::Convergence;
 use crate::types::workload::wire::WorkloadWrite;
 
+mod addresses;
 mod clocks;
 mod control;
 mod docker_socket;

@@ -146,6 +146,10 @@ impl Executor for DockerExecutor {
         self.own_shim.iter().for_each(|shim| shim.publish(routes));
     }
 
+    fn peers(&self, hosts: Option<&[String]>) {
+        self.own_shim.iter().for_each(|shim| shim.peers(hosts));
+    }
+
     fn networks(&self, overlays: &[Overlay]) {
         self.shared.get().iter().for_each(|shared| shared.networks.set(overlays));
     }
@@ -181,7 +185,13 @@ pub fn remove_containers(data_dir: &Path) -> io::Result<()> {
     let Some((_, record)) = Records::of(data_dir).load().pop_first() else { return Ok(()) };
     let executor = DockerExecutor::with_shim(ShimHandle::default()).with_engine_socket(record.engine);
     let (id, listen_ip) = (record.node, Ipv4Addr::LOCALHOST.into());
-    let node = NodeInfo { id, hostname: String::new(), data_dir: data_dir.to_owned(), listen_ip };
+    let node = NodeInfo {
+        id,
+        hostname: String::new(),
+        data_dir: data_dir.to_owned(),
+        listen_ip,
+        exposure: Default::default(),
+    };
     executor.attach(&node, Reporter::new(Wake::new()?))?;
     let is_done = executor.shared.get().is_some_and(|shared| {
         shared.wait_until(REMOVE_PATIENCE, |table| table.engine.is_some() || table.outage.is_some());

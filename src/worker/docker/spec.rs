@@ -169,25 +169,26 @@ pub fn own_labels(task: &Task, node: &NodeInfo) -> [(&'static str, String); 7] {
     ]
 }
 
-/// A port behind the proxy is bound at the address that the node listens on, and a port in host mode at all addresses.
+/// A port behind the proxy is bound at the node's own address, and a port in host mode at the published addresses.
 fn port_bindings(task: &Task, setting: &Setting<'_>) -> BTreeMap<String, Vec<Value>> {
-    let mut addresses = BTreeMap::new();
+    let mut modes = BTreeMap::<_, Vec<PublishMode>>::new();
     let mapped = mapped_ports(task, setting.plan, setting.reservation);
     for port in mapped.iter().filter(|_| setting.plan.mode != HOST_NETWORK) {
-        let listen_ip = Some(setting.node.listen_ip).filter(|ip| !ip.is_unspecified());
-        let address = addresses.entry((port.target_port, port.protocol, port.published_port)).or_insert(listen_ip);
-        address.take_if(|_| port.publish_mode == PublishMode::Host);
+        modes.entry((port.target_port, port.protocol, port.published_port)).or_default().push(port.publish_mode);
     }
     let mut bindings = BTreeMap::<String, Vec<Value>>::new();
-    for ((target, protocol, port), address) in addresses {
+    for ((target, protocol, port), modes) in modes {
         let protocol = match protocol {
             Protocol::Tcp => "tcp",
             Protocol::Udp => "udp",
             Protocol::Sctp => "sctp",
         };
-        let address = address.map(|ip| ip.to_string()).unwrap_or_default();
-        let binding = json!({ "HostIp": address, "HostPort": port.to_string() });
-        bindings.entry(format!("{target}/{protocol}")).or_default().push(binding);
+        let (is_ingress, is_host) = (modes.contains(&PublishMode::Ingress), modes.contains(&PublishMode::Host));
+        for ip in setting.node.exposure.container_ips(setting.node.listen_ip, is_ingress, is_host) {
+            let binding =
+                json!({ "HostIp": ip.map(|ip| ip.to_string()).unwrap_or_default(), "HostPort": port.to_string() });
+            bindings.entry(format!("{target}/{protocol}")).or_default().push(binding);
+        }
     }
     bindings
 }

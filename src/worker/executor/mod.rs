@@ -21,6 +21,10 @@ use crate::types::workload::network::Overlay;
 use crate::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
 use crate::types::{NodeId, ObjectId};
 
+mod exposure;
+
+pub(crate) use exposure::{Exposure, without_covered};
+
 /// Runs the tasks whose [`TaskSpec::executor`](crate::types::object::TaskSpec::executor) is its name.
 pub trait Executor: Send + Sync {
     /// `process` for the image `host`, `docker` for other images, or the kind of a generic runtime.
@@ -62,6 +66,12 @@ pub trait Executor: Send + Sync {
         let _ = overlays;
     }
 
+    /// The addresses and host names of all nodes of the swarm, whenever they change. `None` if the managers do not name them,
+    /// as on a node without containers.
+    fn peers(&self, hosts: Option<&[String]>) {
+        let _ = hosts;
+    }
+
     /// The node stops. Called once, last; may block for a second.
     fn detach(&self, detach: Detach);
 }
@@ -86,8 +96,9 @@ pub struct NodeInfo {
     pub hostname: String,
     /// Its data directory, as an absolute path.
     pub data_dir: PathBuf,
-    /// The address that it listens on, and serves published ports on. Unspecified means all addresses.
+    /// The address that its tasks listen on for the proxies of the swarm. Unspecified means all addresses.
     pub listen_ip: IpAddr,
+    pub(crate) exposure: Exposure,
 }
 
 /// A task with all that it needs to start.

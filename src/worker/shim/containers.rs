@@ -97,6 +97,10 @@ impl Containers {
         released.into_iter().for_each(|id| self.release(id, ports));
     }
 
+    pub const fn reservations(&self) -> &BTreeMap<ObjectId, Reservation> {
+        &self.reservations
+    }
+
     /// The containers that must get no traffic.
     pub const fn excluded(&self) -> &BTreeSet<ObjectId> {
         &self.excluded

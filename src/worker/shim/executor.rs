@@ -18,7 +18,7 @@ use super::calls::{Call, Calls};
 use super::liveness::{Liveness, Verdict};
 use super::lock::Lock;
 use super::ports::DEFAULT_TASK_PORTS;
-use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::protocol::{Connection, Event, Peers, Request, Settings, VERSION};
 use super::record::Status;
 use super::spec::ProcessSpec;
 use super::{Layout, describe, logs, user};
@@ -63,6 +63,8 @@ pub(super) struct Pending {
     /// `None` until the managers have sent routes. Until then the shim keeps those that it has.
     routes: Option<Vec<Route>>,
     are_routes_sent: bool,
+    peers: Peers,
+    are_peers_sent: bool,
     detach: Option<Detach>,
 }
 
@@ -129,7 +131,13 @@ impl Executor for ProcessExecutor {
             node: node.clone(),
             layout: layout.clone(),
             program: self.program.clone(),
-            settings: Settings { listen_ip: node.listen_ip, task_ports: self.task_ports.clone() },
+            settings: Settings {
+                listen_ip: node.listen_ip,
+                task_ports: self.task_ports.clone(),
+                node: node.id,
+                exposure: node.exposure.clone(),
+                peers: Peers::Unchanged,
+            },
             mailbox: mailbox.clone(),
             reporter,
             readiness: Readiness::Unknown,
@@ -166,6 +174,11 @@ impl Executor for ProcessExecutor {
 
     fn publish(&self, routes: &[Route]) {
         self.post(|pending| (pending.routes, pending.are_routes_sent) = (Some(routes.to_vec()), false));
+    }
+
+    fn peers(&self, hosts: Option<&[String]>) {
+        let peers = hosts.map_or(Peers::Unknown, |hosts| Peers::Known(hosts.to_vec()));
+        self.post(|pending| (pending.peers, pending.are_peers_sent) = (peers, false));
     }
 
     fn detach(&self, detach: Detach) {
@@ -330,6 +343,7 @@ impl Link {
                 if matches!(event, Event::Tasks(_)) {
                     (is_ready, self.is_shim_absent) = (true, false);
                     self.mailbox.lock().are_routes_sent = false;
+                    self.mailbox.lock().are_peers_sent = false;
                     self.mailbox.lock().calls.on_connected();
                     connection.queue(&Request::Configure(self.settings.clone()));
                 }
@@ -382,6 +396,9 @@ impl Link {
             let mut pending = self.mailbox.lock();
             if pending.detach == Some(Detach::RemoveTasks) {
                 return Some(Request::Clear);
+            }
+            if !std::mem::replace(&mut pending.are_peers_sent, true) && pending.peers != Peers::Unchanged {
+                return Some(Request::Configure(Settings { peers: pending.peers.clone(), ..self.settings.clone() }));
             }
             if !std::mem::replace(&mut pending.are_routes_sent, true)
                 && let Some(routes) = &pending.routes

@@ -11,6 +11,7 @@
 //!                   socket        length-prefixed JSON (`protocol`)
 //!                   log           the shim's own messages, if a daemon started it; log.1 has older ones
 //!                   networks      the overlay networks; the daemon sends them to networks.socket
+//!                   firewall      who may reach the ports of containers; firewall.error says why anybody can
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`
@@ -44,9 +45,11 @@ mod calls;
 mod cgroup;
 mod connections;
 mod containers;
+mod daemon_ports;
 mod directories;
 mod dns;
 mod executor;
+mod firewall;
 mod guard;
 mod health;
 mod liveness;
@@ -71,8 +74,10 @@ mod task;
 mod user;
 
 pub(crate) use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
+pub(crate) use daemon_ports::reclaim as reclaim_ports;
 pub use executor::ProcessExecutor;
 pub(crate) use executor::{HUNG, ShimHandle};
+pub(crate) use firewall::{error as firewall_error, remove as remove_firewall};
 pub(crate) use health::{Health, HealthCheck, WAITING_FOR_HEALTH};
 pub(crate) use ports::DEFAULT_TASK_PORTS;
 pub(crate) use procfs::{boot_id, own_program};
@@ -115,6 +120,14 @@ impl Layout {
 
     fn routes(&self) -> PathBuf {
         self.root.join("routes")
+    }
+
+    fn firewall(&self) -> PathBuf {
+        self.root.join("firewall")
+    }
+
+    fn firewall_error(&self) -> PathBuf {
+        self.root.join("firewall.error")
     }
 
     fn networks(&self) -> PathBuf {

@@ -8,8 +8,7 @@ use std::time::Duration;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::time::Instant;
 use crate::types::object::{PortConfig, Protocol, PublishMode};
-
-pub const DEFAULT_TASK_PORTS: RangeInclusive<u16> = 20_000..=29_999;
+pub(crate) use crate::types::workload::addresses::DEFAULT_TASK_PORTS;
 
 /// The node's ports that tasks have, or had until recently.
 #[derive(Debug, Default)]

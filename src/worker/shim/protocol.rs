@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
@@ -16,8 +16,9 @@ use zeroize::Zeroize as _;
 use super::calls::{Answer, Call};
 use super::record::Status;
 use super::spec::ProcessSpec;
-use crate::types::ObjectId;
+use crate::executor::Exposure;
 use crate::types::workload::{ProxyCounts, Route};
+use crate::types::{NodeId, ObjectId};
 
 pub const VERSION: u32 = 1;
 
@@ -25,7 +26,7 @@ pub const VERSION: u32 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// The first request of a connection.
+    /// The first request of a connection. It is repeated when the settings change.
     Configure(Settings),
     Start(Box<ProcessSpec>),
     Stop(ObjectId),
@@ -35,6 +36,9 @@ pub enum Request {
     Call(u64, Call),
     /// The node has left the swarm: removes all tasks and closes all ports.
     Clear,
+    /// Closes the published ports at these listeners of a daemon that is starting. It has a connection of its own, so it does
+    /// no harm that an older shim ends the connection.
+    LeaveFree(Vec<(String, SocketAddr)>),
 }
 
 /// What the shim must know of its node.
@@ -42,6 +46,24 @@ pub enum Request {
 pub struct Settings {
     pub listen_ip: IpAddr,
     pub task_ports: RangeInclusive<u16>,
+    #[serde(default)]
+    pub node: NodeId,
+    #[serde(default)]
+    pub exposure: Exposure,
+    #[serde(default)]
+    pub peers: Peers,
+}
+
+/// The addresses and host names of the swarm's nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Peers {
+    /// The daemon has not heard from a manager yet, so the shim keeps those that it has.
+    #[default]
+    Unchanged,
+    /// Its manager does not name them.
+    Unknown,
+    Known(Vec<String>),
 }
 
 /// From the shim to the daemon.

@@ -18,8 +18,9 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
 use super::budget::{Budget, Claim, Pool};
-use super::calls::Call;
+use super::calls::{Answer, Call};
 use super::containers::Containers;
+use super::firewall::Firewall;
 use super::guard::Guard;
 use super::lock::Lock;
 use super::networks::Networks;
@@ -125,6 +126,7 @@ struct Server {
     guards: BTreeMap<PathBuf, (Guard, Claim)>,
     descriptors: Pool,
     proxy: Proxy,
+    firewall: Firewall,
     networks: Networks,
     peers: Report,
     /// The path that this shim was started from.
@@ -149,6 +151,8 @@ struct Daemon {
     /// What it was last sent.
     port_errors: Option<BTreeMap<String, String>>,
     proxy_counts: Option<ProxyCounts>,
+    /// Reservations whose containers must not start before the firewall has their ports, with the time of each answer.
+    held_answers: Vec<(Instant, Event)>,
 }
 
 impl Server {
@@ -165,14 +169,17 @@ impl Server {
         }
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
         let networks = Networks::start(layout.clone())?;
-        let waker = Waker::new(poll.registry(), PROXY)?;
+        let waker = Arc::new(Waker::new(poll.registry(), PROXY)?);
+        // If waking fails, the next tick does the work.
+        let wake = move || drop(waker.wake());
         let budget = Budget::current();
         let descriptors = budget.descriptors.clone();
         let mut supervisor = Supervisor::recover(layout.clone(), poll.registry().try_clone()?, descriptors.clone())?;
+        let containers = Containers::recover(layout.clone(), supervisor.ports())?;
         let mut server = Self {
-            // If waking fails, the next tick does the work.
-            proxy: Proxy::new(layout.routes(), budget, move || drop(waker.wake())),
-            containers: Containers::recover(layout.clone(), supervisor.ports())?,
+            proxy: Proxy::new(layout.routes(), budget, wake.clone()),
+            firewall: Firewall::recover(layout.clone(), containers.reservations().iter(), wake),
+            containers,
             guards: BTreeMap::new(),
             peers: Report::new(layout.unreachable()),
             descriptors,
@@ -220,6 +227,7 @@ impl Server {
                 self.proxy.pause();
                 self.supervisor.checkpoint();
                 self.networks.stop();
+                self.firewall.stop();
                 return Ok(());
             }
             match self.poll.poll(&mut events, Some(self.timeout())) {
@@ -365,6 +373,7 @@ impl Server {
             has_skipped_start: false,
             port_errors: None,
             proxy_counts: None,
+            held_answers: Vec::new(),
         });
     }
 
@@ -384,7 +393,10 @@ impl Server {
                 None => (daemon.is_readable, daemon.is_backlog_stale) = (false, false),
             }
         }
-        let Some(Daemon { connection, port_errors, .. }) = &mut self.daemon else { return Ok(()) };
+        let Some(Daemon { connection, port_errors, held_answers, .. }) = &mut self.daemon else { return Ok(()) };
+        let is_due =
+            |(since, _): &mut (Instant, Event)| self.firewall.is_current() || now.since(*since) > FIREWALL_PATIENCE;
+        held_answers.extract_if(.., is_due).for_each(|(_, answer)| connection.queue(&answer));
         let sent = connection.flush().and_then(|()| {
             if connection.is_flushed() {
                 for (id, status) in self.supervisor.take_changed() {
@@ -404,9 +416,12 @@ impl Server {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         match (request, &daemon.settings) {
             (Request::Configure(settings), _) => {
+                self.proxy.configure(settings.listen_ip, &settings.exposure);
+                self.firewall.configure(&settings);
                 daemon.settings = Some(settings);
                 self.supervisor.set_has_daemon(true);
             }
+            (Request::LeaveFree(listeners), _) => self.proxy.leave_free(listeners),
             (_, None) => return Err(io::Error::other("it sent a request before its settings")),
             // The daemon repeats the request to the next shim.
             (Request::Publish(_) | Request::Call(..), _) if self.is_stopping => {}
@@ -419,10 +434,20 @@ impl Server {
             (Request::Remove(id), _) => self.supervisor.remove(id),
             (Request::Publish(routes), Some(settings)) => self.proxy.publish(settings.listen_ip, routes),
             (Request::Call(number, call), Some(settings)) => {
-                let is_reservation = matches!(call, Call::Reserve(..));
+                let reserving = if let Call::Reserve(task, _) = &call { Some(*task) } else { None };
+                match &call {
+                    Call::Release(task) => self.firewall.retain(|other| other != task),
+                    Call::Retain(kept) => self.firewall.retain(|task| kept.contains(task)),
+                    _ => {}
+                }
                 let answer = self.containers.answer(call, settings, self.supervisor.ports());
-                daemon.connection.queue(&Event::Answer(number, answer));
-                if is_reservation {
+                if let (Some(task), Ok(Answer::Reserved(reservation))) = (reserving, &answer) {
+                    self.firewall.add(task, &reservation.ports);
+                    daemon.held_answers.push((monotonic(), Event::Answer(number, answer)));
+                } else {
+                    daemon.connection.queue(&Event::Answer(number, answer));
+                }
+                if reserving.is_some() {
                     self.guard_containers();
                 }
             }
@@ -431,6 +456,7 @@ impl Server {
                 self.proxy.clear();
                 self.supervisor.remove_all();
                 self.networks.clear();
+                self.firewall.retain(|_| false);
             }
         }
         Ok(())
@@ -456,6 +482,8 @@ const PROXY: Token = Token(3);
 const TICK: Duration = Duration::from_secs(1);
 /// The loop turns at least once in a tick. After a pause this long, the shim takes itself to have hung.
 const HANG: Duration = Duration::from_millis(2500);
+/// An `nft` that hangs holds up no container for longer.
+const FIREWALL_PATIENCE: Duration = Duration::from_secs(2);
 const MAX_LOG_BYTES: u64 = 1 << 20;
 /// Enough for the largest [`Budget`].
 const OPEN_FILES: u64 = 1 << 18;

@@ -8,7 +8,7 @@ use super::cgroup::Limits;
 use super::health::HealthCheck;
 use crate::executor::{Launch, NodeInfo, TaskFile};
 use crate::types::ObjectId;
-use crate::types::object::{FileTarget, GenericResource, PortConfig, Sensitive, Task, Ulimit};
+use crate::types::object::{FileTarget, GenericResource, PortConfig, PublishMode, Sensitive, Task, Ulimit};
 use crate::types::workload::process::{Rotation, signal_number};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,6 +85,8 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
     // As in Docker, a name without a value sets nothing.
     let pairs = entries.iter().filter_map(|entry| entry.split_once('='));
     env.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let has_port = |mode| task.endpoint.iter().flat_map(|it| &it.spec.ports).any(|port| port.publish_mode == mode);
+    let host = node.exposure.process_ip(node.listen_ip, has_port(PublishMode::Ingress), has_port(PublishMode::Host));
     let own = [
         (TASK_ID_VARIABLE, task.id.to_string()),
         ("SKEP_TASK_NAME", task.full_name()),
@@ -93,7 +95,7 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
         ("SKEP_SERVICE_NAME", task.service_annotations.name.clone()),
         ("SKEP_NODE_ID", node.id.to_string()),
         ("SKEP_NODE_NAME", node.hostname.clone()),
-        ("SKEP_HOST", node.listen_ip.to_string()),
+        ("SKEP_HOST", host.to_string()),
     ];
     env.extend(own.map(|(name, value)| (name.to_owned(), value)));
     env.extend(resource_variables(task));
@@ -129,6 +131,7 @@ mod tests {
             hostname: "n1".to_owned(),
             data_dir: "/data".into(),
             listen_ip: [127, 0, 0, 9].into(),
+            exposure: Default::default(),
         };
         let entries = ["PATH=/opt", "SKEP_TASK_SLOT=9", "A=b=c", "UNSET"].map(str::to_owned);
         let env = environment(&task, &entries, &node);

@@ -18,7 +18,7 @@ use crate::types::object::{Task, TaskState, TaskStatus};
 use crate::types::workload::Route;
 use crate::types::workload::network::Overlay;
 use crate::types::workload::wire::{AssignedTask, Assignment, StatusBatch};
-use crate::types::{Lineage, ObjectId, Revision, Timestamp};
+use crate::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 /// Executors are named by their place in the list that the machine was made with.
 #[derive(Debug)]
@@ -31,6 +31,8 @@ pub struct Machine {
     routes_changed: bool,
     overlays: BTreeMap<ObjectId, Overlay>,
     overlays_changed: bool,
+    peers: BTreeMap<NodeId, Vec<String>>,
+    peers_changed: bool,
     /// Tasks that cannot start before their networks list them.
     awaiting_overlays: BTreeSet<ObjectId>,
     /// Tasks that can start once the assignments are confirmed.
@@ -55,6 +57,8 @@ pub enum Effect {
     Publish(Vec<Route>),
     /// To every executor.
     Networks(Vec<Overlay>),
+    /// To every executor.
+    Peers(Option<Vec<String>>),
 }
 
 /// A manager sent a set that is older than one the node has had. The node must connect again.
@@ -109,6 +113,8 @@ impl Machine {
             routes_changed: false,
             overlays: BTreeMap::new(),
             overlays_changed: false,
+            peers: BTreeMap::new(),
+            peers_changed: false,
             awaiting_overlays: BTreeSet::new(),
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
@@ -171,6 +177,10 @@ impl Machine {
         }
         if std::mem::take(&mut self.routes_changed) {
             effects.push(Effect::Publish(self.routes.values().flatten().cloned().collect()));
+        }
+        if std::mem::take(&mut self.peers_changed) {
+            let hosts = || Vec::from_iter(self.peers.values().flatten().cloned().collect::<BTreeSet<_>>());
+            effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
         }
         if std::mem::take(&mut self.overlays_changed) {
             effects.push(Effect::Networks(self.overlays.values().cloned().collect()));
@@ -244,7 +254,8 @@ impl Machine {
         self.files.clear();
         self.routes.clear();
         self.overlays.clear();
-        (self.routes_changed, self.overlays_changed) = (true, true);
+        self.peers.clear();
+        (self.routes_changed, self.overlays_changed, self.peers_changed) = (true, true, true);
         self.unconfirmed.clear();
         for (id, entry) in &mut self.tasks {
             (entry.assigned, entry.report_at) = (None, None);
@@ -284,6 +295,14 @@ impl Machine {
                 self.overlays.insert(overlay.id, *overlay);
             }
             Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(&id).is_some(),
+            Assignment::Peer { node, hosts } => {
+                self.peers_changed = true;
+                if hosts.is_empty() {
+                    self.peers.remove(&node)
+                } else {
+                    self.peers.insert(node, hosts)
+                };
+            }
             Assignment::Confirmed { request } => self.lease.confirmed(request),
             Assignment::Synced { .. } | Assignment::HeartbeatPeriod { .. } | Assignment::ReadLogs { .. } => {}
         }

@@ -250,6 +250,7 @@ impl Runner {
             Effect::Stop(executor, task) => self.executors[executor].0.stop(task),
             Effect::Remove(executor, task) => self.executors[executor].0.remove(task),
             Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
+            Effect::Peers(hosts) => self.executors.iter().for_each(|(executor, _)| executor.peers(hosts.as_deref())),
             Effect::Networks(overlays) => self.executors.iter().for_each(|(executor, _)| executor.networks(&overlays)),
         }
     }

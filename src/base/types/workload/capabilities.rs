@@ -71,7 +71,7 @@ impl NodeDescription {
         }
     }
 
-    fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {
+    pub(super) fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {
         self.plugins.iter().filter(move |(kind, _)| kind == wanted).map(|(_, value)| value.as_str())
     }
 

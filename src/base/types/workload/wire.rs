@@ -70,6 +70,12 @@ pub(crate) enum WorkloadWrite {
     RemoveNetwork {
         network: String,
     },
+    /// Without `pools` the swarm keeps those that it has. Needs feature level 4.
+    SetAddressPool {
+        pools: Vec<String>,
+        mask_length: Option<u32>,
+        if_version: Option<Revision>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -233,6 +239,12 @@ pub(crate) enum Assignment {
     /// The records so far hold everything that was committed before the [`NodeCall::Confirm`] with this number.
     Confirmed {
         request: u64,
+    },
+    /// The addresses and the host name of a node; none if it has left. The list is complete once it has the receiver itself.
+    /// Sent only to nodes of feature level 4 that run containers.
+    Peer {
+        node: NodeId,
+        hosts: Vec<String>,
     },
 }
 

@@ -185,6 +185,12 @@ pub enum ClusterCommand {
         /// Tasks kept for each slot; a negative number keeps all
         #[arg(long, value_name = "N", allow_negative_numbers = true, group = "settings")]
         task_history_limit: Option<i64>,
+        /// Where new networks get their subnets, such as 10.200.0.0/16; may be repeated, and replaces the earlier pools
+        #[arg(long, value_name = "CIDR", value_delimiter = ',', group = "settings")]
+        default_addr_pool: Vec<String>,
+        /// The prefix length of the subnets of new networks, such as 24
+        #[arg(long, value_name = "N", group = "settings")]
+        default_addr_pool_mask_length: Option<u32>,
         #[command(flatten)]
         version: VersionArg,
         #[command(flatten)]

@@ -6,6 +6,8 @@ use crate::control::{OUTLIVED, even_managers};
 use crate::types::MemberRole;
 use crate::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
 
+mod ports;
+
 /// How bad something is, the worst last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -51,7 +53,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in the order in which a person wants to read them.
-const CHECKS: [(&str, Check); 26] = [
+const CHECKS: [(&str, Check); 30] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
@@ -60,6 +62,10 @@ const CHECKS: [(&str, Check); 26] = [
     ("executor", executor),
     ("engine", engine),
     ("traffic", traffic),
+    ("ports", ports::published),
+    ("task-ports", ports::task_ports),
+    ("subnets", ports::subnets),
+    ("addresses", ports::node_addresses),
     ("voters", voters),
     ("quorum", quorum),
     ("members", members),

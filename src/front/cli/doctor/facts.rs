@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use super::addresses::AddressFacts;
 use crate::cli::args::Common;
 use crate::cli::exit::Failure;
 use crate::cli::run::STOPPED_FILE;
@@ -38,6 +39,8 @@ pub struct Facts {
     pub process: Option<ProcessFacts>,
     /// A join token lies here, with these permission bits.
     pub token: Option<(PathBuf, u32)>,
+    /// Its ports, and the addresses of the swarm's nodes.
+    pub addresses: AddressFacts,
 }
 
 /// What a running manager tells.
@@ -154,6 +157,7 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
     Ok(Facts {
         now_ms: wall_ms(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        addresses: AddressFacts::collect(&dir.path, running.then_some(socket.as_path()), common.timeout),
         socket,
         token: token(pid),
         process: pid.and_then(process),

@@ -4,14 +4,14 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use super::read::{node_name, short_name};
-use crate::allocator::{networks, port_name};
+use crate::allocator::{TaskPorts, links, networks, port_name};
 use crate::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
 use crate::settings::short_duration;
 use crate::store::State;
 use crate::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::types::workload::capabilities::ExecutorState;
-use crate::types::workload::{Convergence, Explanation, Reason};
+use crate::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason};
 use crate::types::{NodeId, Revision, Selector};
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
@@ -39,6 +39,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
         .filter(|task| task.is_wanted())
         .for_each(|it| explainer.add_warnings(it));
     explainer.add_port_errors(service);
+    explainer.add_address_problems(service);
     explainer.add_missing_virtual_ips(service);
     explainer.finish(summary)
 }
@@ -134,6 +135,27 @@ impl<'a> Explainer<'a> {
                 if let Some(error) = node.description.port_error(&port) {
                     self.add(None, format!("node {} cannot serve port {port}: {error}", node.description.hostname));
                 }
+            }
+        }
+    }
+
+    fn add_address_problems(&mut self, service: &Service) {
+        let (state, task_ports) = (self.state, TaskPorts::of(self.state));
+        let has_containers = service.spec.task.executor() == DOCKER_EXECUTOR;
+        let overlays = service.spec.task.networks.iter().filter_map(|it| state.network(it.target));
+        for conflict in overlays.filter(|_| has_containers).filter_map(|it| links::conflict(it, state.nodes())) {
+            self.add(None, conflict);
+        }
+        for task in state.tasks(Selector::Service(service.id)).filter(|task| task.is_wanted() && task.is_serving()) {
+            let Some(node) = task.node_id.and_then(|id| state.node(id)) else { continue };
+            let mut ports = task.status.ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress);
+            if let Some(port) = ports.find(|port| !task_ports.admits(node, task, port)) {
+                let text = format!(
+                    "gets no traffic on port {}: node {} does not connect from its address, so its --task-ports must \
+                     lie within the default or those of a manager",
+                    port.published_port, node.description.hostname
+                );
+                self.add(Some(task), text);
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
 use super::{networks, validate};
-use crate::allocator::allocate_ports;
+use crate::allocator::{allocate_ports, set_default_pool};
 use crate::codec::envelope;
 use crate::net::requests::Step;
 use crate::orchestrator::record::Record;
@@ -77,7 +77,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateService(_) => object_id(request.change, Kind::Service),
         CreateSecret(_) => object_id(request.change, Kind::Secret),
         CreateConfig(_) => object_id(request.change, Kind::Config),
-        UpdateCluster { .. } => cluster_id(state).unwrap_or_default(),
+        UpdateCluster { .. } | SetAddressPool { .. } => cluster_id(state).unwrap_or_default(),
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         RemoveService { .. } | RemoveNetwork { .. } => ObjectId(0),
         UpdateService { service, .. } | ScaleService { service, .. } | RollbackService { service } => {
@@ -132,6 +132,15 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
         }
         WorkloadWrite::CreateNetwork(spec) => networks::create(state, object_id(request.change, Kind::Network), spec),
         WorkloadWrite::RemoveNetwork { network } => networks::remove(state, network),
+        WorkloadWrite::SetAddressPool { pools, mask_length, if_version } => {
+            let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
+            expect_version(&stored, "default", *if_version)?;
+            let mut object = stored.object.clone();
+            if let Object::Cluster(cluster) = &mut object {
+                set_default_pool(cluster, pools, *mask_length).map_err(Reject::Precondition)?;
+            }
+            Ok(vec![Operation::Update(object)])
+        }
         WorkloadWrite::UpdateCluster { heartbeat_period_ms, task_history_limit, if_version } => {
             heartbeat_period_ms.map_or(Ok(()), validate::heartbeat)?;
             let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;

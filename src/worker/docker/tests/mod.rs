@@ -107,7 +107,13 @@ impl Fixture {
 }
 
 fn node(dir: &Path) -> NodeInfo {
-    NodeInfo { id: NodeId(9), hostname: "n".to_owned(), data_dir: dir.to_owned(), listen_ip: [10, 0, 0, 1].into() }
+    NodeInfo {
+        id: NodeId(9),
+        hostname: "n".to_owned(),
+        data_dir: dir.to_owned(),
+        listen_ip: [10, 0, 0, 1].into(),
+        exposure: Default::default(),
+    }
 }
 
 fn attach(dir: &Path, engine: &MockEngine) -> (DockerExecutor, Reporter) {

@@ -3,33 +3,40 @@
 //! [`Proxy`] belongs to the shim's main thread. It keeps the routes, binds the ports and resolves host names, and gives
 //! the `proxy` thread a table of sockets and addresses. That thread moves the data and never blocks.
 //!
+//! A port has a socket for each address of the node's [`Exposure`], and none where the daemon listens.
+//!
 //! Each service has a share of the connections and of the flows, so a service that hangs holds up no other. The tasks
 //! of a node that does not answer are left out (`probes`), unless that leaves none.
 //!
 //! Not here: which tasks a route has (the managers), and the wait before a task is stopped (`task`).
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, Socket, Type};
+use socket2::Socket;
 
 use super::budget::{self, Budget, Claim};
 use super::describe;
+use crate::executor::Exposure;
 use crate::sys::time::monotonic;
 use crate::types::ObjectId;
 use crate::types::object::Protocol;
-use crate::types::workload::{ProxyCounts, Route};
+use crate::types::workload::addresses::is_relative;
+use crate::types::workload::{Backend, ProxyCounts, Route};
 
 mod balancer;
 mod header;
+mod listener;
 mod overload;
+mod pktinfo;
 mod probes;
 mod relay;
 mod resolver;
@@ -59,7 +66,7 @@ pub struct Proxy {
     /// How long a client waits for a service that has its share of connections.
     patience: Duration,
     overloads: Overloads,
-    sockets: BTreeMap<Port, Arc<Socket>>,
+    sockets: BTreeMap<(Port, IpAddr), Arc<Socket>>,
     errors: BTreeMap<String, String>,
     excluded: BTreeSet<ObjectId>,
     resolver: Resolver,
@@ -74,6 +81,14 @@ struct State {
     version: u32,
     listen_ip: IpAddr,
     routes: Vec<Route>,
+    #[serde(default)]
+    exposure: Exposure,
+}
+
+impl State {
+    fn load(path: &Path) -> Option<Self> {
+        serde_json::from_slice::<Self>(&fs::read(path).ok()?).ok().filter(|state| state.version == VERSION)
+    }
 }
 
 impl Proxy {
@@ -82,7 +97,12 @@ impl Proxy {
     pub fn new(path: PathBuf, budget: Budget, wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             path,
-            state: State { version: VERSION, listen_ip: Ipv4Addr::UNSPECIFIED.into(), routes: Vec::new() },
+            state: State {
+                version: VERSION,
+                listen_ip: Ipv4Addr::UNSPECIFIED.into(),
+                routes: Vec::new(),
+                exposure: Exposure::default(),
+            },
             is_saved: true,
             has_save_failed: false,
             budget,
@@ -100,29 +120,37 @@ impl Proxy {
 
     /// Serves the routes in the file. A port whose socket is among `inherited` is not bound again.
     pub fn recover(&mut self, inherited: Vec<OwnedFd>) {
-        let saved = fs::read(&self.path).ok().and_then(|bytes| serde_json::from_slice::<State>(&bytes).ok());
-        let Some(state) = saved.filter(|state| state.version == VERSION) else { return self.save() };
+        let Some(state) = State::load(&self.path) else { return self.save() };
+        let ips = state.exposure.ingress_ips(state.listen_ip);
         for socket in inherited.into_iter().map(Socket::from) {
-            let address = socket.local_addr().ok().and_then(|address| address.as_socket());
-            let Some(address) = address.filter(|address| address.ip() == state.listen_ip) else { continue };
-            let protocol =
-                if socket.r#type().is_ok_and(|kind| kind == Type::DGRAM) { Protocol::Udp } else { Protocol::Tcp };
-            self.sockets.insert((protocol, address.port()), Arc::new(socket));
+            if let Some((protocol, address)) = listener::adopt(&socket, &ips) {
+                self.sockets.insert(((protocol, address.port()), address.ip()), Arc::new(socket));
+            }
         }
         self.state = state;
         self.apply();
     }
 
+    /// Moves the ports that are served to the addresses of a daemon that has just started.
+    pub fn configure(&mut self, listen_ip: IpAddr, exposure: &Exposure) {
+        if (listen_ip, exposure) != (self.state.listen_ip, &self.state.exposure) {
+            (self.state.listen_ip, self.state.exposure) = (listen_ip, exposure.clone());
+            self.apply();
+            self.save();
+        }
+    }
+
+    /// Closes the ports that a daemon is about to listen on.
+    pub fn leave_free(&mut self, daemon_listeners: Vec<(String, SocketAddr)>) {
+        self.configure(self.state.listen_ip, &Exposure { daemon_listeners, ..self.state.exposure.clone() });
+    }
+
     pub fn publish(&mut self, listen_ip: IpAddr, routes: Vec<Route>) {
-        let state = State { version: VERSION, listen_ip, routes };
-        if state == self.state {
+        if (listen_ip, &routes) == (self.state.listen_ip, &self.state.routes) {
             return;
         }
-        if listen_ip != self.state.listen_ip {
-            self.sockets.clear();
-        }
-        let has_same_ports = state.routes.iter().map(port).eq(self.state.routes.iter().map(port));
-        (self.state, self.is_saved) = (state, false);
+        let has_same_ports = routes.iter().map(port).eq(self.state.routes.iter().map(port));
+        (self.state.listen_ip, self.state.routes, self.is_saved) = (listen_ip, routes, false);
         self.apply();
         // Backends change in bursts, and are saved by `maintain`.
         if !has_same_ports {
@@ -201,30 +229,69 @@ impl Proxy {
 
     /// Makes the sockets and the thread match the routes.
     fn apply(&mut self) {
-        let mut before = std::mem::take(&mut self.sockets);
         self.errors.clear();
-        let ports: BTreeSet<Port> = self.state.routes.iter().map(port).collect();
-        before.retain(|port, _| ports.contains(port));
-        self.claims = vec![self.budget.descriptors.force(before.len())];
-        for port in ports {
-            let address = SocketAddr::new(self.state.listen_ip, port.1);
-            match self.start_thread().and_then(|()| before.remove(&port).map_or_else(|| self.bind(port.0, address), Ok))
-            {
-                Ok(socket) => drop(self.sockets.insert(port, socket)),
-                Err(error) => {
-                    drop(self.errors.insert(name(port), format!("cannot listen on {address}: {}", describe(&error))))
-                }
+        let ips = self.state.exposure.ingress_ips(self.state.listen_ip);
+        let mut wanted = BTreeSet::new();
+        for (port, ip) in self.state.routes.iter().flat_map(|route| ips.iter().map(|ip| (port(route), *ip))) {
+            match self.state.exposure.daemon_flag((ip, port.1).into()).filter(|_| port.0 == Protocol::Tcp) {
+                Some(flag) => drop(self.errors.insert(name(port), format!("it is the port of the node's {flag}"))),
+                None => drop(wanted.insert((port, ip))),
             }
         }
-        let overloaded = self.overloads.ports().filter(|port| self.sockets.contains_key(port));
-        self.errors.extend(overloaded.map(|port| (name(port), format!("clients are turned away: {OVERLOADED}"))));
+        self.close_others(&wanted);
+        self.claims = vec![self.budget.descriptors.force(self.sockets.len())];
+        for (port, ip) in wanted {
+            if let Err(error) = self.start_thread().and_then(|()| self.bind(port, ip)) {
+                let address = SocketAddr::new(ip, port.1);
+                self.errors.insert(name(port), format!("cannot listen on {address}: {}", describe(&error)));
+            }
+        }
+        let overloaded: Vec<Port> = self.overloads.ports().filter(|port| !self.sockets_of(*port).is_empty()).collect();
+        self.errors
+            .extend(overloaded.iter().map(|port| (name(*port), format!("clients are turned away: {OVERLOADED}"))));
         self.resolver.refresh(&self.state.routes);
         self.send_table();
     }
 
-    fn bind(&mut self, protocol: Protocol, address: SocketAddr) -> io::Result<Arc<Socket>> {
-        let claim = self.budget.descriptors.claim(1).ok_or_else(|| io::Error::other(budget::exhausted()))?;
-        bind(protocol, address).inspect(|_| self.claims.push(claim))
+    /// A port that moves between an address and a wildcard cannot be bound until the thread has let go of its old socket.
+    fn close_others(&mut self, wanted: &BTreeSet<(Port, IpAddr)>) {
+        let mut moved = Vec::new();
+        self.sockets.retain(|key, socket| {
+            let is_kept = wanted.contains(key);
+            if !is_kept && wanted.iter().any(|(port, _)| *port == key.0) {
+                moved.push(Arc::downgrade(socket));
+            }
+            is_kept
+        });
+        if !moved.is_empty() {
+            self.send_table();
+            let deadline = monotonic() + CLOSE_PATIENCE;
+            while moved.iter().any(|socket| socket.strong_count() > 0) && monotonic() < deadline {
+                std::thread::sleep(CLOSE_POLL);
+            }
+        }
+    }
+
+    fn bind(&mut self, port: Port, ip: IpAddr) -> io::Result<()> {
+        if let Entry::Vacant(entry) = self.sockets.entry((port, ip)) {
+            let claim = self.budget.descriptors.claim(1).ok_or_else(|| io::Error::other(budget::exhausted()))?;
+            entry.insert(Arc::new(listener::bind(port.0, (ip, port.1).into())?));
+            self.claims.push(claim);
+        }
+        Ok(())
+    }
+
+    fn sockets_of(&self, port: Port) -> Vec<Arc<Socket>> {
+        let later = self.sockets.range((port, IpAddr::from(Ipv4Addr::UNSPECIFIED))..);
+        later.take_while(|((other, _), _)| *other == port).map(|(_, socket)| socket.clone()).collect()
+    }
+
+    /// The managers refuse a loopback or link-local address of a node elsewhere, but cannot know what its name means here.
+    fn address_of(&self, backend: &Backend) -> Option<SocketAddr> {
+        let ip = self.resolver.get(&backend.host)?;
+        let is_elsewhere = self.state.exposure.only_local_node.is_some_and(|own| own != backend.node);
+        let is_refused = is_elsewhere && is_relative(ip) && backend.host.parse::<IpAddr>().is_err();
+        (!is_refused).then_some(SocketAddr::new(ip, backend.port))
     }
 
     fn start_thread(&mut self) -> io::Result<()> {
@@ -238,13 +305,12 @@ impl Proxy {
         let Some(thread) = &self.thread else { return };
         let target = |route: &Route| {
             let backends = route.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
-            let backends =
-                backends.filter_map(|backend| Some(SocketAddr::new(self.resolver.get(&backend.host)?, backend.port)));
-            let socket = self.sockets.get(&port(route))?.clone();
+            let backends = backends.filter_map(|backend| self.address_of(backend));
+            let sockets = Some(self.sockets_of(port(route))).filter(|sockets| !sockets.is_empty())?;
             Some((
                 port(route),
                 Target {
-                    socket,
+                    sockets,
                     service: route.service,
                     proxy_protocol: route.proxy_protocol,
                     backends: backends.collect(),
@@ -271,6 +337,12 @@ impl Proxy {
     }
 }
 
+/// The TCP ports that the proxy with this file publishes.
+pub fn saved_tcp_ports(path: &Path) -> BTreeSet<u16> {
+    let routes = State::load(path).into_iter().flat_map(|state| state.routes);
+    routes.filter(|route| route.protocol == Protocol::Tcp).map(|route| route.published_port).collect()
+}
+
 const fn port(route: &Route) -> Port {
     (route.protocol, route.published_port)
 }
@@ -284,29 +356,10 @@ fn name((protocol, number): Port) -> String {
     format!("{number}/{protocol}")
 }
 
-fn bind(protocol: Protocol, address: SocketAddr) -> io::Result<Arc<Socket>> {
-    let kind = match protocol {
-        Protocol::Tcp => Type::STREAM,
-        Protocol::Udp => Type::DGRAM,
-        Protocol::Sctp => return Err(io::Error::other("SCTP is not supported")),
-    };
-    let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
-    if address.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
-    // With UDP this option would let two programs share the port.
-    socket.set_reuse_address(protocol == Protocol::Tcp)?;
-    socket.bind(&address.into())?;
-    if protocol == Protocol::Tcp {
-        // Accepted sockets inherit the options. The kernel lowers the backlog to its own maximum.
-        tcp::configure(&socket)?;
-        socket.listen(i32::MAX)?;
-    }
-    Ok(Arc::new(socket))
-}
-
 const VERSION: u32 = 1;
 const OVERLOADED: &str =
     "the service has its share of the node's connections; check that its tasks answer and close them";
 const SHARE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_PATIENCE: Duration = Duration::from_millis(250);
+const CLOSE_POLL: Duration = Duration::from_millis(1);
 const FINISH_PATIENCE: Duration = Duration::from_secs(1);

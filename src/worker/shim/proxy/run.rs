@@ -27,7 +27,8 @@ use crate::types::object::Protocol;
 /// A port to serve.
 #[derive(Debug)]
 pub struct Target {
-    pub socket: Arc<Socket>,
+    /// One for each address, and at most 256.
+    pub sockets: Vec<Arc<Socket>>,
     pub service: ObjectId,
     pub proxy_protocol: Option<u8>,
     pub backends: Vec<SocketAddr>,
@@ -80,7 +81,8 @@ enum Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     Inbox,
-    Listener(Port),
+    /// With its place among the sockets of the port.
+    Listener(Port, u8),
     Client(usize),
     Backend(usize),
     Flow(usize),
@@ -138,8 +140,8 @@ impl Source {
     pub const fn token(self) -> Token {
         let (number, kind) = match self {
             Self::Inbox => (0, 0),
-            Self::Listener((Protocol::Udp, port)) => (port as usize, 1),
-            Self::Listener((_, port)) => (port as usize, 2),
+            Self::Listener((Protocol::Udp, port), place) => (((place as usize) << u16::BITS) | port as usize, 1),
+            Self::Listener((_, port), place) => (((place as usize) << u16::BITS) | port as usize, 2),
             Self::Client(id) => (id, 3),
             Self::Backend(id) => (id, 4),
             Self::Flow(id) => (id, 5),
@@ -151,8 +153,8 @@ impl Source {
     const fn of(token: Token) -> Self {
         let number = token.0 >> KIND_BITS;
         match token.0 & ((1 << KIND_BITS) - 1) {
-            1 => Self::Listener((Protocol::Udp, number as u16)),
-            2 => Self::Listener((Protocol::Tcp, number as u16)),
+            1 => Self::Listener((Protocol::Udp, number as u16), (number >> u16::BITS) as u8),
+            2 => Self::Listener((Protocol::Tcp, number as u16), (number >> u16::BITS) as u8),
             3 => Self::Client(number),
             4 => Self::Backend(number),
             5 => Self::Flow(number),
@@ -175,7 +177,7 @@ impl Source {
 struct Server {
     poll: Poll,
     inbox: Latest<Order>,
-    listeners: BTreeMap<Port, Arc<Socket>>,
+    listeners: BTreeMap<(Port, u8), Arc<Socket>>,
     balancers: Balancers,
     connections: Connections,
     flows: Flows,
@@ -241,16 +243,22 @@ impl Server {
 
     /// Open connections are not touched, even if their port or their backend is gone.
     fn serve(&mut self, table: BTreeMap<Port, Target>) {
-        self.retain_listeners(|port, socket| table.get(port).is_some_and(|target| Arc::ptr_eq(&target.socket, socket)));
+        self.retain_listeners(|(port, place), socket| {
+            let wanted = table.get(port).and_then(|target| target.sockets.get(usize::from(*place)));
+            wanted.is_some_and(|wanted| Arc::ptr_eq(wanted, socket))
+        });
         self.balancers.retain(|port, _| table.contains_key(port));
-        for (port, Target { socket, service, proxy_protocol, backends }) in table {
+        for (port, Target { sockets, service, proxy_protocol, backends }) in table {
             let balancer = self.balancers.entry(port).or_default();
             (balancer.service, balancer.proxy_protocol) = (service, proxy_protocol);
             balancer.set_backends(backends);
-            if !self.listeners.contains_key(&port) {
-                let token = Source::Listener(port).token();
+            for (place, socket) in (0..=u8::MAX).zip(sockets) {
+                if self.listeners.contains_key(&(port, place)) {
+                    continue;
+                }
+                let token = Source::Listener(port, place).token();
                 match self.poll.registry().register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE) {
-                    Ok(()) => drop(self.listeners.insert(port, socket)),
+                    Ok(()) => drop(self.listeners.insert((port, place), socket)),
                     Err(error) => log::error!("cannot serve port {}: {error}", port.1),
                 }
             }
@@ -268,7 +276,7 @@ impl Server {
         self.meters.unreachable().clone_from(unreachable);
     }
 
-    fn retain_listeners(&mut self, is_kept: impl Fn(&Port, &Arc<Socket>) -> bool) {
+    fn retain_listeners(&mut self, is_kept: impl Fn(&(Port, u8), &Arc<Socket>) -> bool) {
         self.listeners.retain(|port, socket| {
             let is_kept = is_kept(port, socket);
             if !is_kept {
@@ -294,19 +302,22 @@ impl Server {
 
     /// Takes one client or one datagram.
     fn read_one(&mut self, source: Source, now: Instant) -> io::Result<()> {
-        let port = match source {
-            Source::Listener(port) => Some(port),
-            Source::Flow(id) => self.flows.port(id),
-            _ => None,
-        };
-        let port = port.ok_or(io::ErrorKind::NotFound)?;
-        self.probes.on_client(port, now);
-        let (listener, balancer) =
-            self.listeners.get(&port).zip(self.balancers.get_mut(&port)).ok_or(io::ErrorKind::NotFound)?;
         match source {
-            Source::Flow(id) => self.flows.reply(id, listener, balancer, now),
-            _ if port.0 == Protocol::Udp => self.flows.forward(listener, port, balancer, now),
-            _ => self.connections.accept(listener, port, &mut self.balancers, now),
+            Source::Flow(id) => {
+                let port = self.flows.port(id).ok_or(io::ErrorKind::NotFound)?;
+                self.probes.on_client(port, now);
+                self.flows.reply(id, self.balancers.get_mut(&port).ok_or(io::ErrorKind::NotFound)?, now)
+            }
+            Source::Listener(port, place) => {
+                self.probes.on_client(port, now);
+                let found = self.listeners.get(&(port, place)).zip(self.balancers.get_mut(&port));
+                let (listener, balancer) = found.ok_or(io::ErrorKind::NotFound)?;
+                match port.0 {
+                    Protocol::Udp => self.flows.forward(listener, port, balancer, now),
+                    _ => self.connections.accept(listener, port, &mut self.balancers, now),
+                }
+            }
+            _ => Err(io::ErrorKind::NotFound.into()),
         }
     }
 }

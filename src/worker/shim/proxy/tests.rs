@@ -284,3 +284,79 @@ fn a_host_name_is_resolved_in_the_background() {
     assert!(resolver.refresh(&routes));
     assert!(resolver.get("localhost").unwrap().is_loopback());
 }
+
+fn exposure(publish_ips: &[IpAddr]) -> Exposure {
+    Exposure { publish_ips: publish_ips.to_vec(), ..Exposure::default() }
+}
+
+#[test]
+fn ports_move_to_the_addresses_of_a_new_daemon_even_to_one_that_the_host_lacks() {
+    let (mut fixture, other) = (Fixture::new(), Fixture::new());
+    let (backend, address) = fixture.listen();
+    fixture.publish(Protocol::Tcp, None, &[address]);
+    fixture.proxy.configure(fixture.ip, &exposure(&[other.ip, [203, 0, 113, 201].into(), fixture.ip]));
+    assert_eq!((fixture.proxy.errors().len(), fixture.proxy.sockets().count()), (0, 3));
+    fixture.check(&backend);
+    other.check(&backend);
+    fixture.proxy.configure(fixture.ip, &exposure(&[other.ip]));
+    other.check(&backend);
+    assert_eq!(fixture.proxy.sockets().count(), 1);
+}
+
+#[test]
+fn a_port_of_the_daemon_stays_free_also_under_the_next_proxy() {
+    let mut fixture = Fixture::new();
+    fixture.proxy.leave_free(vec![("--http".to_owned(), (fixture.ip, PUBLISHED).into())]);
+    fixture.publish(Protocol::Tcp, None, &[]);
+    let mut next = Proxy::new(fixture.dir.path().join("routes"), Budget::of(1024), || {});
+    next.recover(Vec::new());
+    for proxy in [&mut fixture.proxy, &mut next] {
+        proxy.maintain();
+        assert_eq!(proxy.errors()["18080/tcp"], "it is the port of the node's --http");
+        assert_eq!(proxy.sockets().count(), 0);
+    }
+}
+
+#[test]
+fn a_datagram_is_answered_from_the_address_that_was_asked_and_its_header_names_that_address() {
+    let mut fixture = Fixture::new();
+    let backend = UdpSocket::bind((fixture.ip, 0)).unwrap();
+    backend.set_read_timeout(Some(PATIENCE)).unwrap();
+    let has_ipv6 = UdpSocket::bind("[::1]:0").is_ok();
+    for wildcard in ["0.0.0.0", "::"] {
+        // Port 0 is bound as any free port.
+        fixture.proxy.configure(fixture.ip, &exposure(&[wildcard.parse().unwrap()]));
+        let route = route(Protocol::Udp, 0, &[backend.local_addr().unwrap()]);
+        fixture.proxy.publish(fixture.ip, vec![Route { proxy_protocol: Some(2), ..route }]);
+        let port = fixture.proxy.sockets.values().next().unwrap().local_addr().unwrap().as_socket().unwrap().port();
+        let ipv6 = (has_ipv6 && wildcard == "::").then_some(("::1", "::1".parse().unwrap()));
+        for (own, asked) in [("127.0.0.1", fixture.ip)].into_iter().chain(ipv6) {
+            let (client, mut buffer) = (UdpSocket::bind((own, 0)).unwrap(), [0; 100]);
+            client.set_read_timeout(Some(PATIENCE)).unwrap();
+            client.send_to(b"?", (asked, port)).unwrap();
+            let (length, flow) = backend.recv_from(&mut buffer).unwrap();
+            let header = header::encode(Some(2), Protocol::Udp, client.local_addr().unwrap(), (asked, 0).into());
+            assert_eq!(buffer[..length - 1], header);
+            backend.send_to(b"!", flow).unwrap();
+            assert_eq!(client.recv_from(&mut buffer).unwrap().1, (asked, port).into());
+        }
+    }
+}
+
+#[test]
+fn the_name_of_another_node_does_not_lead_to_the_loopback() {
+    let mut fixture = Fixture::new();
+    let mut route = route(Protocol::Tcp, PUBLISHED, &[(fixture.ip, 1).into()]);
+    route.backends[0].host = "localhost".to_owned();
+    fixture.proxy.publish(fixture.ip, vec![route.clone()]);
+    let deadline = monotonic() + PATIENCE;
+    while fixture.proxy.address_of(&route.backends[0]).is_none() {
+        assert!(monotonic() < deadline);
+        fixture.proxy.maintain();
+        std::thread::yield_now();
+    }
+    for (own, is_used) in [(NodeId(1), true), (NodeId(2), false)] {
+        fixture.proxy.configure(fixture.ip, &Exposure { only_local_node: Some(own), ..Exposure::default() });
+        assert_eq!(fixture.proxy.address_of(&route.backends[0]).is_some(), is_used);
+    }
+}

@@ -1,18 +1,20 @@
 //! The UDP flows of the proxy. A client address keeps its backend while it is active and the backend is in the route.
+//! Answers leave from the address that the client has asked.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
 use mio::{Interest, Registry};
 use rustc_hash::FxHashMap;
-use rustix::net::RecvFlags;
 use socket2::{SockRef, Socket};
 
 use super::balancer::Balancer;
+use super::pktinfo::{self, Local, Received};
 use super::run::{Meters, Source};
 use super::tcp::AVOID_REFUSED;
 use super::{Port, header};
@@ -25,7 +27,7 @@ use crate::types::object::Protocol;
 pub struct Flows {
     registry: Registry,
     flows: FxHashMap<usize, Flow>,
-    by_client: BTreeMap<(Port, SocketAddr), usize>,
+    by_client: BTreeMap<Key, usize>,
     next_id: usize,
     shares: Shares<ObjectId>,
     meters: Meters,
@@ -33,10 +35,19 @@ pub struct Flows {
     datagram: Vec<u8>,
 }
 
-#[derive(Debug)]
-struct Flow {
+/// Both ends of a client's datagrams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
     port: Port,
     client: SocketAddr,
+    local: Option<Local>,
+}
+
+#[derive(Debug)]
+struct Flow {
+    key: Key,
+    /// Where the client's last datagram arrived. A flow must not keep a port bound.
+    listener: Weak<Socket>,
     backend: SocketAddr,
     /// Connected to the backend.
     socket: UdpSocket,
@@ -62,14 +73,20 @@ impl Flows {
     }
 
     /// Forwards one datagram of a client. One that cannot be sent is dropped.
-    pub fn forward(&mut self, listener: &Socket, port: Port, balancer: &mut Balancer, now: Instant) -> io::Result<()> {
-        let (length, _, client) = rustix::net::recvfrom(listener, &mut self.datagram[..], RecvFlags::empty())?;
-        let Some(client) = client.and_then(|client| SocketAddr::try_from(client).ok()) else { return Ok(()) };
-        let known = self.by_client.get(&(port, client)).copied();
+    pub fn forward(
+        &mut self,
+        listener: &Arc<Socket>,
+        port: Port,
+        balancer: &mut Balancer,
+        now: Instant,
+    ) -> io::Result<()> {
+        let Received { length, client, local } = pktinfo::receive(listener, &mut self.datagram)?;
+        let Some(key) = client.map(|client| Key { port, client, local }) else { return Ok(()) };
+        let known = self.by_client.get(&key).copied();
         let id = known.filter(|id| self.flows.get(id).is_some_and(|flow| balancer.contains(flow.backend)));
-        let Some(id) = id.or_else(|| self.open(listener, (port, client), balancer, now)) else { return Ok(()) };
+        let Some(id) = id.or_else(|| self.open(listener, key, balancer, now)) else { return Ok(()) };
         let Some(flow) = self.flows.get_mut(&id) else { return Ok(()) };
-        flow.last_used = now;
+        (flow.last_used, flow.listener) = (now, Arc::downgrade(listener));
         let parts = [IoSlice::new(&flow.header), IoSlice::new(&self.datagram[..length])];
         // `sendmsg`, because `writev` does not send an empty datagram.
         let sent = SockRef::from(&flow.socket).send_vectored_with_flags(&parts, 0);
@@ -80,17 +97,19 @@ impl Flows {
     }
 
     pub fn port(&self, id: usize) -> Option<Port> {
-        self.flows.get(&id).map(|flow| flow.port)
+        self.flows.get(&id).map(|flow| flow.key.port)
     }
 
     /// Forwards one datagram of a backend. An error means that the flow has no more.
-    pub fn reply(&mut self, id: usize, listener: &Socket, balancer: &mut Balancer, now: Instant) -> io::Result<()> {
+    pub fn reply(&mut self, id: usize, balancer: &mut Balancer, now: Instant) -> io::Result<()> {
         let flow = self.flows.get_mut(&id).ok_or(io::ErrorKind::NotFound)?;
         match flow.socket.recv(&mut self.datagram) {
             Ok(length) => {
                 flow.last_used = now;
-                // Dropped if the socket's buffer is full.
-                let _ = listener.send_to(&self.datagram[..length], &flow.client.into());
+                if let Some(listener) = flow.listener.upgrade() {
+                    // Dropped if the socket's buffer is full.
+                    let _ = pktinfo::send(&listener, &self.datagram[..length], flow.key.client, flow.key.local);
+                }
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
             Err(_) => self.fail(id, balancer, now),
@@ -113,14 +132,8 @@ impl Flows {
         }
     }
 
-    fn open(
-        &mut self,
-        listener: &Socket,
-        key: (Port, SocketAddr),
-        balancer: &mut Balancer,
-        now: Instant,
-    ) -> Option<usize> {
-        let ((port, client), backend) = (key, balancer.pick_any(now)?);
+    fn open(&mut self, listener: &Arc<Socket>, key: Key, balancer: &mut Balancer, now: Instant) -> Option<usize> {
+        let (Key { port, client, local }, backend) = (key, balancer.pick_any(now)?);
         let permit = loop {
             match self.shares.take(balancer.service) {
                 Some(permit) => break permit,
@@ -138,11 +151,12 @@ impl Flows {
         self.registry
             .register(&mut SourceFd(&socket.as_raw_fd()), Source::Flow(id).token(), Interest::READABLE)
             .ok()?;
-        let header =
-            header::encode(balancer.proxy_protocol, Protocol::Udp, client, listener.local_addr().ok()?.as_socket()?);
+        let asked = local.map(|local| local.ip).or_else(|| Some(listener.local_addr().ok()?.as_socket()?.ip()))?;
+        let header = header::encode(balancer.proxy_protocol, Protocol::Udp, client, (asked, port.1).into());
+        let listener = Arc::downgrade(listener);
         // An earlier flow of the client stays until it expires, for the answers that its backend still owes.
         self.by_client.insert(key, id);
-        self.flows.insert(id, Flow { port, client, backend, socket, header, last_used: now, permit });
+        self.flows.insert(id, Flow { key, listener, backend, socket, header, last_used: now, permit });
         Some(id)
     }
 
@@ -150,8 +164,8 @@ impl Flows {
     fn fail(&mut self, id: usize, balancer: &mut Balancer, now: Instant) {
         let Some(flow) = self.flows.remove(&id) else { return };
         balancer.avoid(flow.backend, now + AVOID_REFUSED);
-        if self.by_client.get(&(flow.port, flow.client)) == Some(&id) {
-            self.by_client.remove(&(flow.port, flow.client));
+        if self.by_client.get(&flow.key) == Some(&id) {
+            self.by_client.remove(&flow.key);
         }
     }
 

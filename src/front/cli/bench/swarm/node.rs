@@ -137,7 +137,7 @@ impl SimulatedNode {
                 self.count_end(id, counts);
                 counts.held -= usize::from(self.tasks.remove(&id).is_some());
             }
-            Effect::Publish(_) | Effect::Networks(_) => {}
+            Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_) => {}
         }
     }
 

@@ -127,6 +127,7 @@ fn sound() -> Facts {
         },
         process: Some(ProcessFacts { pid: 77, files: Some((40, 65536)) }),
         token: None,
+        addresses: Default::default(),
         worker: None,
     }
 }
@@ -463,4 +464,17 @@ fn a_worker_is_well_while_it_has_a_manager() {
     let mut again = sound();
     again.dir.retired = Some("raft.removed-5".to_owned());
     assert!(examine(&again).iter().all(|finding| finding.severity == Severity::Ok));
+}
+
+#[test]
+fn the_defaults_of_an_earlier_version_are_named_with_the_flags_that_change_them() {
+    let mut facts = sound();
+    facts.addresses.notes.old_publish_ip = Some([10, 0, 0, 1].into());
+    facts.addresses.notes.has_old_task_ports = true;
+    let hint = |facts: &Facts, check| examine(facts).into_iter().find(|it| it.check == check).map(|it| it.hint);
+    assert!(hint(&facts, "ports").is_some_and(|hint| hint.contains("--publish-addr all")));
+    assert_eq!(hint(&facts, "task-ports"), None, "the node runs no containers");
+    facts.dir.engine = Some(Ok("Docker".to_owned()));
+    assert!(hint(&facts, "task-ports").is_some_and(|hint| hint.contains("--task-ports-allow nodes")));
+    assert_eq!(exit(&examine(&facts)), Exit::Done);
 }

@@ -1,0 +1,52 @@
+//! What there is to know of the addresses of a node's ports, and of those of the swarm's nodes.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::allocator::links;
+use crate::client::Client;
+use crate::constraint::host;
+use crate::node::PortNotes;
+use crate::types::api::Filter;
+use crate::types::object::Node;
+use crate::types::workload::addresses::AddressCheck;
+use crate::types::{Kind, Object};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AddressFacts {
+    pub notes: PortNotes,
+    /// The addresses of `--publish-addr` that the machine does not have.
+    pub absent_ips: Vec<IpAddr>,
+    /// Why the task ports of containers are not guarded.
+    pub firewall_error: Option<String>,
+    /// The networks whose subnets contain addresses of nodes, in words.
+    pub subnet_conflicts: Vec<String>,
+    /// The nodes whose stated address is not used: the name, that address, and the one that is used.
+    pub refused: Vec<(String, String, String)>,
+}
+
+impl AddressFacts {
+    /// `manager` is the control socket, if a manager answers there. It needs no leader.
+    pub fn collect(dir: &Path, manager: Option<&Path>, timeout: Duration) -> Self {
+        let notes = PortNotes::read(dir);
+        let mut facts = Self {
+            absent_ips: notes.absent_ips(),
+            notes,
+            firewall_error: crate::shim::firewall_error(dir),
+            ..Self::default()
+        };
+        let Some(mut client) = manager.and_then(|socket| Client::local(socket, timeout).ok()) else { return facts };
+        let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
+        let nodes = client.list(Kind::Node, &Filter::default(), true, timeout).unwrap_or_default();
+        let nodes: Vec<Node> = nodes.into_iter().filter_map(as_node).collect();
+        let networks = client.networks(&Filter::default(), true, timeout).unwrap_or_default();
+        facts.subnet_conflicts = networks.iter().filter_map(|network| links::conflict(network, nodes.iter())).collect();
+        for node in &nodes {
+            if let AddressCheck::Refused(stated) = node.description.address_check() {
+                facts.refused.push((node.description.hostname.clone(), stated.to_owned(), host(node).to_owned()));
+            }
+        }
+        facts
+    }
+}

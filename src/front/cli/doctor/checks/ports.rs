@@ -1,0 +1,56 @@
+//! The checks of ports, subnets and addresses.
+
+use super::{Facts, Found, told, warn};
+
+pub(super) fn published(facts: &Facts) -> Vec<Found> {
+    let old = facts.addresses.notes.old_publish_ip.iter().flat_map(|ip| {
+        let place = if ip.is_unspecified() { "IPv4 addresses".to_owned() } else { ip.to_string() };
+        warn(
+            format!("published ports listen on {place} only, because the data directory is from an earlier version"),
+            format!("use `skep run --publish-addr all` for every address, or `--publish-addr {ip}` to keep this"),
+        )
+    });
+    let absent = facts.addresses.absent_ips.iter().flat_map(|ip| {
+        warn(
+            format!("this machine does not have the address {ip}, so published ports do not answer there"),
+            "that is right for a floating address that another node holds; otherwise correct --publish-addr",
+        )
+    });
+    old.chain(absent).filter(|_| runs(facts)).collect()
+}
+
+pub(super) fn task_ports(facts: &Facts) -> Vec<Found> {
+    const OPEN: &str = "the task ports of containers are open to everybody, also behind ufw";
+    match &facts.addresses.firewall_error {
+        Some(error) => warn(
+            format!("{OPEN}: {error}"),
+            "closing them needs nftables and a shim that runs as root; `skep run --task-ports-allow all` leaves them open",
+        ),
+        None if facts.addresses.notes.has_old_task_ports && runs(facts) && facts.dir.engine.is_some() => warn(
+            format!("{OPEN}, because the data directory is from an earlier version"),
+            "use `skep run --task-ports-allow nodes` to close them, or `--task-ports-allow all` to keep this",
+        ),
+        None => Vec::new(),
+    }
+}
+
+pub(super) fn subnets(facts: &Facts) -> Vec<Found> {
+    let hint = "published ports fail through such a node; remove the network and create it again without --subnet or with \
+         another, and see `skep cluster update --default-addr-pool`";
+    facts.addresses.subnet_conflicts.iter().flat_map(|conflict| warn(conflict, hint)).collect()
+}
+
+pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
+    let found = facts.addresses.refused.iter().flat_map(|(node, stated, used)| {
+        warn(
+            format!("node {node} states the address {stated}, which other nodes cannot reach; they use {used}"),
+            "correct --listen or --advertise on that node",
+        )
+    });
+    found.collect()
+}
+
+/// The notes on disk are current only while the node runs.
+fn runs(facts: &Facts) -> bool {
+    told(facts).is_some() || facts.worker.is_some()
+}

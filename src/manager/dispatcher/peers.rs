@@ -1,0 +1,76 @@
+//! The addresses from which nodes may reach each other's task ports.
+
+use std::collections::BTreeSet;
+
+use crate::constraint::host;
+use crate::store::State;
+use crate::types::NodeId;
+use crate::types::object::{MembershipState, Node};
+use crate::types::workload::DOCKER_EXECUTOR;
+use crate::types::workload::capabilities::ExecutorState;
+use crate::types::workload::wire::Assignment;
+
+/// What one stream has yet to say of the swarm's nodes.
+#[derive(Debug, Default)]
+pub(super) struct PeerFeed {
+    is_started: bool,
+    dirty: BTreeSet<NodeId>,
+    /// The nodes that the receiver lists.
+    sent: BTreeSet<NodeId>,
+}
+
+impl PeerFeed {
+    /// Returns whether the stream of `receiver` may have a new record.
+    pub fn mark(&mut self, receiver: NodeId, node: NodeId) -> bool {
+        self.dirty.extend(self.is_started.then_some(node));
+        self.is_started || node == receiver
+    }
+
+    pub fn mark_all(&mut self, state: &State) {
+        if self.is_started {
+            self.dirty.extend(state.nodes().map(|node| node.id).chain(self.sent.iter().copied()));
+        }
+    }
+
+    /// The receiver's own record comes last, and tells it that its list is complete.
+    pub fn next(&mut self, state: &State, receiver: NodeId) -> Option<Assignment> {
+        if !self.is_started && state.node(receiver).is_some_and(needs_peers) {
+            self.is_started = true;
+            self.mark_all(state);
+        }
+        let node = self.dirty.iter().copied().find(|node| *node != receiver).or(self.dirty.first().copied())?;
+        self.dirty.remove(&node);
+        let hosts = state.node(node).map(hosts).unwrap_or_default();
+        if hosts.is_empty() {
+            self.sent.remove(&node)
+        } else {
+            self.sent.insert(node)
+        };
+        Some(Assignment::Peer { node, hosts })
+    }
+}
+
+/// Whether a change of a node concerns any [`PeerFeed`].
+pub(super) fn is_changed(old: Option<&Node>, new: Option<&Node>) -> bool {
+    let facts = |node: &Node| (hosts(node), needs_peers(node));
+    old.map(facts) != new.map(facts)
+}
+
+/// Its address in the swarm and those of its links: which one a connection comes from depends on its routes. A node that is
+/// down counts, because its proxy may still run.
+fn hosts(node: &Node) -> Vec<String> {
+    if node.spec.membership == MembershipState::Pending {
+        return Vec::new();
+    }
+    let links = node.description.link_addresses().map(|link| link.addr().to_string());
+    let own = Some(host(node).to_owned()).filter(|host| !host.is_empty());
+    Vec::from_iter(links.chain(own).collect::<BTreeSet<_>>())
+}
+
+fn needs_peers(node: &Node) -> bool {
+    node.description.feature_level().is_some_and(|level| level >= PEER_LEVEL)
+        && node.description.executor(DOCKER_EXECUTOR) != ExecutorState::Missing
+}
+
+/// An older node cannot decode the record.
+const PEER_LEVEL: u32 = 4;

@@ -1,0 +1,204 @@
+//! From a node's flags to the addresses of its ports.
+//!
+//! An upgrade opens and closes nothing by itself. This version marks each data directory that it begins, and a directory
+//! without the mark keeps the defaults of version 0.1.0.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::path::Path;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::{Config, Options};
+use crate::constraint::host_of;
+use crate::executor::{Exposure, without_covered};
+use crate::types::NodeId;
+
+/// The mark of a directory that has the current defaults.
+pub const DEFAULTS_FILE: &str = "defaults";
+/// Holds [`PortNotes`], if there are any.
+pub const NOTES_FILE: &str = "ports.json";
+
+/// Who may reach the task ports of containers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TaskPortClients {
+    All,
+    /// The swarm's nodes, and these networks.
+    Nodes(Vec<IpNet>),
+}
+
+/// What `skep doctor` says of the ports of a running node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PortNotes {
+    /// Published ports listen only here, because the directory is from version 0.1.0.
+    pub old_publish_ip: Option<IpAddr>,
+    /// Task ports are open to all, for the same reason.
+    pub has_old_task_ports: bool,
+    /// The addresses of `--publish-addr`.
+    pub publish_ips: Vec<IpAddr>,
+}
+
+impl PortNotes {
+    pub fn read(data_dir: &Path) -> Self {
+        let bytes = fs::read(data_dir.join(NOTES_FILE)).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    /// The addresses of `--publish-addr` that this machine does not have.
+    pub fn absent_ips(&self) -> Vec<IpAddr> {
+        self.publish_ips.iter().copied().filter(|ip| !is_own(*ip)).collect()
+    }
+
+    /// The node works without the file, as on a full disk.
+    pub fn write(&self, data_dir: &Path) {
+        let path = data_dir.join(NOTES_FILE);
+        let _ = match serde_json::to_vec(self) {
+            Ok(bytes) if *self != Self::default() => fs::write(path, bytes),
+            _ => fs::remove_file(path),
+        };
+    }
+}
+
+/// The addresses of a node.
+#[derive(Clone, Debug)]
+pub struct Addresses {
+    /// Where other nodes reach its tasks.
+    pub task_ip: IpAddr,
+    pub exposure: Exposure,
+    pub notes: PortNotes,
+}
+
+impl Addresses {
+    pub fn of(config: &Config, options: &Options, node: NodeId, is_worker: bool) -> Self {
+        // A name that does not resolve must not open published ports to the world.
+        let listen_ip = resolve(&config.listen).next().map_or(Ipv4Addr::LOCALHOST.into(), |address| address.ip());
+        let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
+        // A worker has no listener that would tie it to `--listen`. An address that it lacks is translated on the way.
+        let advertised_ips =
+            advertised.filter(|_| is_worker && !listen_ip.is_unspecified()).into_iter().flat_map(resolve);
+        let advertised_ips: Vec<IpAddr> = advertised_ips.map(|address| address.ip()).collect();
+        let moved = advertised_ips.iter().find(|ip| !advertised_ips.contains(&listen_ip) && is_own(**ip));
+        let task_ip = moved.copied().unwrap_or(listen_ip);
+        let is_local_host = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let is_local = task_ip.is_loopback() || advertised.map(host_of).is_some_and(is_local_host);
+        let has_current_defaults = config.data_dir.join(DEFAULTS_FILE).exists();
+        let (exposure, notes) = choose(options, listen_ip, task_ip, has_current_defaults);
+        let exposure = Exposure {
+            daemon_listeners: daemon_listeners(config),
+            only_local_node: (!is_local).then_some(node),
+            ..exposure
+        };
+        Self { task_ip, exposure, notes }
+    }
+
+    /// The ports that the node cannot publish, each with the daemon's flag.
+    pub fn daemon_ports(&self) -> Vec<(u16, &str)> {
+        let ips = self.exposure.ingress_ips(self.task_ip);
+        let clash = |port| Some((port, ips.iter().find_map(|ip| self.exposure.daemon_flag((*ip, port).into()))?));
+        let mut ports = Vec::from_iter(self.exposure.daemon_listeners.iter().filter_map(|(_, own)| clash(own.port())));
+        ports.dedup();
+        ports
+    }
+}
+
+/// A worker's `--listen` counts too, because the worker may be promoted.
+pub fn daemon_listeners(config: &Config) -> Vec<(String, SocketAddr)> {
+    let flags = [("--listen", Some(&config.listen)), ("--http", config.http.as_ref())];
+    let given = flags.into_iter().filter_map(|(flag, address)| Some((flag, address?)));
+    let listeners = given.flat_map(|(flag, address)| resolve(address).map(move |address| (flag.to_owned(), address)));
+    listeners.filter(|(_, address)| address.port() != 0).collect()
+}
+
+fn choose(options: &Options, listen_ip: IpAddr, task_ip: IpAddr, has_current_defaults: bool) -> (Exposure, PortNotes) {
+    let (mut exposure, mut notes) = (Exposure::default(), PortNotes::default());
+    let default_ip = if listen_ip.is_loopback() { listen_ip } else { Ipv6Addr::UNSPECIFIED.into() };
+    if !options.publish_ips.is_empty() {
+        exposure.publish_ips = without_covered(options.publish_ips.clone());
+        notes.publish_ips = exposure.publish_ips.iter().copied().filter(|ip| !ip.is_unspecified()).collect();
+    } else if has_current_defaults {
+        exposure.publish_ips = vec![default_ip];
+    } else {
+        exposure.old_ingress_ip = Some(listen_ip).filter(|ip| *ip != task_ip);
+        notes.old_publish_ip = Some(listen_ip).filter(|ip| *ip != default_ip);
+    }
+    // Nobody else reaches a port on the loopback.
+    exposure.task_port_clients = match &options.task_port_clients {
+        _ if task_ip.is_loopback() => None,
+        Some(TaskPortClients::All) => None,
+        Some(TaskPortClients::Nodes(networks)) => Some(networks.iter().map(IpNet::to_string).collect()),
+        None => {
+            notes.has_old_task_ports = !has_current_defaults;
+            has_current_defaults.then(Vec::new)
+        }
+    };
+    (exposure, notes)
+}
+
+fn resolve(address: &str) -> impl Iterator<Item = SocketAddr> + use<> {
+    address.to_socket_addrs().into_iter().flatten()
+}
+
+/// Binding would succeed for any address with `ip_nonlocal_bind`.
+fn is_own(ip: IpAddr) -> bool {
+    let is_listed = |links: Vec<IpNet>| links.iter().any(|link| link.addr() == ip);
+    ip.is_loopback() || super::links::addresses().map_or_else(|_| UdpSocket::bind((ip, 0)).is_ok(), is_listed)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// Of a worker with `--http 127.0.0.1:4280`.
+    fn addresses(listen: &str, advertise: Option<&str>, options: &Options, is_new: bool) -> Addresses {
+        let dir = tempfile::tempdir().unwrap();
+        if is_new {
+            fs::write(dir.path().join(DEFAULTS_FILE), "").unwrap();
+        }
+        let (advertise, http) = (advertise.map(str::to_owned), Some("127.0.0.1:4280".to_owned()));
+        let config = Config { listen: listen.to_owned(), advertise, http, ..Config::local(dir.path()) };
+        Addresses::of(&config, options, NodeId(1), true)
+    }
+
+    /// Where the proxy listens, and whether task ports are guarded.
+    fn summary(addresses: &Addresses) -> (String, bool) {
+        let ips = addresses.exposure.ingress_ips(addresses.task_ip);
+        (Vec::from_iter(ips.iter().map(IpAddr::to_string)).join(","), addresses.exposure.task_port_clients.is_some())
+    }
+
+    #[test]
+    fn a_new_node_publishes_everywhere_and_guards_its_task_ports_unless_it_is_on_the_loopback() {
+        let node = addresses("192.0.2.77:4242", None, &Options::default(), true);
+        assert_eq!((summary(&node), &node.notes), (("::".to_owned(), true), &PortNotes::default()));
+        assert_eq!(node.daemon_ports(), [(4242, "--listen"), (4280, "--http")]);
+        let node = addresses("127.0.0.2:4242", None, &Options::default(), true);
+        assert_eq!((summary(&node), node.exposure.only_local_node), (("127.0.0.2".to_owned(), false), None));
+        assert_eq!(node.daemon_ports(), [(4242, "--listen")]);
+    }
+
+    #[test]
+    fn a_directory_of_a_released_version_keeps_its_defaults_until_flags_change_them() {
+        let node = addresses("192.0.2.77:4242", None, &Options::default(), false);
+        assert_eq!(summary(&node), ("192.0.2.77".to_owned(), false));
+        assert_eq!((node.notes.old_publish_ip, node.notes.has_old_task_ports), (Some(node.task_ip), true));
+        let publish_ips = ["192.0.2.78", "::"].map(|ip| ip.parse().unwrap()).to_vec();
+        let options =
+            Options { publish_ips, task_port_clients: Some(TaskPortClients::Nodes(Vec::new())), ..Options::default() };
+        let node = addresses("192.0.2.77:4242", None, &options, false);
+        assert_eq!((summary(&node), node.notes), (("::".to_owned(), true), PortNotes::default()));
+    }
+
+    #[test]
+    fn a_workers_tasks_listen_at_its_advertised_address_if_it_has_that_address() {
+        let check = |advertise, is_new| {
+            let node = addresses("127.0.0.2:4242", Some(advertise), &Options::default(), is_new);
+            (node.task_ip.to_string(), summary(&node).0)
+        };
+        for is_new in [true, false] {
+            assert_eq!(check("127.0.0.3:4242", is_new), ("127.0.0.3".to_owned(), "127.0.0.2".to_owned()));
+        }
+        assert_eq!(check("203.0.113.201:4242", true).0, "127.0.0.2");
+    }
+}
