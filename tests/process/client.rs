@@ -4,7 +4,20 @@ use std::time::Duration;
 
 use skep::types::api::{Answer, QueryKind, Write};
 
+use super::needs;
 use super::swarm::Swarm;
+
+#[test]
+fn a_daemon_in_a_pid_namespace_serves_clients_outside_it() {
+    if !needs::condition(rustix::process::geteuid().is_root(), "root") || !needs::tool("unshare") {
+        return;
+    }
+    let mut swarm = Swarm::empty();
+    swarm.join(|manager| {
+        manager.wrapper = ["unshare", "--pid", "--kill-child", "--mount-proc"].map(str::to_owned).into()
+    });
+    swarm.managers[0].create_config("motd", b"hello");
+}
 
 #[test]
 fn a_leaders_report_has_every_write_that_it_has_acknowledged() {

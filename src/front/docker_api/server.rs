@@ -146,7 +146,7 @@ impl Connection {
 
     fn check_peer(&self) -> Result<()> {
         let owner = rustix::process::geteuid();
-        let peer = rustix::net::sockopt::socket_peercred(self.socket());
+        let peer = crate::sys::credentials::of_peer(self.socket());
         if self.options.admits_group || peer.is_ok_and(|peer| peer.uid.is_root() || peer.uid == owner) {
             return Ok(());
         }

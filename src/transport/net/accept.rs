@@ -272,7 +272,7 @@ impl<H: Handler> Net<H> {
             return None;
         }
         let owner = rustix::process::geteuid();
-        match rustix::net::sockopt::socket_peercred(socket) {
+        match crate::sys::credentials::of_peer(socket) {
             Ok(peer) if peer.uid.is_root() || peer.uid == owner => None,
             Ok(peer) => {
                 let message = format!(

@@ -79,7 +79,7 @@ fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<Stri
     loop {
         let served = listener.accept().and_then(|(mut client, _)| {
             // A container that the shim cannot see has the pid 0.
-            let pid = rustix::net::sockopt::socket_peercred(&client).map_or(0, |peer| peer.pid.as_raw_nonzero().get());
+            let pid = crate::sys::credentials::of_peer(&client).ok().and_then(|peer| peer.pid).map_or(0, i32::from);
             let Some(permit) = shares.take(fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default())
             else {
                 if monotonic() >= log_at {

@@ -321,8 +321,7 @@ impl Server {
 
     fn accept(&mut self) {
         while let Some((stream, _)) = self.listener.as_ref().and_then(|listener| listener.accept().ok()) {
-            if !rustix::net::sockopt::socket_peercred(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid())
-            {
+            if !crate::sys::credentials::of_peer(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid()) {
                 log::warn!("refused a connection from another user");
                 continue;
             }
