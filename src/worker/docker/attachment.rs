@@ -33,7 +33,7 @@ impl Task {
         self.record.status.process = Some(ContainerStatus { container_id: found.id, pid: found.pid, exit_code: 0 });
         self.report(step, TaskState::Running, message, error);
         if step.order == Order::Run {
-            step.shared.networks.follow(&step.engine, &self.record.container)?;
+            step.shared.networks.follow(&step.engine, &self.record.container, self.record.network_names.is_empty())?;
         }
         Ok(())
     }

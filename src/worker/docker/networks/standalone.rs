@@ -37,11 +37,12 @@ impl Networks {
         self.shared.confirm(member)
     }
 
-    /// After a standalone container has started or stopped, or its other networks have changed.
-    pub fn follow(&self, engine: &Engine, container: &str) -> Result<(), EngineError> {
+    /// After a standalone container has started or stopped, or its other networks have changed. One that an earlier version
+    /// attached gets no gateway from that alone, because an upgrade must not open a way out.
+    pub fn follow(&self, engine: &Engine, container: &str, is_legacy: bool) -> Result<(), EngineError> {
         let _turn = lock(&self.standalone_turn);
         self.shared.find_namespace(engine, container)?;
-        self.adjust(engine, container, false)
+        if is_legacy { Ok(()) } else { self.adjust(engine, container, false) }
     }
 
     /// The engine lets anybody remove a network whose containers are all stopped.
@@ -60,9 +61,6 @@ impl Networks {
         let _turn = lock(&self.standalone_turn);
         for (network, _) in member.addresses() {
             bridges::disconnect(engine, container, &self.shared.bridges.name(network))?;
-        }
-        if self.shared.members_of(container).iter().all(|other| other.task == member.task) {
-            bridges::disconnect(engine, container, &self.shared.bridges.gateway_name())?;
         }
         self.shared.leave(engine, member.task)?;
         self.adjust(engine, container, true)
@@ -159,6 +157,13 @@ impl Networks {
             {
                 log::warn!("cannot write the resolv.conf of container {container}: {}", describe(&error));
             }
+        }
+        // The container of a task can be attached too. Its gateway is that of its own overlays.
+        let members = self.shared.members_of(container);
+        let attached =
+            Vec::from_iter(members.iter().flat_map(Member::addresses).map(|it| self.shared.bridges.name(it.0)));
+        if networks().any(|name| own.is_bridge(name) && !attached.contains(name)) {
+            return Ok(());
         }
         let has_gateway = networks().any(|name| *name == own.gateway);
         match (joined.iter().any(|(_, is_internal)| !is_internal), has_gateway) {
