@@ -9,7 +9,7 @@ use crate::controller::Changed;
 use crate::settings::Settings;
 use crate::store::State;
 use crate::template::{Context, NodeFields};
-use crate::types::object::{ContainerSpec, Node, NodeDescription, NodeState, Service, Task, TaskState};
+use crate::types::object::{ContainerSpec, Node, NodeDescription, NodeState, Runtime, Service, Task, TaskState};
 use crate::types::workload::DOCKER_EXECUTOR;
 use crate::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService,
@@ -86,10 +86,10 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
             address: of_node,
         });
         let names = match service {
-            Some(_) => task_names(task, node),
+            Some(_) => with_short_id(task_names(task, node), task),
             // A stopped standalone container keeps its address, and has no names.
             None if task.status.state == TaskState::Running && !task.is_serving() => Vec::new(),
-            None => attachment.aliases.clone(),
+            None => with_short_id(attachment.aliases.clone(), task),
         };
         endpoints.push(OverlayEndpoint { task: task.id, service, node: node.id, address, names, state });
     }
@@ -138,6 +138,18 @@ fn task_names(task: &Task, node: &Node) -> Vec<String> {
     std::iter::once(task.full_name()).chain(is_name.then_some(spec.hostname)).collect()
 }
 
+/// Adds the start of its container's id, which is the container's host name unless it was given one.
+fn with_short_id(mut names: Vec<String>, task: &Task) -> Vec<String> {
+    let id = match &task.spec.runtime {
+        Runtime::Attachment { container_id } => Some(container_id),
+        _ => task.status.container.as_ref().map(|container| &container.container_id),
+    };
+    let is_new_id = |id: &&str| id.bytes().all(|byte| byte.is_ascii_hexdigit()) && !names.iter().any(|name| name == id);
+    let short_id = id.and_then(|id| id.get(..SHORT_ID_BYTES)).filter(is_new_id);
+    names.extend(short_id.map(str::to_owned));
+    names
+}
+
 fn is_container(task: &Task) -> bool {
     task.spec.executor() == DOCKER_EXECUTOR
 }
@@ -151,5 +163,24 @@ fn endpoint_state(task: &Task, node: &Node) -> EndpointState {
     }
 }
 
+const SHORT_ID_BYTES: usize = 12;
 /// The kernel's limit.
 const MAX_HOSTNAME_BYTES: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::object::ContainerStatus;
+
+    #[test]
+    fn a_container_is_known_by_its_short_id_once() {
+        let (id, mut task) = ("0123456789ab".repeat(5), Task::default());
+        let names = |known: &str, task: &Task| with_short_id(vec![known.to_owned()], task).join(" ");
+        assert_eq!(names("web.1", &task), "web.1");
+        task.status.container = Some(ContainerStatus { container_id: id.clone(), pid: 1, exit_code: 0 });
+        assert_eq!(names("web.1", &task), "web.1 0123456789ab");
+        (task.status.container, task.spec.runtime) = (None, Runtime::Attachment { container_id: id });
+        assert_eq!(names("tool", &task), "tool 0123456789ab");
+        assert_eq!(names("0123456789ab", &task), "0123456789ab");
+    }
+}
