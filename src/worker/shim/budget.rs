@@ -18,8 +18,10 @@ pub struct Budget {
     pub pipes: usize,
     /// UDP flows, of one descriptor each.
     pub flows: usize,
-    /// Forwarded DNS queries and DNS connections, of a thread and up to three descriptors each.
+    /// The descriptors of forwarded DNS queries and of DNS connections.
     pub lookups: usize,
+    /// Containers with DNS sockets of their own, of two descriptors each.
+    pub resolvers: usize,
     /// Connections to the mounted Docker socket, of two threads and two descriptors each.
     pub api_connections: usize,
 }
@@ -39,7 +41,8 @@ impl Budget {
             connections: count(8, 2, 24_576),
             pipes: count(1, 2, 1024),
             flows: count(2, 1, 12_288),
-            lookups: count(3, 3, 1024),
+            lookups: count(2, 1, 3072),
+            resolvers: count(1, 2, 8192),
             api_connections: count(1, 2, 384),
         }
     }
@@ -160,8 +163,9 @@ mod tests {
     #[test]
     fn all_kinds_together_fit_the_limit() {
         for limit in [256, 600, 1024, 4096, 1 << 18, usize::MAX] {
-            let Budget { descriptors, connections, pipes, flows, lookups, api_connections } = Budget::of(limit);
-            let most = descriptors.capacity + 2 * (connections + pipes + api_connections) + flows + 3 * lookups;
+            let Budget { descriptors, connections, pipes, flows, lookups, resolvers, api_connections } =
+                Budget::of(limit);
+            let most = descriptors.capacity + 2 * (connections + pipes + resolvers + api_connections) + flows + lookups;
             assert!(most <= limit - OWN_DESCRIPTORS, "{most} of {limit}");
         }
     }

@@ -334,6 +334,7 @@ impl State {
             node,
             overlays: self.overlays.as_ref()?.iter().filter(has_bridge).cloned().collect(),
             resolvers: self.members.values().filter_map(|member| Some((member.task, resolver(member)?))).collect(),
+            ..NetworkState::default()
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Turns a query into its answer, or into the decision to forward it. No I/O.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use simple_dns::rdata::{OPT, PTR, RData};
 use simple_dns::{CLASS, Name, OPCODE, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE, header_buffer};
@@ -16,9 +17,25 @@ pub enum Transport {
 #[derive(Debug)]
 pub enum Decision {
     Answer(Vec<u8>),
-    Forward(Forwarding),
+    Forward(Forward),
     /// It is not a query.
     Ignore,
+}
+
+#[derive(Debug)]
+pub struct Forward {
+    pub to: Arc<Forwarding>,
+    /// For a name that exists here: the answer if it does not exist outside, or no server answers.
+    pub otherwise: Option<Vec<u8>>,
+}
+
+impl Forward {
+    /// What the client gets. `found` is the useful answer of a server.
+    pub fn conclude(&self, query: &[u8], found: Option<Vec<u8>>) -> Vec<u8> {
+        let is_denial = |answer: &Vec<u8>| matches!(header_buffer::rcode(answer), Ok(RCODE::NameError));
+        let found = found.filter(|answer| self.otherwise.is_none() || !is_denial(answer));
+        found.or_else(|| self.otherwise.clone()).unwrap_or_else(|| failure(query, RCODE::ServerFailure))
+    }
 }
 
 /// `turn` rotates a list of addresses, because most clients use the first.
@@ -27,10 +44,9 @@ pub fn decide(zone: &Zone, view: Option<&View>, query: &[u8], transport: Transpo
         return Decision::Ignore;
     }
     let Some(view) = view else { return Decision::Answer(failure(query, RCODE::Refused)) };
-    let elsewhere = |code| match &view.forwarding {
-        Forwarding::Nowhere => Decision::Answer(failure(query, code)),
-        forwarding => Decision::Forward(forwarding.clone()),
-    };
+    let forward = |otherwise| Decision::Forward(Forward { to: view.forwarding.clone(), otherwise });
+    let is_closed = view.is_closed();
+    let elsewhere = |code| if is_closed { Decision::Answer(failure(query, code)) } else { forward(None) };
     // The parser refuses record types that it does not know. An upstream server may know them.
     let Ok(packet) = Packet::parse(query) else { return elsewhere(RCODE::FormatError) };
     let ([question], OPCODE::StandardQuery) = (packet.questions.as_slice(), packet.opcode()) else {
@@ -40,6 +56,12 @@ pub fn decide(zone: &Zone, view: Option<&View>, query: &[u8], transport: Transpo
         return elsewhere(RCODE::NameError);
     };
     let wants = |kind: TYPE| question.qtype == QTYPE::TYPE(kind) || question.qtype == QTYPE::ANY;
+    // As in Swarm. An alias may be a public name, whose TXT and SOA records are needed for SPF and ACME. An empty answer to MX
+    // sends mail to the address.
+    if !is_closed && ![TYPE::A, TYPE::AAAA, TYPE::MX, TYPE::PTR].into_iter().any(wants) {
+        let code = if record == Record::Missing { RCODE::NameError } else { RCODE::NoError };
+        return forward(Some(failure(query, code)));
+    }
     let data = match record {
         Record::Missing => return Decision::Answer(failure(query, RCODE::NameError)),
         Record::Addresses(addresses) if wants(TYPE::A) => {
@@ -61,6 +83,18 @@ pub fn decide(zone: &Zone, view: Option<&View>, query: &[u8], transport: Transpo
         Transport::Tcp => u16::MAX,
     };
     Decision::Answer(encode(reply, limit_bytes.into()))
+}
+
+/// Whether a message is a response with the id of the query.
+pub fn is_answer_to(query: &[u8], message: &[u8]) -> bool {
+    message.len() >= HEADER_BYTES
+        && message.get(..2) == query.get(..2)
+        && header_buffer::has_flags(message, PacketFlag::RESPONSE).unwrap_or(false)
+}
+
+/// False if the next server should be asked.
+pub fn is_useful(answer: &[u8]) -> bool {
+    header_buffer::rcode(answer).is_ok_and(|code| !matches!(code, RCODE::ServerFailure | RCODE::Refused))
 }
 
 /// An answer without records.

@@ -1,21 +1,26 @@
-//! The `dns` thread, and the threads of forwarded queries and TCP connections.
+//! The `dns` thread, and the threads of TCP connections.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, TcpStream};
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, poll};
-use simple_dns::RCODE;
+use rustix::buffer::spare_capacity;
+use rustix::event::Timespec;
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 
-use super::forward::{forward, read_message, write_message};
-use super::message::{Decision, Transport, decide, failure};
+use super::forward::{FIRST_TOKEN, Forwarder, Request, over_tcp};
+use super::message::{Decision, Transport, decide};
+use super::upstream::{read_message, write_message};
+use super::zone::Client;
 use super::{Listener, Place, Zone};
-use crate::shim::budget::{Budget, Shares};
+use crate::shim::budget::Shares;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
+use crate::sys::time::monotonic;
 use crate::sys::wake::Wake;
 
 /// The handle of the thread, which ends when this is dropped.
@@ -27,36 +32,41 @@ struct Shared {
     table: Mutex<Arc<Table>>,
     wake: Wake,
     is_stopped: AtomicBool,
-    /// The threads that work for clients.
-    workers: Shares<Client>,
-    /// No refusal is logged before this time.
-    log_at: Mutex<Instant>,
+    /// Forwarded queries and TCP connections.
+    shares: Shares<Client>,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    zone: Zone,
+    zone: Arc<Zone>,
     listeners: Vec<Arc<Listener>>,
 }
 
-type Client = (Place, IpAddr);
+struct Runner {
+    shared: Arc<Shared>,
+    epoll: Arc<OwnedFd>,
+    table: Arc<Table>,
+    /// The listeners of `table`, by the tokens of their sockets.
+    sockets: BTreeMap<u64, (Arc<Listener>, Transport)>,
+    forwarder: Forwarder,
+}
 
 impl Server {
-    pub fn start() -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            table: Mutex::default(),
-            wake: Wake::new()?,
-            is_stopped: AtomicBool::new(false),
-            workers: Shares::new(Budget::current().lookups),
-            log_at: Mutex::default(),
-        });
-        let server = Self(shared.clone());
-        thread::spawn("dns", move || shared.run())?;
-        Ok(server)
+    /// `lookups` is the number of descriptors for forwarded queries and TCP connections, which the clients share.
+    pub fn start(lookups: usize) -> io::Result<Self> {
+        let (wake, shares) = (Wake::new()?, Shares::new(lookups));
+        let epoll = Arc::new(epoll::create(CreateFlags::CLOEXEC)?);
+        epoll::add(&epoll, &wake, EventData::new_u64(token(wake.as_fd())), EventFlags::IN)?;
+        let forwarder = Forwarder::new(epoll.clone(), shares.clone());
+        let shared = Arc::new(Shared { table: Mutex::default(), wake, is_stopped: AtomicBool::new(false), shares });
+        let runner =
+            Runner { shared: shared.clone(), epoll, table: Arc::default(), sockets: BTreeMap::new(), forwarder };
+        thread::spawn("dns", move || runner.run())?;
+        Ok(Self(shared))
     }
 
-    pub fn set(&self, zone: Zone, listeners: Vec<Arc<Listener>>) {
-        *lock(&self.0.table) = Arc::new(Table { zone, listeners });
+    pub fn set(&self, zone: Arc<Zone>, listeners: Vec<Arc<Listener>>) {
+        *self.0.table.lock().expect(NO_PANIC) = Arc::new(Table { zone, listeners });
         self.0.wake.wake();
     }
 }
@@ -68,94 +78,127 @@ impl Drop for Server {
     }
 }
 
-impl Shared {
-    /// Takes one query or connection from each socket in turn, so that no network can starve another.
-    fn run(self: Arc<Self>) {
-        let mut buffer = vec![0; MAX_QUERY_BYTES];
-        while !self.is_stopped.load(Ordering::Relaxed) {
-            let table = lock(&self.table).clone();
-            let mut polled = vec![PollFd::new(&self.wake, PollFlags::IN)];
-            for listener in &table.listeners {
-                polled.extend([PollFd::new(&listener.udp, PollFlags::IN), PollFd::new(&listener.tcp, PollFlags::IN)]);
-            }
+impl Runner {
+    /// Takes a few queries or one connection from each socket in turn, so that no socket can starve another.
+    fn run(mut self) {
+        let (mut buffer, mut events) = (vec![0; u16::MAX.into()], Vec::with_capacity(MAX_EVENTS));
+        while !self.shared.is_stopped.load(Ordering::Relaxed) {
+            let timeout = self.forwarder.deadline().and_then(|time| Timespec::try_from(time.since(monotonic())).ok());
             // An interrupted wait finds nothing ready.
-            let _ = poll(&mut polled, None);
-            let is_ready = |index: usize| !polled[index].revents().is_empty();
-            if is_ready(0) {
-                self.wake.wait(None, Duration::ZERO);
+            let _ = epoll::wait(&self.epoll, spare_capacity(&mut events), timeout.as_ref());
+            if events.iter().any(|event| event.data.u64() == token(self.shared.wake.as_fd())) {
+                self.shared.wake.wait(None, Duration::ZERO);
             }
-            for (index, listener) in table.listeners.iter().enumerate() {
-                if let Some(Ok((count, from))) = is_ready(1 + 2 * index).then(|| listener.udp.recv_from(&mut buffer)) {
-                    self.on_datagram(listener, &buffer[..count], from);
+            self.follow_table();
+            for token in events.drain(..).map(|event| event.data.u64()) {
+                match self.sockets.get(&token).cloned() {
+                    Some((listener, Transport::Udp)) => self.receive(&listener, &mut buffer[..MAX_QUERY_BYTES]),
+                    Some((listener, Transport::Tcp)) => self.accept(&listener),
+                    None if token >= FIRST_TOKEN => self.forwarder.on_readable(monotonic(), token, &mut buffer),
+                    None => {}
                 }
-                if let Some(Ok((stream, from))) = is_ready(2 + 2 * index).then(|| listener.tcp.accept()) {
-                    self.on_connection((listener.place.clone(), from.ip()), stream);
+            }
+            self.forwarder.tick(monotonic(), &self.table.zone);
+        }
+    }
+
+    fn follow_table(&mut self) {
+        let table = self.shared.table();
+        if Arc::ptr_eq(&table, &self.table) {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.sockets);
+        for listener in &table.listeners {
+            for transport in [Transport::Udp, Transport::Tcp] {
+                let socket = socket(listener, transport);
+                let add = || epoll::add(&self.epoll, socket, EventData::new_u64(token(socket)), EventFlags::IN);
+                match before.remove(&token(socket)).map_or_else(add, |_| Ok(())) {
+                    Ok(()) => drop(self.sockets.insert(token(socket), (listener.clone(), transport))),
+                    Err(error) => log::warn!("cannot wait for DNS queries: {error}"),
                 }
             }
         }
+        for (listener, transport) in before.values() {
+            // It was added, and is still open.
+            let _ = epoll::delete(&self.epoll, socket(listener, *transport));
+            self.forwarder.forget(listener);
+        }
+        self.table = table;
     }
 
     /// An answer that cannot be sent is lost, as on the way.
-    fn on_datagram(self: &Arc<Self>, listener: &Arc<Listener>, query: &[u8], from: SocketAddr) {
-        let forwarding = match self.decide(&listener.place, from.ip(), query, Transport::Udp) {
-            Decision::Answer(answer) => return drop(listener.udp.send_to(&answer, from)),
-            Decision::Forward(forwarding) => forwarding,
-            Decision::Ignore => return,
-        };
-        let (own_listener, own_query) = (listener.clone(), query.to_vec());
-        let work = move || drop(own_listener.udp.send_to(&forward(forwarding, &own_query, Transport::Udp), from));
-        if !self.spawn((listener.place.clone(), from.ip()), work) {
-            let _ = listener.udp.send_to(&failure(query, RCODE::ServerFailure), from);
+    fn receive(&mut self, listener: &Arc<Listener>, buffer: &mut [u8]) {
+        for _ in 0..QUERIES_PER_TURN {
+            let Ok((count, from)) = listener.udp.recv_from(buffer) else { return };
+            match self.table.decide(&listener.place, from.ip(), &buffer[..count], Transport::Udp) {
+                Decision::Answer(answer) => drop(listener.udp.send_to(&answer, from)),
+                Decision::Forward(forward) => {
+                    let request =
+                        Request { listener: listener.clone(), from, query: buffer[..count].to_vec(), forward };
+                    self.forwarder.submit(monotonic(), self.table.client(&listener.place, from.ip()), request);
+                }
+                Decision::Ignore => {}
+            }
         }
     }
 
-    /// Without a thread for it, the connection is closed.
-    fn on_connection(self: &Arc<Self>, client: Client, stream: TcpStream) {
-        let shared = self.clone();
-        self.spawn(client.clone(), move || drop(shared.converse(&client, &stream)));
+    /// A connection beyond the client's share is closed.
+    fn accept(&self, listener: &Listener) {
+        let Ok((stream, from)) = listener.tcp.accept() else { return };
+        // For the connection, and for one to another server.
+        let take = || self.shared.shares.take(self.table.client(&listener.place, from.ip()));
+        let Some(permits) = take().zip(take()) else { return };
+        let (shared, place) = (self.shared.clone(), listener.place.clone());
+        let converse = move || drop((shared.converse(&place, from.ip(), &stream), permits));
+        if let Err(error) = thread::spawn("dns-query", converse) {
+            log::debug!("cannot serve a DNS connection: {error}");
+        }
+    }
+}
+
+impl Shared {
+    fn table(&self) -> Arc<Table> {
+        self.table.lock().expect(NO_PANIC).clone()
     }
 
-    fn converse(&self, (place, address): &Client, stream: &TcpStream) -> io::Result<()> {
+    fn converse(&self, place: &Place, from: IpAddr, stream: &TcpStream) -> io::Result<()> {
         stream.set_read_timeout(Some(TCP_IDLE))?;
         stream.set_write_timeout(Some(TCP_IDLE))?;
         loop {
             let query = read_message(stream)?;
-            match self.decide(place, *address, &query, Transport::Tcp) {
+            let decision = self.table().decide(place, from, &query, Transport::Tcp);
+            match decision {
                 Decision::Answer(answer) => write_message(stream, &answer)?,
-                Decision::Forward(forwarding) => write_message(stream, &forward(forwarding, &query, Transport::Tcp))?,
+                Decision::Forward(forward) => write_message(stream, &over_tcp(&forward, &query))?,
                 Decision::Ignore => return Ok(()),
             }
         }
     }
+}
 
-    fn decide(&self, place: &Place, client: IpAddr, query: &[u8], transport: Transport) -> Decision {
-        let table = lock(&self.table).clone();
-        decide(&table.zone, table.zone.view(place, client), query, transport, OsEntropy.next_u64() as usize)
+impl Table {
+    fn decide(&self, place: &Place, from: IpAddr, query: &[u8], transport: Transport) -> Decision {
+        decide(&self.zone, self.zone.view(place, from), query, transport, OsEntropy.next_u64() as usize)
     }
 
-    /// False if the client has its share of the threads.
-    fn spawn(&self, client: Client, work: impl FnOnce() + Send + 'static) -> bool {
-        let address = client.1;
-        let Some(permit) = self.workers.take(client) else {
-            let mut log_at = lock(&self.log_at);
-            if monotonic() >= *log_at {
-                *log_at = monotonic() + LOG_INTERVAL;
-                log::warn!("DNS look-ups of {address} fail: it has its share of unanswered look-ups");
-            }
-            return false;
-        };
-        let body = move || {
-            work();
-            drop(permit);
-        };
-        thread::spawn("dns-query", body).is_ok()
+    fn client(&self, place: &Place, from: IpAddr) -> Client {
+        self.zone.view(place, from).map_or(Client::Unknown, |view| view.client)
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
+fn socket(listener: &Listener, transport: Transport) -> BorrowedFd<'_> {
+    match transport {
+        Transport::Udp => listener.udp.as_fd(),
+        Transport::Tcp => listener.tcp.as_fd(),
+    }
 }
 
+fn token(socket: BorrowedFd<'_>) -> u64 {
+    socket.as_raw_fd().unsigned_abs().into()
+}
+
+const NO_PANIC: &str = "no code panics while it holds this lock";
+const MAX_EVENTS: usize = 256;
+const QUERIES_PER_TURN: usize = 16;
 const MAX_QUERY_BYTES: usize = 4096;
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const TCP_IDLE: Duration = Duration::from_secs(10);

@@ -7,12 +7,11 @@ use proptest::prelude::*;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
-use super::forward::{forward, host_servers, read_message, write_message};
 use super::message::{Decision, Transport, decide, failure};
-use super::zone::{Forwarding, Upstream};
+use super::upstream::{Upstream, read_message, write_message};
+use super::zone::Forwarding;
 use super::*;
-use crate::overlay::Names;
-use crate::shim::networks::{NetworkState, Resolver};
+use crate::shim::networks::{Container, NetworkState, ResolvConf, Resolver};
 use crate::types::NodeId;
 use crate::types::workload::network::{EndpointState, Overlay, OverlayEndpoint, OverlayNode, OverlayService};
 
@@ -57,7 +56,7 @@ fn state() -> NetworkState {
         overlay(1, "front", front, &[(10, 9, Ready), (20, 1, Ready), (21, 1, Starting), (22, 1, Stopping)]),
         overlay(2, "back", back, &[(20, 1, Ready), (30, 2, Ready), (31, 2, Ready)]),
     ];
-    NetworkState { node: NODE, overlays, resolvers: BTreeMap::new() }
+    NetworkState { node: NODE, overlays, ..NetworkState::default() }
 }
 
 fn zone(state: &NetworkState) -> Zone {
@@ -94,11 +93,23 @@ fn summary(answer: &[u8]) -> String {
     }
 }
 
+/// Such as `ask 192.0.2.1, 10.0.2.53 from 10.0.2.254, host`.
+fn describe(forwarding: &Forwarding) -> String {
+    let server = |server: &Upstream| {
+        let link = server.link.as_ref().map(|link| format!("%{link}")).unwrap_or_default();
+        let from = server.from.as_ref().map(|(_, source)| format!(" from {source}")).unwrap_or_default();
+        format!("{}{link}{from}", server.address.ip())
+    };
+    let servers = forwarding.servers.iter().map(server).chain(forwarding.then_host.then(|| "host".to_owned()));
+    format!("ask {}", Vec::from_iter(servers).join(", "))
+}
+
 #[track_caller]
 fn check(state: &NetworkState, client: (u8, u8), name: &str, kind: TYPE, expected: &str) {
     let found = match ask(state, client, &query(name, kind).build_bytes_vec().unwrap(), Transport::Udp) {
         Decision::Answer(answer) => summary(&answer),
-        other => format!("{other:?}"),
+        Decision::Forward(forward) => describe(&forward.to),
+        Decision::Ignore => panic!("no answer"),
     };
     assert_eq!(found, expected, "{name}");
 }
@@ -141,8 +152,8 @@ fn a_host_name_yields_to_a_service_and_that_of_a_stopping_task_to_its_successor(
 #[test]
 fn a_task_sees_only_its_own_networks() {
     let state = state();
-    check(&state, ON_FRONT, "db", TYPE::A, "Forward(Host)");
-    check(&state, ON_FRONT, "web.back", TYPE::A, "Forward(Host)");
+    check(&state, ON_FRONT, "db", TYPE::A, "ask host");
+    check(&state, ON_FRONT, "web.back", TYPE::A, "ask host");
     check(&state, ON_BOTH, "db", TYPE::A, "127.0.2.30 127.0.2.31");
     check(&state, ON_BOTH, "web", TYPE::A, "127.0.1.2");
     check(&state, (2, 20), "web", TYPE::A, "127.0.2.2");
@@ -157,12 +168,82 @@ fn other_names_go_to_the_servers_of_the_service_but_never_out_of_internal_networ
     let (outside, inside) = (IpAddr::from([192, 0, 2, 53]), IpAddr::from([10, 0, 2, 53]));
     let servers = Resolver::Servers(vec![[127, 0, 0, 11].into(), outside, inside]);
     state.resolvers.extend([20, 30].map(|task| (ObjectId(task), servers.clone())));
-    let from = Some((Names::new(NODE, ObjectId(2)).path(), [127, 0, 2, 254].into()));
-    let outside = Upstream { address: (outside, 53).into(), from: None };
-    let inside = Upstream { address: (inside, 53).into(), from };
-    for (client, expected) in [(ON_BOTH, vec![outside, inside.clone()]), (ON_BACK, vec![inside])] {
-        check(&state, client, "example.org", TYPE::A, &format!("{:?}", Decision::Forward(Forwarding::To(expected))));
+    check(&state, ON_BOTH, "example.org", TYPE::A, "ask 192.0.2.53, 10.0.2.53 from 127.0.2.254");
+    check(&state, ON_BACK, "example.org", TYPE::A, "ask 10.0.2.53 from 127.0.2.254");
+}
+
+#[test]
+fn the_servers_of_the_service_precede_those_of_the_engine_and_those_of_the_host() {
+    let check = |client: (u8, u8), own: &[&str], of_engine: &[&str], expected: &str| {
+        let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+        let mut state = NetworkState { nameservers: owned(of_engine), ..state() };
+        state.overlays[1].subnet = [10, 0, 2, 0].into();
+        let container = Container { namespace: Some("/task".into()), nameservers: owned(own), ..Container::default() };
+        state.containers.insert(ObjectId(client.1.into()), container);
+        check(&state, client, "example.org", TYPE::A, expected);
+    };
+    check(ON_BOTH, &["fe80::1%eth0", "nonsense"], &["192.0.2.9"], "ask fe80::1%eth0");
+    check(ON_BOTH, &[], &["127.0.0.53", "10.0.2.2"], "ask 127.0.0.53, 10.0.2.2 from 127.0.2.254");
+    check(ON_BOTH, &["127.0.0.11"], &[], "ask host");
+    check(ON_BOTH, &["127.0.0.53"], &[], "ask 127.0.0.53 from 127.0.0.53, 127.0.0.53, host");
+    check(ON_BOTH, &["::1", "192.0.2.1"], &["192.0.2.9"], "ask ::1 from ::1, ::1, 192.0.2.1");
+    check(ON_BACK, &["127.0.0.1"], &["127.0.0.53", "192.0.2.9"], "ask 127.0.0.1 from 127.0.0.1");
+    check(ON_BACK, &[], &["192.0.2.9"], "NameError");
+}
+
+#[test]
+fn a_task_on_internal_networks_resolves_outside_names_if_a_port_gives_it_a_route_out() {
+    let mut state = state();
+    state.containers.insert(ObjectId(30), Container { publishes_ports: true, ..Container::default() });
+    check(&state, ON_BACK, "example.org", TYPE::A, "ask host");
+}
+
+#[test]
+fn an_alias_hides_only_the_addresses_of_a_public_name_and_only_while_it_has_some() {
+    let mut state = state();
+    state.overlays[0].services[0].names.push("shop.test".to_owned());
+    state.overlays[0].services[1].names.push("idle.test".to_owned());
+    for kind in [TYPE::TXT, TYPE::SOA, TYPE::SRV, TYPE::NS] {
+        check(&state, ON_FRONT, "shop.test", kind, "ask host");
+        check(&state, ON_BACK, "db", kind, "");
     }
+    check(&state, ON_FRONT, "shop.test", TYPE::MX, "");
+    check(&state, ON_FRONT, "shop.test", TYPE::AAAA, "");
+    check(&state, ON_FRONT, "idle.test", TYPE::A, "ask host");
+    check(&state, ON_FRONT, "tasks.idle.test", TYPE::A, "NameError");
+    check(&state, ON_FRONT, "idle.front", TYPE::A, "NameError");
+
+    // A client that caches would otherwise conclude that the name has no address either.
+    let query = query("web", TYPE::TXT).build_bytes_vec().unwrap();
+    let Decision::Forward(forward) = ask(&state, ON_FRONT, &query, Transport::Udp) else { panic!("not forwarded") };
+    for found in [None, Some(failure(&query, RCODE::NameError))] {
+        assert_eq!(summary(&forward.conclude(&query, found)), "");
+    }
+}
+
+#[test]
+fn a_running_task_gets_the_same_answers_in_its_own_namespace() {
+    let mut state = state();
+    let (namespace, first_network) = (PathBuf::from("/task"), Some(ObjectId(2)));
+    let container = Container { namespace: Some(namespace.clone()), first_network, ..Container::default() };
+    state.containers.insert(ObjectId(20), container);
+    let (zone, own) = (zone(&state), Place::Container { namespace });
+    let views = [zone.view(&own, Ipv4Addr::LOCALHOST.into()), zone.view(&place(2), [127, 0, 2, 20].into())];
+    let [inside, outside] = views.map(|view| view.map(|it| (it.client, zone.find(it, "web"), &it.forwarding)).unwrap());
+    assert_eq!(inside, outside);
+    assert!(zone.places().contains(&own) && !zone.is_standalone(&own));
+}
+
+#[test]
+fn a_standalone_container_has_its_names_before_it_starts_and_asks_the_engine_for_others() {
+    let mut state = state();
+    let container = Container { standalone: Some("tool".to_owned()), ..Container::default() };
+    state.containers.extend([10, 30].map(|task| (ObjectId(task), container.clone())));
+    check(&state, ON_FRONT, "db", TYPE::A, "127.0.2.30 127.0.2.31");
+    check(&state, ON_FRONT, "local", TYPE::A, "ask ");
+    state.resolvers.extend([10, 30].map(|task| (ObjectId(task), Resolver::Engine { namespace: "/tool".into() })));
+    check(&state, ON_BACK, "app_web", TYPE::A, "127.0.1.2");
+    check(&state, ON_BACK, "local", TYPE::A, "ask 127.0.0.11 from 127.0.0.12");
 }
 
 #[test]
@@ -200,8 +281,8 @@ fn the_server_answers_over_udp_and_tcp() {
     let mut state = state();
     state.overlays[0].endpoints[0].address = Ipv4Addr::LOCALHOST;
     let listener = Arc::new(Listener::bind(place(1), (Ipv4Addr::LOCALHOST, 0).into()).unwrap());
-    let server = Server::start().unwrap();
-    server.set(zone(&state), vec![listener.clone()]);
+    let server = Server::start(3).unwrap();
+    server.set(zone(&state).into(), vec![listener.clone()]);
     let query = query("web", TYPE::A).build_bytes_vec().unwrap();
 
     let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
@@ -217,28 +298,95 @@ fn the_server_answers_over_udp_and_tcp() {
     }
 }
 
-#[test]
-fn a_server_that_refuses_is_passed_over() {
-    let upstream = |code: RCODE| {
-        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let address = socket.local_addr().unwrap();
-        std::thread::spawn(move || {
-            let mut query = [0; 512];
-            let (count, from) = socket.recv_from(&mut query).unwrap();
-            socket.send_to(&failure(&query[..count], code), from).unwrap();
-        });
-        Upstream { address, from: None }
-    };
-    let query = query("example.org", TYPE::A).build_bytes_vec().unwrap();
-    let ask = |upstreams| summary(&forward(Forwarding::To(upstreams), &query, Transport::Udp));
-    assert_eq!(ask(vec![upstream(RCODE::Refused), upstream(RCODE::NameError)]), "NameError");
-    assert_eq!(ask(vec![upstream(RCODE::Refused)]), "ServerFailure");
+/// A server on the loopback, whose clients have the given upstream servers.
+struct Forwarder {
+    address: SocketAddr,
+    _server: Server,
+}
+
+impl Forwarder {
+    fn start(lookups: usize, upstreams: &[&UdpSocket]) -> Self {
+        let upstream = |it: &&UdpSocket| Upstream { address: it.local_addr().unwrap(), link: None, from: None };
+        let forwarding = Forwarding { servers: upstreams.iter().map(upstream).collect(), then_host: false };
+        let listener = Arc::new(Listener::bind(place(1), (Ipv4Addr::LOCALHOST, 0).into()).unwrap());
+        let server = Server::start(lookups).unwrap();
+        server.set(zone(&state()).forwarding_to(forwarding).into(), vec![listener.clone()]);
+        Self { address: listener.udp.local_addr().unwrap(), _server: server }
+    }
+
+    /// Sends queries from a task of `front`, and returns the socket that gets the answers.
+    fn send(&self, task: u8, name: &str, count: usize) -> UdpSocket {
+        let (socket, query) = (socket([127, 0, 1, task]), query(name, TYPE::A).build_bytes_vec().unwrap());
+        (0..count).for_each(|_| assert!(socket.send_to(&query, self.address).is_ok()));
+        socket
+    }
+}
+
+fn socket(address: [u8; 4]) -> UdpSocket {
+    let socket = UdpSocket::bind(SocketAddr::from((address, 0))).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    socket
+}
+
+fn receive(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
+    let mut message = [0; 512];
+    let (count, from) = socket.recv_from(&mut message).unwrap();
+    (message[..count].to_vec(), from)
+}
+
+/// Answers the next query, and returns its name.
+fn answer(upstream: &UdpSocket, code: RCODE) -> String {
+    let (query, from) = receive(upstream);
+    upstream.send_to(&failure(&query, code), from).unwrap();
+    Packet::parse(&query).unwrap().questions[0].qname.to_string()
 }
 
 #[test]
-fn the_servers_of_the_host_are_read_in_order() {
-    let servers = host_servers("# nameserver 192.0.2.9\nsearch lan\nnameserver 192.0.2.1 # first\nnameserver\t::1\n");
-    assert_eq!(Vec::from_iter(servers.iter().map(|it| it.address.to_string())), ["192.0.2.1:53", "[::1]:53"]);
+fn a_server_that_refuses_is_passed_over_and_an_answer_to_another_query_is_ignored() {
+    let [first, second] = [[127, 0, 0, 1]; 2].map(socket);
+    let forwarder = Forwarder::start(3, &[&first, &second]);
+    let client = forwarder.send(10, "example.org", 1);
+    let (query, from) = receive(&first);
+    first.send_to(&failure(&[&[9, 9], &query[2..]].concat(), RCODE::NoError), from).unwrap();
+    first.send_to(&failure(&query, RCODE::Refused), from).unwrap();
+    answer(&second, RCODE::NameError);
+    assert_eq!(summary(&receive(&client).0), "NameError");
+
+    let client = forwarder.send(10, "example.org", 1);
+    answer(&first, RCODE::ServerFailure);
+    answer(&second, RCODE::Refused);
+    assert_eq!(summary(&receive(&client).0), "ServerFailure");
+}
+
+#[test]
+fn a_burst_beyond_the_share_of_a_task_waits_and_delays_no_other_task() {
+    let upstream = socket([127, 0, 0, 1]);
+    let forwarder = Forwarder::start(6, &[&upstream]);
+    let busy = forwarder.send(10, "busy.test", 100);
+    let held = [(); 4].map(|()| receive(&upstream));
+    assert_eq!(summary(&receive(&forwarder.send(10, "web", 1)).0), "127.0.1.2");
+    let other = forwarder.send(20, "other.test", 1);
+    assert_eq!(answer(&upstream, RCODE::NameError), "other.test");
+    assert_eq!(summary(&receive(&other).0), "NameError");
+
+    held.iter().for_each(|(query, from)| drop(upstream.send_to(&failure(query, RCODE::NameError), from)));
+    let answers = std::thread::scope(|scope| {
+        scope.spawn(|| while answer(&upstream, RCODE::NameError) != "last" {});
+        let answers = Vec::from_iter((0..100).map(|_| summary(&receive(&busy).0)));
+        forwarder.send(10, "last", 1);
+        answers
+    });
+    assert_eq!(answers, ["NameError"; 100]);
+}
+
+#[test]
+fn the_servers_of_the_host_may_have_a_zone_and_default_to_the_host_itself() {
+    let check = |text: &str, expected: &str| {
+        let servers = Upstream::of_host(&ResolvConf::parse(text));
+        assert_eq!(describe(&Forwarding { servers, then_host: false }), expected);
+    };
+    check("nameserver 192.0.2.1\nnameserver fe80::1%eth0\nnameserver ::1\n", "ask 192.0.2.1, fe80::1%eth0, ::1");
+    check("search lan\n", "ask 127.0.0.1");
 }
 
 proptest! {

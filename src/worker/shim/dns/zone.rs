@@ -1,12 +1,15 @@
 //! Which names exist, and which container sees them. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 
-use super::{ENGINE_RESOLVER, OWN_LOOPBACK, PORT, Place};
+use super::upstream::Upstream;
+use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
 use crate::overlay::{Hosts, Names};
 use crate::shim::networks::{NetworkState, Resolver};
 use crate::types::ObjectId;
@@ -17,34 +20,37 @@ pub struct Zone {
     networks: BTreeMap<ObjectId, Network>,
     /// The node's containers on overlays, by network and address.
     tasks: BTreeMap<(ObjectId, Ipv4Addr), View>,
-    /// The standalone ones, by their namespace.
+    /// Those that run, by their namespace.
     containers: BTreeMap<PathBuf, View>,
     places: BTreeSet<Place>,
 }
 
 /// What one container sees.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct View {
+    pub client: Client,
     /// The first network that has a name answers for it.
     networks: Vec<ObjectId>,
-    pub forwarding: Forwarding,
+    pub forwarding: Arc<Forwarding>,
+    /// It is a standalone container whose start is not known yet, so its other names have no server.
+    pub is_starting: bool,
+}
+
+/// Who has a share of the look-ups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Client {
+    Task(ObjectId),
+    /// A standalone container, by its first task.
+    Standalone(ObjectId),
+    Unknown,
 }
 
 /// Where the names go that are not on a container's networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Forwarding {
-    #[default]
-    Nowhere,
-    /// To the servers in the host's `/etc/resolv.conf`.
-    Host,
-    To(Vec<Upstream>),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Upstream {
-    pub address: SocketAddr,
-    /// The namespace and the address to ask from; `None` is the host.
-    pub from: Option<(PathBuf, Ipv4Addr)>,
+pub struct Forwarding {
+    pub servers: Vec<Upstream>,
+    /// The servers in the host's `/etc/resolv.conf` follow.
+    pub then_host: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -81,28 +87,50 @@ impl Zone {
                 memberships.entry(endpoint.task).or_default().push((overlay, endpoint.address));
             }
         }
+        let mut standalone = BTreeMap::<(Option<&PathBuf>, Option<&String>), Vec<_>>::new();
         for (task, memberships) in memberships {
-            let overlays: Vec<&Overlay> = memberships.iter().map(|(overlay, _)| *overlay).collect();
-            let servers = match state.resolvers.get(&task) {
-                Some(Resolver::Servers(servers)) => servers.as_slice(),
-                Some(Resolver::Engine { namespace }) => {
-                    zone.add_container(namespace, &overlays);
-                    &[]
+            let container = state.containers.get(&task);
+            let key = match (state.resolvers.get(&task), container.and_then(|it| it.standalone.as_ref())) {
+                (Some(Resolver::Engine { namespace }), _) => (Some(namespace), None),
+                (_, Some(id)) => (None, Some(id)),
+                (_, None) => {
+                    let overlays: Vec<&Overlay> = memberships.iter().map(|(overlay, _)| *overlay).collect();
+                    let view = View::new(Client::Task(task), forwarding(state, task, &overlays));
+                    let first = container.and_then(|it| it.first_network);
+                    zone.add(view, &memberships, container.and_then(|it| it.namespace.as_ref()), first);
+                    continue;
                 }
-                None => &[],
             };
-            let forwarding = forwarding(state, &overlays, servers);
-            for (overlay, address) in memberships {
-                let mut networks: Vec<ObjectId> = overlays.iter().map(|overlay| overlay.id).collect();
-                networks.sort_by_key(|network| *network != overlay.id);
-                zone.tasks.insert((overlay.id, address), View { networks, forwarding: forwarding.clone() });
-            }
+            standalone.entry(key).or_default().extend(memberships.into_iter().map(|it| (task, it)));
+        }
+        for ((namespace, _), attachments) in standalone {
+            let engine = |namespace: &PathBuf| Upstream {
+                address: (RESOLVER, PORT).into(),
+                link: None,
+                from: Some((namespace.clone(), OWN_LOOPBACK.into())),
+            };
+            let forwarding = Forwarding { servers: Vec::from_iter(namespace.map(engine)), then_host: false };
+            let view = View::new(Client::Standalone(attachments[0].0), forwarding);
+            let memberships = Vec::from_iter(attachments.into_iter().map(|(_, membership)| membership));
+            zone.add(View { is_starting: namespace.is_none(), ..view }, &memberships, namespace, None);
         }
         zone
     }
 
+    /// For servers on other ports than 53.
+    #[cfg(test)]
+    pub fn forwarding_to(mut self, forwarding: Forwarding) -> Self {
+        self.tasks.values_mut().for_each(|view| view.forwarding = Arc::new(forwarding.clone()));
+        self
+    }
+
     pub fn places(&self) -> &BTreeSet<Place> {
         &self.places
+    }
+
+    pub fn is_standalone(&self, place: &Place) -> bool {
+        let Place::Container { namespace } = place else { return false };
+        self.containers.get(namespace).is_some_and(|view| matches!(view.client, Client::Standalone(_)))
     }
 
     /// `None` for a client that is not one of the node's containers.
@@ -121,18 +149,58 @@ impl Zone {
             let network = networks.find(|network| network.subnet.contains(&address))?;
             return Some(network.pointers.get(&address).map_or(Record::Missing, |name| Record::Pointer(name)));
         }
-        let mut found = networks.filter_map(|network| network.get(name)).peekable();
+        let mut found = networks.clone().filter_map(|network| network.get(name)).peekable();
         found.peek()?;
-        Some(found.find(|addresses| !addresses.is_empty()).map_or(Record::Missing, Record::Addresses))
+        if let Some(addresses) = found.find(|addresses| !addresses.is_empty()) {
+            return Some(Record::Addresses(addresses));
+        }
+        // An alias such as `shop.example.org` hides the public name only while something is behind it.
+        let has_suffix = networks.any(|it| !it.addresses.contains_key(name) && it.get(name).is_some());
+        let is_private = !name.contains('.') || name.starts_with("tasks.") || has_suffix;
+        is_private.then_some(Record::Missing)
     }
 
-    /// A container has a task for each network that it is attached to.
-    fn add_container(&mut self, namespace: &Path, overlays: &[&Overlay]) {
-        self.places.insert(Place::Container { namespace: namespace.to_owned() });
-        let view = self.containers.entry(namespace.to_owned()).or_default();
-        view.networks.extend(overlays.iter().map(|overlay| overlay.id));
-        let from = Some((namespace.to_owned(), OWN_LOOPBACK));
-        view.forwarding = Forwarding::To(vec![Upstream { address: (ENGINE_RESOLVER, PORT).into(), from }]);
+    /// The network that a query arrives on answers first. In the container's own namespace `first` does.
+    fn add(
+        &mut self,
+        view: View,
+        memberships: &[(&Overlay, Ipv4Addr)],
+        namespace: Option<&PathBuf>,
+        first: Option<ObjectId>,
+    ) {
+        let starting_with = |first: Option<ObjectId>| {
+            let mut networks = Vec::from_iter(memberships.iter().map(|(overlay, _)| overlay.id));
+            networks.sort_by_key(|network| Some(*network) != first);
+            View { networks, ..view.clone() }
+        };
+        for (overlay, address) in memberships {
+            self.tasks.insert((overlay.id, *address), starting_with(Some(overlay.id)));
+        }
+        if let Some(namespace) = namespace {
+            self.places.insert(Place::Container { namespace: namespace.clone() });
+            self.containers.insert(namespace.clone(), starting_with(first));
+        }
+    }
+}
+
+impl View {
+    fn new(client: Client, forwarding: Forwarding) -> Self {
+        Self { client, networks: Vec::new(), forwarding: Arc::new(forwarding), is_starting: false }
+    }
+
+    /// Whether the names outside its networks do not exist for it.
+    pub fn is_closed(&self) -> bool {
+        self.forwarding.servers.is_empty() && !self.forwarding.then_host && !self.is_starting
+    }
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Task(task) => write!(formatter, "task {task}"),
+            Self::Standalone(task) => write!(formatter, "the standalone container of task {task}"),
+            Self::Unknown => formatter.write_str("an unknown client"),
+        }
     }
 }
 
@@ -188,21 +256,40 @@ impl Network {
     }
 }
 
-/// A task with only internal networks must not reach the outside, through DNS either. A server on a loopback address would
-/// be the host's and not the container's, so it is skipped.
-fn forwarding(state: &NetworkState, overlays: &[&Overlay], servers: &[IpAddr]) -> Forwarding {
-    let has_way_out = overlays.iter().any(|overlay| !overlay.internal);
-    let upstream = |server: &IpAddr| {
-        let overlay = overlays.iter().find(|overlay| matches!(server, IpAddr::V4(it) if overlay.net().contains(it)));
-        let from = overlay.and_then(|it| Some((Names::new(state.node, it.id).path(), it.address_of(state.node)?)));
-        (has_way_out || from.is_some()).then(|| Upstream { address: (*server, PORT).into(), from })
+/// The servers of the task's spec, or else the engine's, or else the host's. A server on one of its overlays is asked from
+/// there. A task without a route out must not reach the outside through DNS either.
+fn forwarding(state: &NetworkState, task: ObjectId, overlays: &[&Overlay]) -> Forwarding {
+    let container = state.containers.get(&task);
+    let has_way_out = overlays.iter().any(|it| !it.internal) || container.is_some_and(|it| it.publishes_ports);
+    let locate = |server: Upstream| {
+        let is_on = |overlay: &&&Overlay| matches!(server.address.ip(), IpAddr::V4(it) if overlay.net().contains(&it));
+        let overlay = overlays.iter().find(is_on).filter(|_| !server.address.ip().is_loopback());
+        let from =
+            overlay.and_then(|it| Some((Names::new(state.node, it.id).path(), it.address_of(state.node)?.into())));
+        (has_way_out || from.is_some()).then_some(Upstream { from, ..server })
     };
-    let upstreams: Vec<Upstream> = servers.iter().filter(|server| !server.is_loopback()).filter_map(upstream).collect();
-    match (upstreams.is_empty(), has_way_out) {
-        (false, _) => Forwarding::To(upstreams),
-        (true, true) => Forwarding::Host,
-        (true, false) => Forwarding::Nowhere,
+    let own: Vec<String> = match (container, state.resolvers.get(&task)) {
+        (Some(container), _) => container.nameservers.clone(),
+        (None, Some(Resolver::Servers(servers))) => servers.iter().map(IpAddr::to_string).collect(),
+        (None, _) => Vec::new(),
+    };
+    let mut servers = Vec::new();
+    for server in own.iter().filter_map(|text| Upstream::parse(text)).filter(|it| it.address.ip() != RESOLVER) {
+        // As in Swarm, a loopback address is the container's. If nothing listens there, the host's was meant.
+        if let Some(namespace) = container.and_then(|it| it.namespace.clone())
+            && server.address.ip().is_loopback()
+        {
+            servers.push(Upstream { from: Some((namespace, server.address.ip())), ..server.clone() });
+        }
+        servers.extend(locate(server));
     }
+    if !servers.iter().all(|server| server.address.ip().is_loopback()) {
+        return Forwarding { servers, then_host: false };
+    }
+    let of_engine: Vec<Upstream> = state.nameservers.iter().filter_map(|text| Upstream::parse(text)).collect();
+    let then_host = has_way_out && of_engine.is_empty();
+    servers.extend(of_engine.into_iter().filter_map(locate));
+    Forwarding { servers, then_host }
 }
 
 /// The address in a name such as `4.3.2.1.in-addr.arpa`.

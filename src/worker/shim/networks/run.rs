@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use rustix::event::PollFlags;
 
+use super::gateway::GatewayRules;
 use super::hosts::HostCache;
 use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
@@ -62,6 +63,7 @@ impl Networks {
             state,
             hosts: HostCache::default(),
             dns: None,
+            gateway: GatewayRules::default(),
             probes: None,
             verdicts: Verdicts::new(),
             errors: NetworkErrors::new(),
@@ -103,6 +105,7 @@ struct Runner {
     hosts: HostCache,
     /// Started with the first overlay.
     dns: Option<Dns>,
+    gateway: GatewayRules,
     /// Runs while there are other nodes to probe.
     probes: Option<Probes>,
     verdicts: Verdicts,
@@ -129,6 +132,7 @@ impl Runner {
             if !self.state.overlays.is_empty() && monotonic() >= self.check_at {
                 self.hosts.refresh();
                 self.kernel.recheck();
+                self.gateway.recheck();
                 self.check_at = monotonic() + CHECK_INTERVAL;
                 self.apply();
             }
@@ -192,6 +196,7 @@ impl Runner {
         let kernel_errors = self.kernel.apply(&state.overlays, hosts);
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
+        self.gateway.apply(&state);
         for overlay in &state.overlays {
             self.kernel.end_connections(overlay.id, &preference::abandoned(overlay, &self.verdicts));
         }
