@@ -238,7 +238,7 @@ impl Monitor {
 }
 
 /// The task of a listed container. The labels alone prove nothing: an image made by `docker commit` passes them on.
-fn own_task(container: &Value) -> Option<ObjectId> {
+pub fn own_task(container: &Value) -> Option<ObjectId> {
     let id = container["Labels"][TASK_ID_LABEL].as_str()?;
     let mut names = container["Names"].as_array()?.iter().filter_map(Value::as_str);
     names.any(|name| name.ends_with(&format!(".{id}"))).then(|| id.parse().ok())?

@@ -43,8 +43,8 @@ pub fn of_spec(task: &Task, spec: &ContainerSpec, setting: &Setting<'_>, has_hea
         warn(line.split_whitespace().count() < 2, &format!("host {line}"), "it needs an address and a name");
     }
     for server in spec.dns.iter().flat_map(|dns| &dns.nameservers) {
-        let is_passed_on = setting.plan.nameservers.contains(server) && server.contains('%');
-        warn(server.parse::<IpAddr>().is_err() && !is_passed_on, &format!("dns {server}"), "it is not an IP address");
+        let address = server.split_once('%').map_or(server.as_str(), |(address, _zone)| address);
+        warn(address.parse::<IpAddr>().is_err(), &format!("dns {server}"), "it is not an IP address");
     }
     for config in &spec.configs {
         warn(config.target.is_none(), &format!("config {}", config.config_name), "it has no target");

@@ -23,6 +23,8 @@ pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &
             let Some(Value::Object(mut endpoint)) = networks.remove(&bridge) else { continue };
             endpoint.insert("NetworkID".to_owned(), json!(network));
             endpoint.insert("Gateway".to_owned(), json!(""));
+            // They hide names from the engine's resolver.
+            endpoint.entry("Links").and_modify(|links| *links = Value::Null);
             let is_its = |it: &&Attachment| id == it.container && it.network == *network && !it.state.is_terminal();
             if let Some(attachment) = attachments.iter().find(is_its) {
                 endpoint.insert("Aliases".to_owned(), json!(attachment.names.get(1..)));

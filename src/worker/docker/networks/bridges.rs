@@ -1,11 +1,14 @@
 //! The engine's networks: a bridge for each overlay, and the gateway. Their labels say whose they are.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 
 use crate::docker::engine::{Engine, EngineError, if_found, text};
+use crate::docker::monitor::own_task;
+use crate::docker::spec::NODE_ID_LABEL;
 use crate::executor::NodeInfo;
 use crate::http::{Query, encode_path};
 use crate::overlay::{Names, gateway_bridge, node_tag};
@@ -28,6 +31,7 @@ pub struct Bridge {
     pub subnet: Option<Ipv4Net>,
     /// The node's address on the overlay. The engine takes it for the router, and gives it to no container.
     pub router: Option<Ipv4Addr>,
+    pub mtu: u32,
 }
 
 impl Bridges {
@@ -55,6 +59,7 @@ impl Bridges {
             overlay: network["Labels"][OVERLAY_LABEL].as_str().and_then(|id| id.parse().ok()),
             subnet: text(&network["IPAM"]["Config"][0]["Subnet"]).parse().ok(),
             router: text(&network["IPAM"]["Config"][0]["Gateway"]).parse().ok(),
+            mtu: text(&network["Options"][MTU_OPTION]).parse().unwrap_or(super::mtu::ETHERNET),
         };
         Ok(listed.as_array().into_iter().flatten().filter(is_own).map(bridge).collect())
     }
@@ -71,10 +76,11 @@ impl Bridges {
     }
 
     /// Its interface in a container is `gw0`, so that `eth0` is an overlay, as in Swarm.
-    pub fn create_gateway(&self, engine: &Engine) -> Result<(), EngineError> {
+    pub fn create_gateway(&self, engine: &Engine, mtu: u32) -> Result<(), EngineError> {
         let mut body = self.body(self.gateway_name(), gateway_bridge(self.node));
         body["Options"]["com.docker.network.bridge.enable_icc"] = "false".into();
         body["Options"]["com.docker.network.container_iface_prefix"] = "gw".into();
+        body["Options"][MTU_OPTION] = mtu.to_string().into();
         engine.call("POST", "/networks/create", Some(&body)).map(drop)
     }
 
@@ -93,7 +99,11 @@ impl Bridges {
 impl Bridge {
     /// The engine refuses two networks whose subnets overlap.
     pub fn overlaps(&self, subnet: Ipv4Net) -> bool {
-        self.overlay.is_some() && self.subnet.is_some_and(|own| own.contains(&subnet) || subnet.contains(&own))
+        self.overlay.is_some() && self.has_addresses_of(subnet)
+    }
+
+    pub fn has_addresses_of(&self, subnet: Ipv4Net) -> bool {
+        self.subnet.is_some_and(|own| own.contains(&subnet) || subnet.contains(&own))
     }
 
     /// The engine refuses while a container runs on it.
@@ -103,12 +113,40 @@ impl Bridge {
 }
 
 /// The settings of a container on a network. The engine chooses the address if there is none.
-pub fn endpoint(address: Option<Ipv4Addr>) -> Value {
-    address.map_or_else(|| json!({}), |address| json!({ "IPAMConfig": { "IPv4Address": address } }))
+///
+/// The engine's resolver does not answer the container for the `hidden` names on this network, and passes them on. A link
+/// takes precedence over a container of the same name, also if its target does not exist.
+pub fn endpoint(address: Option<Ipv4Addr>, hidden: &[String]) -> Value {
+    let mut endpoint = address.map_or_else(|| json!({}), |address| json!({ "IPAMConfig": { "IPv4Address": address } }));
+    if !hidden.is_empty() {
+        endpoint["Links"] = hidden.iter().map(|name| format!("{NO_CONTAINER}:{name}")).collect();
+    }
+    endpoint
+}
+
+/// The names that users have given to the node's containers on overlays. The engine's resolver has records for them: on the
+/// gateway network with addresses that cannot be reached, and on an overlay's bridge without the tasks of other nodes.
+///
+/// Generated names are left out. They would give every container a list as long as the node's, and only matter in the moment
+/// before the shim takes over 127.0.0.11.
+pub fn chosen_names(overlays: &[Overlay], node: NodeId) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for endpoint in overlays.iter().flat_map(|overlay| &overlay.endpoints).filter(|it| it.node == node) {
+        let is_short_id = |name: &str| name.len() == 12 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let own = endpoint.names.iter().skip(endpoint.service.is_some().into());
+        let chosen = own.filter(|name| !name.is_empty() && !is_short_id(name) && !name.contains([':', '/']));
+        names.extend(chosen.flat_map(|name| [name.clone(), name.to_ascii_lowercase()]));
+    }
+    Vec::from_iter(names)
 }
 
 /// Connects a container to the networks that it is not on yet with that address.
-pub fn connect(engine: &Engine, container: &str, networks: &[(String, Option<Ipv4Addr>)]) -> Result<(), EngineError> {
+pub fn connect(
+    engine: &Engine,
+    container: &str,
+    networks: &[(String, Option<Ipv4Addr>)],
+    hidden: &[String],
+) -> Result<(), EngineError> {
     let settings = network_settings(engine, container)?;
     for (network, address) in networks {
         if let Some(found) = settings["Networks"].get(network) {
@@ -117,7 +155,7 @@ pub fn connect(engine: &Engine, container: &str, networks: &[(String, Option<Ipv
             }
             disconnect(engine, container, network)?;
         }
-        let body = json!({ "Container": container, "EndpointConfig": endpoint(*address) });
+        let body = json!({ "Container": container, "EndpointConfig": endpoint(*address, hidden) });
         engine.call("POST", &format!("/networks/{network}/connect"), Some(&body))?;
     }
     Ok(())
@@ -140,10 +178,20 @@ pub fn namespace(engine: &Engine, container: &str) -> Result<Option<String>, Eng
     Ok(running.map(|found| text(&found["NetworkSettings"]["SandboxKey"])).filter(|path| !path.is_empty()))
 }
 
+/// The ids of the node's running containers, by their tasks.
+pub fn task_containers(engine: &Engine, node: NodeId) -> Result<Vec<(ObjectId, String)>, EngineError> {
+    let query = Query::default().with("filters", json!({ "label": [format!("{NODE_ID_LABEL}={node}")] }));
+    let listed = engine.call("GET", &format!("/containers/json?{query}"), None)?;
+    let pair = |container: &Value| Some((own_task(container)?, text(&container["Id"])));
+    Ok(listed.as_array().into_iter().flatten().filter_map(pair).collect())
+}
+
 fn network_settings(engine: &Engine, container: &str) -> Result<Value, EngineError> {
     Ok(engine.call("GET", &format!("/containers/{}/json", encode_path(container)), None)?["NetworkSettings"].take())
 }
 
+/// The target of the links that hide names.
+const NO_CONTAINER: &str = "skep.invalid";
 const NODE_LABEL: &str = "skep.node.id";
 const DATA_DIR_LABEL: &str = "skep.node.data-dir";
 const OVERLAY_LABEL: &str = "skep.network.id";

@@ -10,6 +10,8 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::Member;
+use super::settings::NameSettings;
+use crate::shim::networks::ResolvConf;
 use crate::types::ObjectId;
 use crate::types::object::{ContainerSpec, DnsConfig};
 
@@ -20,25 +22,38 @@ pub struct Files {
 
 impl Files {
     pub fn of(data_dir: &Path) -> Self {
-        Self { dir: data_dir.join("networks") }
+        Self { dir: dir(data_dir) }
     }
 
-    /// Each file with its path in the container. Only the engine knows an extra host's address such as `host-gateway`.
-    pub fn mounts(&self, task: ObjectId, spec: &ContainerSpec) -> Vec<(PathBuf, &'static str)> {
-        let has_address = |line: &String| line.split_whitespace().next().is_some_and(|it| it.parse::<IpAddr>().is_ok());
+    /// Each file with its path in the container. The engine writes `/etc/hosts` if only it knows the address of an extra host.
+    pub fn mounts(&self, task: ObjectId, spec: &ContainerSpec, engine: &NameSettings) -> Vec<(PathBuf, &'static str)> {
+        let has_address = |line: &String| !extra_host(line, engine).is_empty() || line.split_whitespace().count() < 2;
         let hosts = spec.hosts.iter().all(has_address).then(|| (self.path(task, HOSTS), "/etc/hosts"));
         hosts.into_iter().chain([(self.path(task, RESOLVER), "/etc/resolv.conf")]).collect()
     }
 
-    pub fn write_resolver(&self, task: ObjectId, server: Ipv4Addr, spec: &ContainerSpec) -> io::Result<()> {
-        let of_host = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        self.write(task, RESOLVER, &resolver(server, &spec.dns.clone().unwrap_or_default(), &of_host))
+    pub fn write_resolver(
+        &self,
+        task: ObjectId,
+        server: Ipv4Addr,
+        spec: &ContainerSpec,
+        engine: &NameSettings,
+    ) -> io::Result<()> {
+        let text = resolver(server, &spec.dns.clone().unwrap_or_default(), engine, ResolvConf::of_host());
+        write(&self.path(task, RESOLVER), &text)
     }
 
     /// `container` is its id, which is its default host name; empty before it exists.
-    pub fn write_hosts(&self, member: &Member, spec: &ContainerSpec, container: &str) -> io::Result<()> {
+    pub fn write_hosts(
+        &self,
+        member: &Member,
+        spec: &ContainerSpec,
+        container: &str,
+        engine: &NameSettings,
+    ) -> io::Result<()> {
         let name = if spec.hostname.is_empty() { container.get(..12).unwrap_or_default() } else { &spec.hostname };
-        self.write(member.task, HOSTS, &hosts(name, member.addresses().map(|(_, address)| address), &spec.hosts))
+        let text = hosts(name, member.addresses().map(|(_, address)| address), &spec.hosts, engine);
+        write(&self.path(member.task, HOSTS), &text)
     }
 
     pub fn delete(&self, task: ObjectId) {
@@ -49,38 +64,61 @@ impl Files {
     fn path(&self, task: ObjectId, kind: &str) -> PathBuf {
         self.dir.join(format!("{task}.{kind}"))
     }
-
-    fn write(&self, task: ObjectId, kind: &str, text: &str) -> io::Result<()> {
-        // Usually it exists, and otherwise the write says what is wrong.
-        let _ = DirBuilder::new().mode(0o700).create(&self.dir);
-        fs::write(self.path(task, kind), text)?;
-        fs::set_permissions(self.path(task, kind), Permissions::from_mode(0o644))
-    }
 }
 
-/// As Docker does, it takes from the host's file what the spec leaves out, and tries a name as it is first.
-pub fn resolver(server: Ipv4Addr, dns: &DnsConfig, of_host: &str) -> String {
-    let words = |keyword: &str, own: &[String]| -> Vec<String> {
-        let inherited = of_host.lines().rev().find_map(|line| line.strip_prefix(keyword)).unwrap_or_default();
-        let line = if own.is_empty() { inherited.to_owned() } else { own.join(" ") };
-        line.split_whitespace().filter(|word| *word != ".").map(str::to_owned).collect()
+pub fn dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("networks")
+}
+
+/// Writes a file of [`dir`].
+pub fn write(path: &Path, text: &str) -> io::Result<()> {
+    // Usually it exists, and otherwise the write says what is wrong.
+    let _ = path.parent().map(|dir| DirBuilder::new().mode(0o700).create(dir));
+    fs::write(path, text)?;
+    fs::set_permissions(path, Permissions::from_mode(0o644))
+}
+
+/// As Docker does, it takes what the spec leaves out from the engine's settings or else from the host's file, and tries a name
+/// as it is first.
+pub fn resolver(server: Ipv4Addr, dns: &DnsConfig, engine: &NameSettings, of_host: ResolvConf) -> String {
+    let choose = |own: &[String], of_engine: &Option<Vec<String>>, of_host| {
+        if own.is_empty() { of_engine.clone().unwrap_or(of_host) } else { own.to_vec() }
     };
-    let (search, mut options) = (words("search", &dns.search), words("options", &dns.options));
-    if !options.iter().any(|option| option.starts_with("ndots:")) {
+    let search = choose(&dns.search, &engine.search, of_host.search);
+    let mut options = choose(&dns.options, &engine.options, of_host.options);
+    if !options.iter().flat_map(|it| it.split_whitespace()).any(|option| option.starts_with("ndots:")) {
         options.push("ndots:0".to_owned());
     }
-    let search = if search.is_empty() { String::new() } else { format!("search {}\n", search.join(" ")) };
-    format!("nameserver {server}\n{search}options {}\n", options.join(" "))
+    ResolvConf { nameservers: vec![server.to_string()], search, options }.to_string()
 }
 
-fn hosts(name: &str, addresses: impl Iterator<Item = Ipv4Addr>, extra: &[String]) -> String {
+fn hosts(name: &str, addresses: impl Iterator<Item = Ipv4Addr>, extra: &[String], engine: &NameSettings) -> String {
     let short = name.split_once('.').map_or("", |(short, _)| short);
     let own = addresses.map(|address| format!("{address} {name} {short}"));
-    let lines = ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback"].map(str::to_owned);
-    let one_line = |line: String| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
-    lines.into_iter().chain(extra.iter().cloned()).chain(own).map(one_line).collect()
+    let extra = extra.iter().flat_map(|line| extra_host(line, engine));
+    let one_line = |line: String| line.split_whitespace().collect::<Vec<_>>().join(" ").replacen(' ', "\t", 1) + "\n";
+    STANDARD_HOSTS.map(str::to_owned).into_iter().chain(extra).chain(own).map(one_line).collect()
 }
 
+/// The lines for `ADDRESS NAME...` of a spec; none if the address is not known.
+fn extra_host(line: &str, engine: &NameSettings) -> Vec<String> {
+    let Some((address, names)) = line.trim().split_once(char::is_whitespace) else { return Vec::new() };
+    let addresses = match address {
+        "host-gateway" => engine.host_gateway.clone(),
+        _ => Vec::from_iter(address.trim_matches(['[', ']']).parse::<IpAddr>()),
+    };
+    addresses.iter().map(|address| format!("{address} {names}")).collect()
+}
+
+/// Those of Docker.
+const STANDARD_HOSTS: [&str; 6] = [
+    "127.0.0.1 localhost",
+    "::1 localhost ip6-localhost ip6-loopback",
+    "fe00::0 ip6-localnet",
+    "ff00::0 ip6-mcastprefix",
+    "ff02::1 ip6-allnodes",
+    "ff02::2 ip6-allrouters",
+];
 const RESOLVER: &str = "resolv.conf";
 const HOSTS: &str = "hosts";
 
@@ -88,22 +126,37 @@ const HOSTS: &str = "hosts";
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_spec_overrides_the_search_list_and_options_of_the_host() {
-        let check = |search: &[&str], options: &[&str], expected: &str| {
-            let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-            let dns = DnsConfig { nameservers: Vec::new(), search: owned(search), options: owned(options) };
-            let text = resolver([10, 0, 1, 3].into(), &dns, "nameserver 127.0.0.53\noptions edns0\nsearch lan\n");
-            assert_eq!(text, format!("nameserver 10.0.1.3\n{expected}"));
-        };
-        check(&[], &[], "search lan\noptions edns0 ndots:0\n");
-        check(&["."], &["ndots:2"], "options ndots:2\n");
-        check(&["a\nb"], &[], "search a b\noptions edns0 ndots:0\n");
+    fn owned(words: &[&str]) -> Vec<String> {
+        words.iter().map(|word| (*word).to_owned()).collect()
     }
 
     #[test]
-    fn the_host_name_has_the_overlay_addresses() {
-        let text = hosts("db.lan", [[10, 0, 1, 5].into()].into_iter(), &["192.0.2.1 a\nb".to_owned()]);
-        assert!(text.starts_with("127.0.0.1 localhost\n") && text.ends_with("\n192.0.2.1 a b\n10.0.1.5 db.lan db\n"));
+    fn the_spec_overrides_the_search_list_and_options_of_the_engine_and_those_of_the_host() {
+        let check = |engine: &NameSettings, search: &[&str], options: &[&str], expected: &str| {
+            let dns = DnsConfig { nameservers: Vec::new(), search: owned(search), options: owned(options) };
+            let of_host = ResolvConf::parse("nameserver 127.0.0.53\noptions edns0\nsearch lan\n");
+            assert_eq!(
+                resolver([10, 0, 1, 3].into(), &dns, engine, of_host),
+                format!("nameserver 10.0.1.3\n{expected}")
+            );
+        };
+        let plain = NameSettings::default();
+        check(&plain, &[], &[], "search lan\noptions edns0 ndots:0\n");
+        check(&plain, &["."], &["ndots:2"], "options ndots:2\n");
+        check(&plain, &["a\nb"], &[], "search a b\noptions edns0 ndots:0\n");
+        let engine = NameSettings { search: Some(owned(&["corp"])), options: Some(owned(&["rotate"])), ..plain };
+        check(&engine, &[], &[], "search corp\noptions rotate ndots:0\n");
+        check(&engine, &["own"], &[], "search own\noptions rotate ndots:0\n");
+    }
+
+    #[test]
+    fn the_host_name_has_the_overlay_addresses_also_beside_extra_hosts() {
+        let engine = NameSettings { host_gateway: vec![[172, 17, 0, 1].into()], ..NameSettings::default() };
+        let spec = ContainerSpec { hosts: owned(&["192.0.2.1 a\nb", "host-gateway node"]), ..ContainerSpec::default() };
+        let text = hosts("db.lan", [[10, 0, 1, 5].into()].into_iter(), &spec.hosts, &engine);
+        assert!(text.starts_with("127.0.0.1\tlocalhost\n"), "{text}");
+        assert!(text.ends_with("\n192.0.2.1\ta b\n172.17.0.1\tnode\n10.0.1.5\tdb.lan db\n"), "{text}");
+        let mounts = |engine: &NameSettings| Files::of(Path::new("/")).mounts(ObjectId(1), &spec, engine).len();
+        assert_eq!((mounts(&engine), mounts(&NameSettings::default())), (2, 1));
     }
 }

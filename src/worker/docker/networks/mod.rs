@@ -26,6 +26,8 @@ use crate::types::{NodeId, ObjectId};
 
 mod bridges;
 mod files;
+mod mtu;
+mod settings;
 mod standalone;
 mod sync;
 
@@ -71,6 +73,8 @@ pub struct Plan {
     pub drain: Duration,
     /// The engine's networks that it is connected to once it exists, each with its address there.
     further: Vec<(String, Option<Ipv4Addr>)>,
+    /// The names that the engine's resolver must pass on to the shim.
+    hidden: Vec<String>,
 }
 
 impl Member {
@@ -117,19 +121,22 @@ impl Networks {
             return Ok(Plan { mode: mode.to_owned(), nameservers: member.nameservers.clone(), ..Plan::default() });
         }
         let joined = self.shared.join(engine, member)?;
+        let settings = self.shared.settings.learn(engine, &spec.image)?;
         self.shared.confirm(member)?;
+        let hidden = self.shared.chosen_names();
         let bridges = &self.shared.bridges;
         let mut networks = member.addresses().map(|(network, address)| (bridges.name(network), Some(address)));
         let (mode, address) = networks.next().unwrap_or_default();
-        self.files.write_resolver(member.task, joined.nameserver, spec).map_err(unwritable)?;
-        self.files.write_hosts(member, spec, "").map_err(unwritable)?;
+        self.files.write_resolver(member.task, joined.nameserver, spec, &settings).map_err(unwritable)?;
+        self.files.write_hosts(member, spec, "", &settings).map_err(unwritable)?;
         Ok(Plan {
-            endpoints: Map::from_iter([(mode.clone(), bridges::endpoint(address))]),
+            endpoints: Map::from_iter([(mode.clone(), bridges::endpoint(address, &hidden))]),
             mode,
             nameservers: vec![joined.nameserver.to_string()],
-            files: self.files.mounts(member.task, spec),
+            files: self.files.mounts(member.task, spec, &settings),
             drain: DRAIN,
             further: networks.chain(joined.has_gateway.then(|| (bridges.gateway_name(), None))).collect(),
+            hidden,
         })
     }
 
@@ -143,8 +150,9 @@ impl Networks {
         container: &str,
     ) -> Result<(), Obstacle> {
         if member.has_overlays() {
-            self.files.write_hosts(member, spec, container).map_err(unwritable)?;
-            bridges::connect(engine, container, &plan.further)?;
+            self.files.write_hosts(member, spec, container, &self.shared.settings.get()).map_err(unwritable)?;
+            bridges::connect(engine, container, &plan.further, &plan.hidden)?;
+            self.shared.set_container(member.task, container);
         }
         Ok(())
     }

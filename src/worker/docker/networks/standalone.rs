@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::settings::NameSettings;
 use super::{Member, Networks, bridges, files};
 use crate::docker::engine::{Engine, EngineError, if_found, text};
 use crate::docker::pool::lock;
@@ -23,6 +24,7 @@ use crate::docker::start::Obstacle;
 use crate::docker::view::EngineNetworks;
 use crate::http::encode_path;
 use crate::shim::describe;
+use crate::shim::networks::ResolvConf;
 use crate::sys::entropy::{Entropy as _, OsEntropy};
 use crate::types::ObjectId;
 use crate::types::object::DnsConfig;
@@ -97,7 +99,7 @@ impl Networks {
         }
         let path = self.resolvers.join(ObjectId(OsEntropy.next_u128()).to_string());
         let router = self.joined(container).into_iter().flatten().find_map(|(router, _)| router);
-        write(&path, &resolver(router, true, host_config))?;
+        write(&path, &resolver(router, true, host_config, &self.shared.settings.get()))?;
         File::open(&self.resolvers)?.sync_all().map(|()| path)
     }
 
@@ -132,7 +134,7 @@ impl Networks {
                 bridges::disconnect(engine, container, name)?;
             }
         }
-        Ok(bridges::connect(engine, container, &networks)?)
+        Ok(bridges::connect(engine, container, &networks, &self.shared.chosen_names())?)
     }
 
     /// Gives a container the gateway network and the `resolv.conf` that its networks call for. `has_changed`: its overlays have.
@@ -144,7 +146,8 @@ impl Networks {
         if let Some(path) = self.resolver_of(&found) {
             let has_engine_resolver = networks().any(|name| name != "bridge");
             let router = joined.iter().find_map(|(router, _)| *router);
-            let wanted = resolver(router, has_engine_resolver, &found["HostConfig"]);
+            let settings = self.shared.settings.learn(engine, &text(&found["Image"]))?;
+            let wanted = resolver(router, has_engine_resolver, &found["HostConfig"], &settings);
             // As with Docker, a change that a running container has made to the file lasts.
             let is_kept = found["State"]["Running"] == true && !has_changed;
             let is_same = || {
@@ -174,7 +177,7 @@ impl Networks {
                         return Ok(());
                     }
                 }
-                bridges::connect(engine, container, &[(own.gateway, None)])
+                bridges::connect(engine, container, &[(own.gateway, None)], &self.shared.chosen_names())
             }
             _ => Ok(()),
         }
@@ -204,18 +207,16 @@ fn inspect_network(engine: &Engine, reference: &str) -> Result<Option<Value>, En
 
 /// `router` knows the names of the overlays, and the engine's resolver all others. A container that has only the engine's
 /// default network gets no such resolver when it starts.
-fn resolver(router: Option<Ipv4Addr>, has_engine_resolver: bool, host_config: &Value) -> String {
+fn resolver(router: Option<Ipv4Addr>, has_engine_resolver: bool, host_config: &Value, engine: &NameSettings) -> String {
     let words = |name: &str| serde_json::from_value::<Vec<String>>(host_config[name].clone()).unwrap_or_default();
     let dns = DnsConfig { nameservers: words("Dns"), search: words("DnsSearch"), options: words("DnsOptions") };
-    let of_host = |path| fs::read_to_string(path).unwrap_or_default();
     let mut text = router.map(|router| format!("nameserver {router}\n")).unwrap_or_default();
-    text += &files::resolver(ENGINE_RESOLVER, &dns, &of_host(HOST_FILES[0]));
+    text += &files::resolver(ENGINE_RESOLVER, &dns, engine, ResolvConf::of_host());
     if !has_engine_resolver {
-        let lines = HOST_FILES.map(of_host).join("\n");
-        let inherited = lines.lines().filter_map(|line| line.strip_prefix("nameserver"));
-        let servers =
-            dns.nameservers.iter().map(String::as_str).chain(inherited.filter(|_| dns.nameservers.is_empty()));
-        let servers = servers.filter_map(|server| server.trim().parse::<IpAddr>().ok()).filter(|it| !it.is_loopback());
+        let of_host = || ResolvConf::parse(&HOST_FILES.map(|it| fs::read_to_string(it).unwrap_or_default()).join("\n"));
+        let chosen = Some(dns.nameservers).filter(|own| !own.is_empty()).or_else(|| engine.nameservers.clone());
+        let servers = chosen.unwrap_or_else(|| of_host().nameservers).into_iter();
+        let servers = servers.filter_map(|server| server.parse::<IpAddr>().ok()).filter(|it| !it.is_loopback());
         text.extend(servers.map(|server| format!("nameserver {server}\n")));
     }
     text

@@ -5,27 +5,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use super::Member;
 use super::bridges::{self, Bridge, Bridges};
+use super::settings::Settings;
+use super::{Member, mtu};
 use crate::docker::engine::{Engine, EngineError};
 use crate::docker::pool::lock;
 use crate::docker::start::Obstacle;
 use crate::executor::{Detach, NodeInfo};
-use crate::shim::networks::{NetworkErrors, NetworkState, NetworksClient, Resolver};
+use crate::shim::networks::{Container, NetworkErrors, NetworkState, NetworksClient, Resolver};
 use crate::shim::{Call, ShimHandle, describe};
 use crate::sys::thread::{self, Thread};
+use crate::sys::time::{Instant, monotonic};
 use crate::types::workload::network::Overlay;
 use crate::types::{NodeId, ObjectId};
 
 #[derive(Debug)]
 pub struct Shared {
     pub bridges: Bridges,
+    pub settings: Settings,
     node: NodeId,
+    listen_ip: IpAddr,
     shim: ShimHandle,
     client: NetworksClient,
     /// Never held while something blocks.
@@ -43,12 +47,17 @@ struct State {
     overlays: Option<Vec<Overlay>>,
     /// The tasks that have joined their overlays and have not been released.
     members: BTreeMap<ObjectId, Member>,
-    /// The network namespaces of the standalone containers that run, by id.
+    /// The ids of the containers of the members that are not standalone.
+    containers: BTreeMap<ObjectId, String>,
+    /// The network namespaces of the members' containers that run, by id.
     namespaces: BTreeMap<String, PathBuf>,
-    /// The standalone containers whose namespace must be looked up.
+    /// The containers whose namespace must be looked up.
     started: BTreeSet<String>,
     /// The engine's networks, as last listed.
     bridges: Vec<Bridge>,
+    /// The MTU that the gateway network should have, and when to find it again.
+    usable_mtu: Option<u32>,
+    mtu_at: Instant,
     engine: Option<Engine>,
     must_send: bool,
     stop: Option<Detach>,
@@ -65,7 +74,9 @@ impl Shared {
     pub fn new(node: &NodeInfo, shim: ShimHandle) -> Self {
         Self {
             bridges: Bridges::of(node),
+            settings: Settings::of(node),
             node: node.id,
+            listen_ip: node.listen_ip,
             shim,
             client: NetworksClient::new(&node.data_dir),
             state: Mutex::default(),
@@ -81,6 +92,7 @@ impl Shared {
     }
 
     pub fn adopt(self: &Arc<Self>, engine: &Engine, members: &[Member]) -> Result<(), EngineError> {
+        self.settings.expire();
         let _turn = lock(&self.engine_turn);
         self.list(engine)?;
         // Later lists of members may be older than what is known here.
@@ -88,12 +100,28 @@ impl Shared {
             let members: Vec<&Member> = members.iter().filter(|member| member.has_overlays()).collect();
             self.update(|state| state.members = members.iter().map(|it| (it.task, (*it).clone())).collect());
             members.iter().flat_map(|it| &it.standalone).try_for_each(|it| self.find_namespace(engine, it))?;
+            if !lock(&self.state).bridges.is_empty() {
+                self.settings.clean_up(engine);
+                for (task, container) in bridges::task_containers(engine, self.node)? {
+                    if members.iter().any(|member| member.task == task) {
+                        self.set_container(task, &container);
+                        self.find_namespace(engine, &container)?;
+                    }
+                }
+            }
             let (sender, sweeper) = (self.clone(), self.clone());
             thread::spawn("overlays", move || sender.run_sender())?;
             let sweeper = thread::spawn("bridges", move || sweeper.run_sweeper())?;
             self.update(|state| state.sweeper = Some(sweeper));
         }
-        self.update(|state| state.engine = Some(engine.clone()));
+        self.update(|state| {
+            // The event of a start may have been missed.
+            if state.engine.replace(engine.clone()).is_some() {
+                let containers = state.members.values().filter_map(|member| state.container_of(member));
+                state.started = containers.cloned().collect();
+            }
+            state.mtu_at = Instant::default();
+        });
         Ok(())
     }
 
@@ -107,9 +135,19 @@ impl Shared {
         lock(&self.state).members.values().filter(|it| it.standalone.as_deref() == Some(container)).cloned().collect()
     }
 
+    /// Before the container of a member starts.
+    pub fn set_container(&self, task: ObjectId, container: &str) {
+        lock(&self.state).containers.insert(task, container.to_owned());
+    }
+
+    /// See [`bridges::chosen_names`].
+    pub fn chosen_names(&self) -> Vec<String> {
+        bridges::chosen_names(lock(&self.state).overlays.as_deref().unwrap_or_default(), self.node)
+    }
+
     /// A container gets a new namespace each time it starts.
     pub fn on_start(&self, container: &str) {
-        if lock(&self.state).is_attached(container) {
+        if lock(&self.state).has_container(container) {
             self.update(|state| state.started.extend([container.to_owned()]));
         }
     }
@@ -117,8 +155,10 @@ impl Shared {
     pub fn find_namespace(&self, engine: &Engine, container: &str) -> Result<(), EngineError> {
         let found = bridges::namespace(engine, container)?;
         self.update(|state| match found {
-            Some(path) => drop(state.namespaces.insert(container.to_owned(), path.into())),
-            None => drop(state.namespaces.remove(container)),
+            Some(path) if state.has_container(container) => {
+                state.namespaces.insert(container.to_owned(), path.into());
+            }
+            _ => drop(state.namespaces.remove(container)),
         });
         Ok(())
     }
@@ -132,14 +172,23 @@ impl Shared {
         let overlays =
             overlays.ok_or_else(|| Obstacle::Wait("waiting for the addresses of its networks".to_owned()))?;
         let has_gateway = member.publishes_ports || overlays.iter().any(|(overlay, _)| !overlay.internal);
+        let for_gateway = overlays.first().map(|(overlay, _)| overlay).filter(|_| has_gateway);
         let _turn = lock(&self.engine_turn);
         self.list(engine)?;
+        // First, because it makes Docker 27.3 and later load `br_netfilter`, which turns itself on in existing namespaces.
+        if let Some(overlay) = for_gateway
+            && let Some(gateway) = self.ensure_gateway(engine, overlay)?
+        {
+            // The engine chooses its subnet, and avoids only the networks that exist.
+            if overlays.iter().any(|(overlay, _)| gateway.has_addresses_of(overlay.net())) {
+                self.remove(engine, &gateway)?;
+            }
+        }
         for (overlay, router) in &overlays {
             self.ensure_bridge(engine, overlay, *router)?;
         }
-        if has_gateway && !lock(&self.state).bridges.iter().any(|bridge| bridge.name == self.bridges.gateway_name()) {
-            self.bridges.create_gateway(engine).map_err(|error| refused("the gateway network", error))?;
-            self.list(engine)?;
+        if let Some(overlay) = for_gateway {
+            self.ensure_gateway(engine, overlay)?;
         }
         self.update(|state| drop(state.members.insert(member.task, member.clone())));
         Ok(Joined { nameserver: overlays.first().map_or(Ipv4Addr::UNSPECIFIED, |(_, router)| *router), has_gateway })
@@ -158,7 +207,8 @@ impl Shared {
     pub fn leave(&self, engine: &Engine, task: ObjectId) -> Result<(), EngineError> {
         self.update(|state| {
             let container = state.members.remove(&task).and_then(|member| member.standalone);
-            container.filter(|it| !state.is_attached(it)).and_then(|it| state.namespaces.remove(&it));
+            let container = state.containers.remove(&task).or(container);
+            container.filter(|it| !state.has_container(it)).and_then(|it| state.namespaces.remove(&it));
         });
         self.sweep(engine)
     }
@@ -174,6 +224,20 @@ impl Shared {
         if sweeper.is_some_and(|thread| !thread.join(LEAVE_PATIENCE)) {
             log::warn!("some networks of this node were not removed; `docker network ls` shows them");
         }
+    }
+
+    /// Returns the gateway network if it was created. A node that cannot build the overlay gets none.
+    fn ensure_gateway(&self, engine: &Engine, overlay: &Overlay) -> Result<Option<Bridge>, Obstacle> {
+        let name = self.bridges.gateway_name();
+        let find = || lock(&self.state).bridges.iter().find(|bridge| bridge.name == name).cloned();
+        if find().is_some() {
+            return Ok(None);
+        }
+        self.call(|client| client.probe(self.node, overlay)).and_then(|answer| answer).map_err(Obstacle::Reject)?;
+        let mtu = self.find_mtu(engine)?;
+        self.bridges.create_gateway(engine, mtu).map_err(|error| refused("the gateway network", error))?;
+        self.list(engine)?;
+        Ok(find())
     }
 
     /// A bridge in the way belongs to a removed network, or is from a time when the node had another address.
@@ -195,6 +259,21 @@ impl Shared {
         let created = self.bridges.create(engine, overlay, router, mtu);
         created.map_err(|error| refused(&format!("network {} with the subnet {subnet}", overlay.name), error))?;
         Ok(self.list(engine)?)
+    }
+
+    fn find_mtu(&self, engine: &Engine) -> Result<u32, EngineError> {
+        let advertised = lock(&self.state).advertised(self.node);
+        let mtu = mtu::usable(engine, &Vec::from_iter(advertised.into_iter().chain([self.listen_ip])))?;
+        self.update(|state| (state.usable_mtu, state.mtu_at) = (Some(mtu), monotonic() + MTU_INTERVAL));
+        Ok(mtu)
+    }
+
+    /// The gateway network may be older than a change of the links or of the engine's setting.
+    fn follow_mtu(&self, engine: &Engine) -> Result<(), EngineError> {
+        let is_due =
+            |state: &State| state.overlays.is_some() && state.gateway().is_some() && monotonic() >= state.mtu_at;
+        let is_due = is_due(&lock(&self.state));
+        if is_due { self.find_mtu(engine).map(drop) } else { Ok(()) }
     }
 
     fn list(&self, engine: &Engine) -> Result<(), EngineError> {
@@ -234,7 +313,8 @@ impl Shared {
     /// Returns the shim's errors. `repeats` sends an unchanged state too, in case the shim is a new one.
     fn send(&self, repeats: bool) -> Result<NetworkErrors, String> {
         let mut sent = lock(&self.sent);
-        let Some(state) = lock(&self.state).for_shim(self.node) else { return Ok(NetworkErrors::new()) };
+        let Some(mut state) = lock(&self.state).for_shim(self.node) else { return Ok(NetworkErrors::new()) };
+        state.nameservers = self.settings.get().nameservers.unwrap_or_default();
         let errors = match sent.take() {
             Some((before, errors)) if before == state && !repeats => errors,
             _ if state.overlays.is_empty() && !self.client.has_state() => NetworkErrors::new(),
@@ -287,7 +367,8 @@ impl Shared {
             };
             if let Some(engine) = engine.filter(|_| stop != Some(Detach::KeepTasks)) {
                 let found = started.iter().try_for_each(|container| self.find_namespace(&engine, container));
-                found.and_then(|()| self.sweep(&engine)).unwrap_or_else(|error| log::debug!("networks: {error}"));
+                let swept = found.and_then(|()| self.sweep(&engine));
+                swept.and_then(|()| self.follow_mtu(&engine)).unwrap_or_else(|error| log::debug!("networks: {error}"));
             }
             if stop.is_some() {
                 return;
@@ -307,8 +388,20 @@ impl State {
         member.addresses().map(find).collect()
     }
 
-    fn is_attached(&self, container: &str) -> bool {
-        self.members.values().any(|member| member.standalone.as_deref() == Some(container))
+    fn container_of<'a>(&'a self, member: &'a Member) -> Option<&'a String> {
+        member.standalone.as_ref().or_else(|| self.containers.get(&member.task))
+    }
+
+    fn has_container(&self, container: &str) -> bool {
+        self.members.values().any(|member| self.container_of(member).is_some_and(|id| id == container))
+    }
+
+    fn gateway(&self) -> Option<&Bridge> {
+        self.bridges.iter().find(|bridge| bridge.overlay.is_none())
+    }
+
+    fn advertised(&self, node: NodeId) -> Option<IpAddr> {
+        self.overlays.iter().flatten().flat_map(|overlay| &overlay.nodes).find(|it| it.id == node)?.host.parse().ok()
     }
 
     fn has_members(&self, bridge: &Bridge) -> bool {
@@ -330,11 +423,20 @@ impl State {
             None if member.nameservers.is_empty() => None,
             None => Some(Resolver::Servers(member.nameservers.iter().filter_map(|it| it.parse().ok()).collect())),
         };
+        let container = |member: &Member| Container {
+            namespace: self.container_of(member).and_then(|id| self.namespaces.get(id)).cloned(),
+            standalone: member.standalone.clone(),
+            first_network: member.addresses().next().map(|(network, _)| network),
+            nameservers: member.nameservers.clone(),
+            publishes_ports: member.publishes_ports,
+        };
         Some(NetworkState {
             node,
+            containers: self.members.values().map(|member| (member.task, container(member))).collect(),
+            nameservers: Vec::new(),
+            gateway_mtu: self.usable_mtu.filter(|mtu| self.gateway().is_some_and(|gateway| gateway.mtu > *mtu)),
             overlays: self.overlays.as_ref()?.iter().filter(has_bridge).cloned().collect(),
             resolvers: self.members.values().filter_map(|member| Some((member.task, resolver(member)?))).collect(),
-            ..NetworkState::default()
         })
     }
 }
@@ -348,6 +450,7 @@ fn refused(what: &str, error: EngineError) -> Obstacle {
 
 /// How often the state is repeated to the shim, and a network that could not be removed is tried again.
 const INTERVAL: Duration = Duration::from_secs(2);
+const MTU_INTERVAL: Duration = Duration::from_secs(60);
 const SHIM_PATIENCE: Duration = Duration::from_secs(15);
 const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -358,7 +461,7 @@ mod tests {
     use crate::types::object::NetworkAttachment;
 
     fn bridge(overlay: Option<u128>) -> Bridge {
-        Bridge { name: format!("{overlay:?}"), overlay: overlay.map(ObjectId), subnet: None, router: None }
+        Bridge { name: format!("{overlay:?}"), overlay: overlay.map(ObjectId), subnet: None, router: None, mtu: 1500 }
     }
 
     fn overlay(id: u128) -> Overlay {
@@ -389,6 +492,15 @@ mod tests {
         assert_eq!(Vec::from_iter(state.unused()), [&bridge(Some(3))]);
         state.bridges.truncate(1);
         assert_eq!(Vec::from_iter(state.unused()), [&bridge(None)]);
+    }
+
+    #[test]
+    fn the_shim_limits_a_gateway_network_only_if_its_mtu_is_too_large() {
+        let mut state = State { overlays: Some(Vec::new()), bridges: vec![bridge(None)], ..State::default() };
+        for (usable, expected) in [(1400, Some(1400)), (1500, None)] {
+            state.usable_mtu = Some(usable);
+            assert_eq!(state.for_shim(NodeId(1)).unwrap().gateway_mtu, expected);
+        }
     }
 
     #[test]
