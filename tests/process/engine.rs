@@ -22,6 +22,8 @@ pub struct Host {
     /// Keeps the namespaces.
     holder: Child,
     dockerd: Option<Child>,
+    /// Further flags of the next dockerd.
+    pub engine_flags: String,
     has_podman: bool,
     /// Other programs that the test has started in the host.
     programs: Vec<Child>,
@@ -78,8 +80,14 @@ impl Host {
                       && ip link set lo up && touch \"$0/ready\" && exec cat";
         let mut command = Command::new("unshare");
         command.args(["--net", "--mount", "sh", "-c", script]).arg(dir.path()).stdin(Stdio::piped());
-        let mut host =
-            Self { holder: command.spawn().unwrap(), dockerd: None, has_podman: false, programs: Vec::new(), dir };
+        let mut host = Self {
+            holder: command.spawn().unwrap(),
+            dockerd: None,
+            engine_flags: String::new(),
+            has_podman: false,
+            programs: Vec::new(),
+            dir,
+        };
         eventually("the host has its namespaces", || {
             assert!(host.holder.try_wait().unwrap().is_none(), "cannot create the namespaces");
             host.path().join("ready").exists().then_some(())
@@ -93,8 +101,9 @@ impl Host {
         let dir = self.path().display().to_string();
         let arguments = format!(
             "--data-root {dir}/data --exec-root /run/docker --host unix://{dir}/engine.sock --live-restore \
-             --cgroup-parent /{} --exec-opt native.cgroupdriver=cgroupfs",
-            self.cgroup_name()
+             --cgroup-parent /{} --exec-opt native.cgroupdriver=cgroupfs {}",
+            self.cgroup_name(),
+            self.engine_flags
         );
         let mut dockerd = self.logged("dockerd").args(arguments.split_whitespace()).spawn().unwrap();
         let has_ended = eventually("dockerd answers or ends", || match dockerd.try_wait().unwrap() {

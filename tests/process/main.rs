@@ -38,6 +38,7 @@ mod lost_log;
 mod metrics;
 mod mounted;
 mod moved;
+mod names;
 mod needs;
 mod nodes;
 mod overlays;
