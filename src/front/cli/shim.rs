@@ -13,6 +13,7 @@ use super::args::{Common, RunArgs};
 use super::context::data_dir;
 use super::docker_socket::DockerSocket;
 use super::exit::{Ended, Exit, Failure};
+use super::output::warn;
 use super::{logger, run};
 use crate::docker::{self, Discovery, DockerExecutor};
 use crate::node::{self, TaskPortClients};
@@ -83,6 +84,16 @@ impl ExecutorArgs {
             .unwrap_or(ExecutorChoice { process: true, docker: self.engine_socket != Some(EngineSocket::None) })
     }
 
+    fn without_effect(&self) -> Option<&'static str> {
+        let ExecutorChoice { process, docker } = self.choice();
+        if !docker && !process && !self.publish_addr.is_empty() {
+            return Some("--publish-addr has no effect: a node without executors serves no published ports");
+        }
+        (!docker && matches!(self.task_ports_allow, Some(TaskPortClients::Nodes(_)))).then_some(
+            "--task-ports-allow has no effect without containers: close the ports of processes in the host's firewall",
+        )
+    }
+
     fn process_executor(&self, program: &Path) -> ProcessExecutor {
         let executor = if self.external_shim { ProcessExecutor::external() } else { ProcessExecutor::new(program) };
         executor.with_task_ports(self.task_ports.clone().unwrap_or(shim::DEFAULT_TASK_PORTS))
@@ -127,6 +138,9 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     if choice.docker && flags.engine_socket == Some(EngineSocket::None) {
         return Err(Failure::usage("--executor docker needs an engine, and --engine-socket is none")
             .with_hint("name the engine's socket, or leave out --engine-socket and SKEP_ENGINE_SOCKET"));
+    }
+    if let Some(warning) = flags.without_effect() {
+        warn(common.json, warning);
     }
     // Now, because an upgrade may replace the file later.
     let program = shim::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
@@ -305,6 +319,19 @@ const MAX_PUBLISH_ADDRESSES: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flag_for_ports_that_the_node_does_not_have_is_warned_of() {
+        let warns = |line: &str| {
+            let matches = ExecutorArgs::augment_args(clap::Command::new("run")).get_matches_from(line.split(' '));
+            <ExecutorArgs as clap::FromArgMatches>::from_arg_matches(&matches)
+                .is_ok_and(|it| it.without_effect().is_some())
+        };
+        assert!(
+            warns("run --executor none --publish-addr all") && warns("run --executor process --task-ports-allow nodes")
+        );
+        assert!(!warns("run --executor docker --publish-addr all --task-ports-allow nodes"));
+    }
 
     #[test]
     fn a_published_address_has_no_port_and_no_prefix() {
