@@ -30,9 +30,42 @@ fn a_command_that_waits_reports_failures_and_can_end_with_the_first() {
     let patient = cluster.run(&format!("service create --timeout 3s --health-cmd false --name patient {broken}"));
     let said = patient.refused(4, &["warning: task patient.1 failed on m1"]);
     assert_eq!(said.matches("  | unknown flag").count(), 1, "{said}");
+    // The first task fails at once, and the second when it has run for a while.
+    let dir = cluster.shared_dir().display().to_string();
+    let script = format!("mkdir {dir}/once || {{ touch {dir}/second; sleep 2; }}; exit 1");
+    let flags = "--name again --restart-delay 1s --update-monitor 1m --health-interval 50ms --health-retries 1000";
+    let check = format!("--health-cmd 'test -e {dir}/second'");
+    cluster
+        .run(&format!("service create {flags} {check} host sh -c '{script}'"))
+        .refused_with_hint(7, &["task again.1 failed"]);
     // The failures of the spec that it replaces are not those of an update.
     cluster.run("service update --fail-fast --update-monitor 100ms --args 'sleep 1000' fast").ok();
     cluster.run("service scale -d --fail-fast fast=2").refused_with_hint(2, &["no effect with --detach"]);
+}
+
+#[test]
+fn a_deploy_fails_if_all_tasks_of_a_service_have_failed_by_its_end() {
+    let cluster = Cluster::start(1, 0);
+    let dir = cluster.shared_dir().display().to_string();
+    // `a` fails while the command waits for `b`.
+    let file = format!(
+        "services:\n  a: {{image: host, command: [sh, -c, 'until [ -e {dir}/go ]; do sleep 0.05; done; sleep 0.3; exit 3'], \
+         deploy: {{restart_policy: {{condition: none}}}}}}\n  b: {{image: host, command: sleep 1000, \
+         healthcheck: {{test: 'test -e {dir}/healthy', interval: 50ms, retries: 10000}}}}\n"
+    );
+    std::fs::write(format!("{dir}/stack.yml"), file).unwrap();
+    let has_state = |state: &str| {
+        let listed = cluster.run("--json task ls -f name=s_a").json();
+        (listed[0]["state"] == state).then_some(())
+    };
+    std::thread::scope(|scope| {
+        let deploy = scope.spawn(|| cluster.run(&format!("stack deploy -c {dir}/stack.yml s")));
+        eventually("a runs", || has_state("running"));
+        std::fs::write(format!("{dir}/go"), "").unwrap();
+        eventually("a has failed", || has_state("failed"));
+        std::fs::write(format!("{dir}/healthy"), "").unwrap();
+        deploy.join().unwrap().refused_with_hint(7, &["s_a.1", "non-zero exit (3)"]);
+    });
 }
 
 #[test]

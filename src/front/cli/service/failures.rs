@@ -16,7 +16,7 @@ use crate::cli::output::{clean, tell, warn};
 use crate::sys::time::{Instant, monotonic};
 use crate::types::Revision;
 use crate::types::object::{Service, Task, TaskState};
-use crate::types::workload::{Reason, TaskFilter};
+use crate::types::workload::{Reason, TaskFilter, TaskSummary};
 
 /// Watches one service.
 pub struct FailureWatch {
@@ -47,21 +47,39 @@ impl FailureWatch {
         if self.reported.len() >= MAX_REPORTS {
             return None;
         }
+        let found =
+            self.own_failures(context)?.into_iter().find(|it| self.reported.insert(kind(&it.task.status.error)))?;
+        Some(self.failure(context, &found))
+    }
+
+    pub fn has_reported_failure(&self) -> bool {
+        !self.reported.is_empty()
+    }
+
+    /// The newest failure, whether or not it was reported.
+    pub fn last_failure(&mut self, context: &mut CommandContext) -> Option<ServiceFailure> {
+        self.own_failures(context)?.last().map(|found| self.failure(context, found))
+    }
+
+    /// Oldest first.
+    fn own_failures(&mut self, context: &mut CommandContext) -> Option<Vec<TaskSummary>> {
         let states = vec![TaskState::Failed, TaskState::Rejected];
         let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
         let mut failed = context.client.tasks(&filter, true, READ_TIMEOUT).ok()?;
         failed.sort_by_key(|it| it.task.meta.version);
         let after = *self.after.get_or_insert(failed.last().map_or(Revision(0), |it| it.task.meta.version));
-        let found = failed.into_iter().find(|it| {
-            is_own_failure(&self.service, after, &it.task) && self.reported.insert(kind(&it.task.status.error))
-        })?;
+        failed.retain(|it| is_own_failure(&self.service, after, &it.task));
+        Some(failed)
+    }
+
+    fn failure(&self, context: &CommandContext, found: &TaskSummary) -> ServiceFailure {
         let verb = if found.task.status.state == TaskState::Failed { "failed" } else { "could not start" };
-        Some(ServiceFailure {
+        ServiceFailure {
             service: self.service.spec.annotations.name.clone(),
             reason: format!("task {} {verb} on {}: {}", found.name, found.node_name, found.task.status.error),
             task: Some(found.task.id),
             log: logs::last_lines(&context.client, found.task.id),
-        })
+        }
     }
 
     /// Warns once of each reason that has lasted for `patience`. Ordinary steps, such as a start, pass sooner.

@@ -101,17 +101,42 @@ impl Waiter {
             watches.look_if_due(context, &mut progress)?;
         }
         watches.look(context, &mut progress, Duration::ZERO)?;
+        progress.clear();
+        for (index, (target, summary)) in targets.iter().zip(&mut converged).enumerate() {
+            // A task in a crash loop is running for a moment each time.
+            let has_failed = watches.services[index].1.as_ref().is_some_and(FailureWatch::has_reported_failure);
+            let is_doubtful = has_failed && target.written.is_some() && !is_proven(target, summary);
+            if is_doubtful || total_failure(context, target).is_some() {
+                *summary = self.wait_again(context, target, &mut watches)?;
+            }
+        }
         Ok(converged)
+    }
+
+    /// For a service whose tasks have failed. They may have needed another service, so they get one more chance, and must
+    /// then last for the monitor period.
+    fn wait_again(
+        &self,
+        context: &mut CommandContext,
+        target: &Target,
+        watches: &mut Watches<'_>,
+    ) -> Result<ServiceSummary, CommandError> {
+        let summary = self.wait_for(context, target, watches)?;
+        let monitor =
+            Duration::from_millis(settings::update_config(summary.service.spec.update).monitor_ms.unwrap_or(0));
+        let mut poll = Poll { deadline: (monotonic() + monitor).min(self.deadline), ..self.poll() };
+        while poll.pause() {
+            if let Some(failure) = total_failure(context, target) {
+                return Err(CommandError::ServiceFailed(failure));
+            }
+        }
+        Ok(summary)
     }
 
     /// How long a service that has just converged is watched further.
     fn aftermath(&self, target: &Target, summary: &ServiceSummary) -> Duration {
         let spec = &summary.service.spec;
-        // An update has had its monitor period, and the tasks of a job have ended.
-        let is_proven = spec.mode.is_job()
-            || summary.running == 0
-            || target.written.is_some_and(|it| was_updated(&summary.service, it));
-        match self.fails_fast && !is_proven {
+        match self.fails_fast && !is_proven(target, summary) {
             true => Duration::from_millis(settings::update_config(spec.update).monitor_ms.unwrap_or(0)),
             false if target.written.is_some() && !settings::ports(spec).is_empty() => PORT_REPORTS,
             false => Duration::ZERO,
@@ -272,6 +297,21 @@ fn observe(
         _ => summary.tasks.clone(),
     };
     Ok((summary, convergence))
+}
+
+/// An update has had its monitor period, and the tasks of a job have ended.
+fn is_proven(target: &Target, summary: &ServiceSummary) -> bool {
+    summary.service.spec.mode.is_job()
+        || summary.running == 0
+        || target.written.is_some_and(|it| was_updated(&summary.service, it))
+}
+
+/// The last failure of a service that the command has written, if none of its tasks runs.
+fn total_failure(context: &mut CommandContext, target: &Target) -> Option<ServiceFailure> {
+    target.written?;
+    let summary = context.client.service(&target.service, false, Duration::from_secs(1)).ok()?;
+    let is_down = summary.running == 0 && summary.desired > 0 && !summary.service.spec.mode.is_job();
+    is_down.then(|| FailureWatch::new(summary.service, target).last_failure(context)).flatten()
 }
 
 /// Whether a rollback has replaced `version` or a later one. A spec's version is that of the service that it replaced.
