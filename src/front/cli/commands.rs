@@ -9,12 +9,14 @@ use serde_json::{Value, json};
 use super::args::*;
 use super::context::{CommandContext, read_data, unexpected};
 use super::exit::{DONE, Ended, Failure};
+use super::format::rows;
 use super::nodes::member_reports;
 use super::objects;
 use super::output::{Written, clean, tell, tell_first, warn};
 use super::parse;
 use super::{labels, several, unlock};
 use crate::client;
+use crate::sys::time::wall_ms;
 use crate::types::api::{Answer, Autolock, QueryKind, Write};
 use crate::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use crate::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
@@ -275,6 +277,19 @@ fn list_as<T>(
 }
 
 fn ls(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Ended {
+    if let Some(format) = args.format.get(args.quiet) {
+        let fields = match kind {
+            Kind::Secret => &rows::SECRET,
+            Kind::Config => &rows::CONFIG,
+            _ => {
+                let rows = list_as(context, kind, args, |object| objects::row(&object))?;
+                return format.print_own(&mut context.out, objects::columns(kind), &rows);
+            }
+        };
+        let mut rows = list_as(context, kind, args, |object| rows::data(&object, wall_ms()))?;
+        rows.sort_by(|a, b| a.fields["Name"].as_str().cmp(&b.fields["Name"].as_str()));
+        return format.print(&mut context.out, fields, rows);
+    }
     if args.quiet && !context.out.json {
         let listed = list_as(context, kind, args, |object| object.id())?;
         return ids(context, listed);

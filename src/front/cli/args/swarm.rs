@@ -54,6 +54,7 @@ pub enum NodeCommand {
     /// Demote managers to workers; the last manager cannot be demoted
     Demote(NodesArgs),
     /// Change a node's labels, availability or role
+    #[command(group = clap::ArgGroup::new("awaited").args(["availability", "role"]).multiple(true))]
     #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
     Update {
         #[command(flatten)]
@@ -66,7 +67,7 @@ pub enum NodeCommand {
         role: Option<RoleArg>,
         /// Wait until the node has its --role, and with `--availability drain` until its tasks have ended (for 15m,
         /// unless --timeout is given)
-        #[arg(long)]
+        #[arg(long, requires = "awaited")]
         wait: bool,
         /// Set a label; may be repeated
         #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "changes")]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Fields, Row};
+use super::{Fields, Format, Row};
 use crate::cli::objects;
 use crate::cli::output::word;
 use crate::cli::service::rows::SHORT_ID;
@@ -84,6 +84,17 @@ pub fn task(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
         "CurrentState": format!("{} {}", capitalized(status.state.name()), ago(status.timestamp, now_ms).to_lowercase()),
         "Error": if error.is_empty() { error } else { format!("\"{error}\"") },
         "Ports": ports.collect::<Vec<_>>().join(","),
+    })
+}
+
+/// The rows for the fields of sorted tasks. A table indents the earlier tasks of a slot.
+pub fn tasks(format: &Format, tasks: impl Iterator<Item = Value>) -> impl Iterator<Item = Row> {
+    let (is_table, mut above) = (matches!(format, Format::Table(_)), String::new());
+    tasks.map(move |mut fields| {
+        if std::mem::replace(&mut above, word(&fields["Name"])) == above && is_table {
+            fields["Name"] = format!(" \\_ {above}").into();
+        }
+        Row::new(fields)
     })
 }
 

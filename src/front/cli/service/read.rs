@@ -10,7 +10,7 @@ use crate::cli::args::LsArgs;
 use crate::cli::commands::ids;
 use crate::cli::context::CommandContext;
 use crate::cli::exit::Failure;
-use crate::cli::format::{self, Row};
+use crate::cli::format;
 use crate::cli::nodes::resolve_self;
 use crate::cli::output::word;
 use crate::cli::parse;
@@ -88,7 +88,9 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
         }
         let rows = tasks.into_iter().map(|(.., row)| row);
         match format {
-            Some(format) => drop(format.print(&mut context.out, &format::rows::TASK, rows.map(Row::new))?),
+            Some(format) => {
+                format.print(&mut context.out, &format::rows::TASK, format::rows::tasks(format, rows))?;
+            }
             None => drop(context.out.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?),
         }
     }
