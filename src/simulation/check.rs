@@ -248,7 +248,10 @@ fn holds_no_more_than_it_has<'a>(node: &Node, tasks: impl Iterator<Item = &'a Ta
             reserved += wanted.memory_bytes;
             nano_cpus += wanted.nano_cpus;
             let held = units(&task.assigned_generic_resources);
-            let is_met = held.iter().map(|(kind, _)| kind).eq(units(&wanted.generic).iter().map(|(kind, _)| kind));
+            // A request by name has no effect.
+            let mut counted = wanted.generic.clone();
+            counted.retain(|it| matches!(it, GenericResource::Discrete { .. }));
+            let is_met = held.iter().map(|(kind, _)| kind).eq(units(&counted).iter().map(|(kind, _)| kind));
             assert!(is_met, "promise 3: {} holds other generic resources than it has reserved", task.full_name());
             for unit in held {
                 let index = free.iter().position(|other| *other == unit);

@@ -80,8 +80,8 @@ pub(super) fn rotate(
     }
     let join_tokens = checked_tokens(&root.join_tokens, &successor.facts.pem)?;
     let cross_signed = cross_signed(&cluster, &successor, change, now_ms)?;
-    // Docker's clients ask for a rotation by raising this number, and expect to read it back.
-    cluster.spec.ca.force_rotate += 1;
+    // Docker's clients ask for a rotation by raising `ForceRotate`, and expect to read it back.
+    cluster.root_ca.last_forced_rotation += 1;
     cluster.root_ca.rotation = Some(RootRotation {
         certificate: successor.facts.pem,
         key: successor.key,

@@ -280,9 +280,7 @@ pub fn begin(
         service.spec_version = Some(old.meta.version);
         let started =
             UpdateStatus { state: UpdateState::Updating, started_at: Some(Timestamp(now_ms)), ..Default::default() };
-        // An update without tasks would end at once, and that write would put a client's next one out of sequence.
-        let is_paced = !service.spec.mode.is_job() && service.spec.mode != ServiceMode::Replicated { replicas: 0 };
-        service.update_status = is_paced.then_some(started);
+        service.update_status = needs_update(&old.spec, &service.spec).then_some(started);
     } else if !is_unfinished {
         service.update_status = None;
     }
@@ -291,6 +289,18 @@ pub fn begin(
         *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
     }
     Ok((service, demands))
+}
+
+/// Whether new tasks need an update to pace and to judge them. Its end is a write, which would put the next one of a client
+/// out of sequence. Schedulers such as swarm-cronjob scale a service to 0 and back, each time by force.
+fn needs_update(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let is_empty = |spec: &ServiceSpec| spec.mode == ServiceMode::Replicated { replicas: 0 };
+    let is_only_forced = || {
+        let mut forced = old.clone();
+        forced.task.force_update = new.task.force_update;
+        TaskTemplate::of(&forced) == TaskTemplate::of(new)
+    };
+    !(new.mode.is_job() || is_empty(new) || is_empty(old) && is_only_forced())
 }
 
 /// Whether the last update changed nothing. Swarm would then have the present spec as the previous one too. skep keeps the

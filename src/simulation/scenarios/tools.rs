@@ -33,15 +33,15 @@ fn an_update_without_change_is_marked_and_keeps_the_target_of_a_rollback() {
 }
 
 #[test]
-fn a_forced_update_to_no_replicas_is_the_last_write_of_the_service() {
+fn a_forced_update_to_or_from_no_replicas_is_the_last_write_of_the_service() {
     let mut world = settled(1, &version(1));
     for (force_update, replicas) in (1..).zip([0, 2, 0]) {
         let mode = ServiceMode::Replicated { replicas };
         world.update(&version(1).with(|spec| (spec.mode, spec.task.force_update) = (mode, force_update)));
         let written = service(&world).meta.version;
-        world.run(1000);
+        world.settle();
         assert_eq!(world.serving("a").len() as u64, replicas);
-        assert!(replicas > 0 || service(&world).meta.version == written);
+        assert_eq!(service(&world).meta.version, written);
     }
 }
 
@@ -71,7 +71,7 @@ fn what_swarm_ignores_is_accepted_with_a_warning_and_has_no_effect() {
 fn the_counts_of_a_generic_resource_that_is_named_twice_add_up() {
     let mut world = World::new(1, 1);
     world.equip(1);
-    world.create(&Spec::replicated("a", 2).generic("gpu", 1).generic("gpu", 1));
+    world.create(&Spec::replicated("a", 2).generic("gpu", 1).reserve(|it| it.generic.push(it.generic[0].clone())));
     world.settle();
     let placed = world.tasks("a").into_iter().filter(|task| task.node_id.is_some());
     assert_eq!(Vec::from_iter(placed.map(|task| task.assigned_generic_resources.len())), [2]);

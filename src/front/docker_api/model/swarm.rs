@@ -96,7 +96,7 @@ impl From<stored::Cluster> for Swarm {
                 dispatcher: Dispatcher { heartbeat_period: Millis(spec.heartbeat_period_ms) },
                 ca: CaConfig {
                     node_certificate_expiry: Millis(spec.ca.node_certificate_expiry_ms),
-                    force_rotate: spec.ca.force_rotate,
+                    force_rotate: cluster.root_ca.last_forced_rotation,
                     ..CaConfig::default()
                 },
                 task_defaults: Some(TaskDefaults { log_driver }),

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
+use super::standalone;
 use crate::client::ClientError;
 use crate::syntax::values;
 use crate::types::Code;
@@ -48,6 +49,7 @@ impl Selection {
 
 /// The leader decides what is in use, so a network that a service has just joined stays.
 fn prune_overlays(call: &mut Call<'_>, selection: &Selection) -> Result<Vec<Value>> {
+    standalone::await_reports(call);
     let (client, mut deleted) = (call.manager()?, Vec::new());
     for network in client.networks(&Filter::default(), false, TIMEOUT)?.iter().filter(|it| selection.includes(it)) {
         match client.remove_network(&network.id.to_string(), TIMEOUT) {
@@ -68,7 +70,12 @@ fn prune_engine(call: &Call<'_>) -> Result<Vec<Value>> {
     let answer = engine.call("POST", &format!("/networks/prune?{}", call.query), None);
     let answer =
         answer.map_err(|error| ApiError::new(502, format!("the engine's networks are not pruned: {error}")))?;
-    Ok(answer["NetworksDeleted"].as_array().cloned().unwrap_or_default())
+    let mut deleted = answer["NetworksDeleted"].as_array().cloned().unwrap_or_default();
+    // Lists do not show the bridges of overlays, and the node makes one again when it needs it.
+    if let Some(own) = call.executor().map(|executor| executor.networks()) {
+        deleted.retain(|name| !own.is_bridge(name.as_str().unwrap_or_default()));
+    }
+    Ok(deleted)
 }
 
 /// An error must not hide what was removed before it.

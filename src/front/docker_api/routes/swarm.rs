@@ -68,7 +68,7 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
     if call.flag("rotateManagerUnlockKey") {
         writes.push(Write::RotateUnlockKey { key: new_unlock_key() });
     }
-    let root = new_root(wanted.ca, current.ca.force_rotate)?;
+    let root = new_root(wanted.ca, cluster.root_ca.last_forced_rotation)?;
     writes.extend(root.map(|root| Write::RotateRoot { root, skip: Vec::new(), resume: false }));
     for write in writes {
         call.manager()?.write(write, TIMEOUT)?;
