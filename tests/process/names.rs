@@ -1,5 +1,6 @@
 //! Names and the gateway network of containers on an overlay, with a real Docker engine.
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
@@ -34,7 +35,13 @@ fn start() -> Hosts {
 fn serve_outside(socket: &UdpSocket) {
     socket.set_read_timeout(Some(Duration::from_secs(300))).unwrap();
     let mut buffer = [0; 512];
-    while let Ok((count, client)) = socket.recv_from(&mut buffer) {
+    loop {
+        let (count, client) = match socket.recv_from(&mut buffer) {
+            Ok(received) => received,
+            // The end of a child process can interrupt a call that has a timeout.
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(_) => return,
+        };
         let query = Packet::parse(&buffer[..count]).unwrap();
         let (question, mut reply) = (query.questions[0].clone(), Packet::new_reply(query.id()));
         reply.set_flags(PacketFlag::RECURSION_AVAILABLE);

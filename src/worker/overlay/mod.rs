@@ -36,7 +36,7 @@ mod tests;
 pub use names::{Names, gateway_bridge, node_tag};
 use plan::{Contents, Plan};
 use system::Link;
-pub use system::{check_requirements, has_chain, in_namespace, links, nft};
+pub use system::{check_requirements, has_chain, in_namespace, is_namespace, links, nft};
 
 /// The addresses of the hosts that overlays name.
 pub type Hosts = BTreeMap<String, IpAddr>;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
 use super::budget::Budget;
-use crate::overlay::{in_namespace, nft};
+use crate::overlay::{in_namespace, is_namespace, nft};
 use crate::types::ObjectId;
 
 mod forward;
@@ -86,7 +86,11 @@ impl Dns {
                 let _ = in_namespace(namespace, || nft(&format!("delete table {TABLE}\n")));
             }
         }
-        self.listeners.retain(|place, bound| zone.places().contains(place) && bound.inode == place.inode());
+        // The sockets of a container that has ended stay until the zone drops it, so that its end is no error.
+        let is_current = |place: &Place, bound: &Bound| {
+            place.inode().map_or(matches!(place, Place::Container { .. }), |inode| bound.inode == Some(inode))
+        };
+        self.listeners.retain(|place, bound| zone.places().contains(place) && is_current(place, bound));
         self.publish(&zone);
         // Overlays come first. Each place is served as soon as it is bound, because a new shim has hundreds to bind.
         for place in zone.places() {
@@ -133,9 +137,9 @@ impl Place {
         }
     }
 
-    /// `None` if the namespace is gone.
+    /// `None` if the namespace is gone. The engine deletes its empty file later.
     fn inode(&self) -> Option<u64> {
-        fs::metadata(self.namespace()).ok().map(|file| file.ino())
+        fs::metadata(self.namespace()).ok().filter(|_| is_namespace(self.namespace())).map(|file| file.ino())
     }
 }
 

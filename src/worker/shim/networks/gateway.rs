@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use super::NetworkState;
-use crate::overlay::{gateway_bridge, in_namespace, nft, node_tag};
+use crate::overlay::{gateway_bridge, in_namespace, is_namespace, nft, node_tag};
 use crate::types::{NodeId, ObjectId};
 
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl GatewayRules {
         let wanted = published(state);
         for (namespace, addresses) in wanted.iter().filter(|(it, wanted)| self.containers.get(*it) != Some(wanted)) {
             if let Err(error) = in_namespace(namespace, || nft(&port_rules(addresses)))
-                && namespace.exists()
+                && is_namespace(namespace)
             {
                 log::warn!("published ports do not reach the overlay addresses in {}: {error}", namespace.display());
             }
