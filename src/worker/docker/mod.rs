@@ -8,7 +8,7 @@
 //!                         ID.json  its seccomp profile, while Podman creates its container
 //!                         engine   whether the engine answers, for `skep doctor`
 //! <data-dir>/networks/    ID.*     /etc/hosts and /etc/resolv.conf of a container on overlays
-//!                         standalone/*  /etc/resolv.conf of a standalone container
+//!                         standalone/*  the same for standalone containers
 //! ```
 //!
 //! A task advances in steps (`task`). The thread `containers` gives each task that is due to a pool (`table`), and a task has

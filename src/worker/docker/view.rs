@@ -102,6 +102,11 @@ impl ExecutorView {
         self.0.networks.create_resolver(container, host_config)
     }
 
+    /// The same for its `/etc/hosts`. `None` if the engine must write that.
+    pub fn create_hosts(&self, host_config: &Value) -> io::Result<Option<PathBuf>> {
+        self.0.networks.create_hosts(host_config)
+    }
+
     /// Restores what a stopped standalone container needs of its overlays, such as a bridge that was pruned. Blocks.
     pub fn prepare_start(&self, container: &str) {
         let engine = self.0.table().engine.clone();

@@ -4,8 +4,9 @@
 //! is *pending*. A start through this API attaches the container to the overlay of that name, and drops the pending endpoint.
 //! So a container gets its address at its first start, as in Swarm, and skep stores nothing before that.
 
+use std::io;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
@@ -53,7 +54,11 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
         kept.extend(first.and_then(|name| further.remove_entry(name)));
     }
     if let Some(executor) = call.executor().filter(|_| !pending.is_empty()) {
-        mount_resolver(&executor, object(&mut body, "HostConfig"), "")?;
+        let config = object(&mut body, "HostConfig");
+        mount(config, RESOLVER_PATH, |config| executor.create_resolver("", config).map(Some))?;
+        if endpoints.keys().all(|name| pending.contains(&name)) {
+            mount(config, "/etc/hosts", |config| executor.create_hosts(config))?;
+        }
     }
     let reply = engine.send("POST", &format!("/containers/create?{}", call.query), Some(&body))?;
     let Some(Value::Object(mut created)) = reply.json() else { return Ok(reply.into()) };
@@ -264,30 +269,31 @@ fn start_with_resolver(engine: &Engine, executor: &ExecutorView, container: &Con
     let is_repeatable = !config["Mounts"].as_array().into_iter().flatten().any(is_anonymous)
         && ["Links", "VolumesFrom"].iter().all(|key| config[key].as_array().is_none_or(Vec::is_empty));
     let old = engine.at(ApiVersion::START_WITH_CONFIG);
-    if !is_repeatable || old.version()? != ApiVersion::START_WITH_CONFIG || !mount_resolver(executor, &mut config, id)?
+    if !is_repeatable
+        || old.version()? != ApiVersion::START_WITH_CONFIG
+        || !mount(&mut config, RESOLVER_PATH, |config| executor.create_resolver(id, config).map(Some))?
     {
         return Ok(Reply::PassThrough);
     }
     Ok(old.send("POST", &format!("/containers/{id}/start"), Some(&config))?.into())
 }
 
-/// Adds skep's `/etc/resolv.conf` to a `HostConfig`. Returns false if it has one. `container` is empty for a new one.
-fn mount_resolver(executor: &ExecutorView, config: &mut Value, container: &str) -> Result<bool> {
+/// Adds the file that `create` makes to a `HostConfig`, unless that mounts its own there. Returns whether it was added.
+fn mount(config: &mut Value, target: &str, create: impl FnOnce(&Value) -> io::Result<Option<PathBuf>>) -> Result<bool> {
     let mut items = |key| field(config, &[key]).and_then(|it| it.as_array()).cloned().unwrap_or_default();
     let (binds, mut mounts) = (items("Binds"), items("Mounts"));
-    let is_resolver = |target: Option<&str>| target.is_some_and(|it| Path::new(it) == Path::new(RESOLVER_PATH));
+    let is_target = |path: Option<&str>| path.is_some_and(|it| Path::new(it) == Path::new(target));
     if !config.is_object()
-        || binds.iter().any(|bind| is_resolver(bind.as_str().and_then(|it| it.split(':').nth(1))))
-        || mounts.iter_mut().any(|mount| is_resolver(field(mount, &["Target"]).and_then(|it| it.as_str())))
+        || binds.iter().any(|bind| is_target(bind.as_str().and_then(|it| it.split(':').nth(1))))
+        || mounts.iter_mut().any(|mount| is_target(field(mount, &["Target"]).and_then(|it| it.as_str())))
     {
         return Ok(false);
     }
-    let source = executor.create_resolver(container, config);
-    let source =
-        source.map_err(|error| ApiError::new(500, format!("cannot write the container's resolv.conf: {error}")))?;
+    let unwritable = |error| ApiError::new(500, format!("cannot write the container's {target}: {error}"));
+    let Some(source) = create(config).map_err(unwritable)? else { return Ok(false) };
     let is_read_only = field(config, &["ReadonlyRootfs"]).is_some_and(|it| *it == true);
     let source = source.to_string_lossy();
-    mounts.push(json!({ "Type": "bind", "Source": source, "Target": RESOLVER_PATH, "ReadOnly": is_read_only }));
+    mounts.push(json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": is_read_only }));
     *object(config, "Mounts") = mounts.into();
     Ok(true)
 }

@@ -92,7 +92,7 @@ pub fn resolver(server: Ipv4Addr, dns: &DnsConfig, engine: &NameSettings, of_hos
     ResolvConf { nameservers: vec![server.to_string()], search, options }.to_string()
 }
 
-fn hosts(name: &str, addresses: impl Iterator<Item = Ipv4Addr>, extra: &[String], engine: &NameSettings) -> String {
+pub fn hosts(name: &str, addresses: impl Iterator<Item = Ipv4Addr>, extra: &[String], engine: &NameSettings) -> String {
     let short = name.split_once('.').map_or("", |(short, _)| short);
     let own = addresses.map(|address| format!("{address} {name} {short}"));
     let extra = extra.iter().flat_map(|line| extra_host(line, engine));

@@ -5,6 +5,7 @@
 //!
 //! The shim can redirect a container's queries only after the container has started. A container that is created for an
 //! overlay therefore mounts a `resolv.conf` that names the node's address on the overlay, which answers from the start.
+//! One that has only overlays mounts `/etc/hosts` too, because the engine's would give its host name the gateway's address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -93,17 +94,20 @@ impl Networks {
     }
 
     pub fn create_resolver(&self, container: &str, host_config: &Value) -> io::Result<PathBuf> {
-        // Usually they exist, and otherwise the write says what is wrong. A deleted data directory is not made anew.
-        for dir in self.resolvers.parent().into_iter().chain([self.resolvers.as_path()]) {
-            let _ = DirBuilder::new().mode(0o700).create(dir);
-        }
-        let path = self.resolvers.join(ObjectId(OsEntropy.next_u128()).to_string());
         let router = self.joined(container).into_iter().flatten().find_map(|(router, _)| router);
-        write(&path, &resolver(router, true, host_config, &self.shared.settings.get()))?;
-        File::open(&self.resolvers)?.sync_all().map(|()| path)
+        self.create_file(&resolver(router, true, host_config, &self.shared.settings.get()))
     }
 
-    /// Deletes the files of [`Self::create_resolver`] that no container mounts.
+    /// `None` if only the engine knows the address of an extra host.
+    pub fn create_hosts(&self, host_config: &Value) -> io::Result<Option<PathBuf>> {
+        let (extra, settings) = (extra_hosts(host_config), self.shared.settings.get());
+        if settings.host_gateway.is_empty() && extra.iter().any(|line| line.starts_with("host-gateway ")) {
+            return Ok(None);
+        }
+        self.create_file(&files::hosts("", std::iter::empty(), &extra, &settings)).map(Some)
+    }
+
+    /// Deletes the files of [`Self::create_file`] that no container mounts.
     pub fn delete_unused_resolvers(&self, engine: &Engine) -> Result<(), EngineError> {
         let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
         let paths = fs::read_dir(&self.resolvers).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -112,12 +116,22 @@ impl Networks {
             return Ok(());
         }
         let Value::Array(containers) = engine.call("GET", "/containers/json?all=1", None)? else { return Ok(()) };
-        for path in containers.iter().filter_map(|container| self.resolver_of(container)) {
-            old.remove(&path);
+        for (path, _) in containers.iter().flat_map(|container| self.files_of(container)) {
+            old.remove(path);
         }
         // One that stays is tried again.
         old.iter().for_each(|path| drop(fs::remove_file(path)));
         Ok(())
+    }
+
+    fn create_file(&self, text: &str) -> io::Result<PathBuf> {
+        // Usually they exist, and otherwise the write says what is wrong. A deleted data directory is not made anew.
+        for dir in self.resolvers.parent().into_iter().chain([self.resolvers.as_path()]) {
+            let _ = DirBuilder::new().mode(0o700).create(dir);
+        }
+        let path = self.resolvers.join(ObjectId(OsEntropy.next_u128()).to_string());
+        write(&path, text)?;
+        File::open(&self.resolvers)?.sync_all().map(|()| path)
     }
 
     fn connect_standalone(&self, engine: &Engine, member: &Member, container: &str) -> Result<(), Obstacle> {
@@ -137,32 +151,38 @@ impl Networks {
         Ok(bridges::connect(engine, container, &networks, &self.shared.chosen_names())?)
     }
 
-    /// Gives a container the gateway network and the `resolv.conf` that its networks call for. `has_changed`: its overlays have.
+    /// Gives a container the gateway network and the files that its networks call for. `has_changed`: its overlays have.
     fn adjust(&self, engine: &Engine, container: &str, has_changed: bool) -> Result<(), EngineError> {
         let Some(found) = engine.inspect_json(container)? else { return Ok(()) };
         let Some(joined) = self.joined(container) else { return Ok(()) };
         let own = self.describe(BTreeMap::new());
         let networks = || found["NetworkSettings"]["Networks"].as_object().into_iter().flatten().map(|(name, _)| name);
-        if let Some(path) = self.resolver_of(&found) {
-            let has_engine_resolver = networks().any(|name| name != "bridge");
-            let router = joined.iter().find_map(|(router, _)| *router);
-            let settings = self.shared.settings.learn(engine, &text(&found["Image"]))?;
-            let wanted = resolver(router, has_engine_resolver, &found["HostConfig"], &settings);
+        let members = self.shared.members_of(container);
+        for (path, target) in self.files_of(&found) {
+            let (config, settings) =
+                (&found["HostConfig"], self.shared.settings.learn(engine, &text(&found["Image"]))?);
+            let wanted = if target == "/etc/hosts" {
+                let name = [text(&found["Config"]["Hostname"]), text(&found["Config"]["Domainname"])].join(".");
+                let addresses = members.iter().flat_map(Member::addresses).map(|(_, address)| address);
+                files::hosts(name.trim_end_matches('.'), addresses, &extra_hosts(config), &settings)
+            } else {
+                let router = joined.iter().find_map(|(router, _)| *router);
+                resolver(router, networks().any(|name| name != "bridge"), config, &settings)
+            };
             // As with Docker, a change that a running container has made to the file lasts.
             let is_kept = found["State"]["Running"] == true && !has_changed;
             let is_same = || {
                 path.metadata().is_ok_and(|it| it.len() == wanted.len() as u64)
-                    && fs::read(&path).is_ok_and(|bytes| bytes == wanted.as_bytes())
+                    && fs::read(path).is_ok_and(|bytes| bytes == wanted.as_bytes())
             };
             if !is_kept
                 && !is_same()
-                && let Err(error) = write(&path, &wanted)
+                && let Err(error) = write(path, &wanted)
             {
-                log::warn!("cannot write the resolv.conf of container {container}: {}", describe(&error));
+                log::warn!("cannot write {target} of container {container}: {}", describe(&error));
             }
         }
         // The container of a task can be attached too. Its gateway is that of its own overlays.
-        let members = self.shared.members_of(container);
         let attached =
             Vec::from_iter(members.iter().flat_map(Member::addresses).map(|it| self.shared.bridges.name(it.0)));
         if networks().any(|name| own.is_bridge(name) && !attached.contains(name)) {
@@ -194,11 +214,19 @@ impl Networks {
         })
     }
 
-    /// The file of [`Self::create_resolver`] that an inspected or listed container mounts.
-    fn resolver_of(&self, container: &Value) -> Option<PathBuf> {
-        let mut sources = container["Mounts"].as_array()?.iter().filter_map(|it| it["Source"].as_str().map(Path::new));
-        sources.find(|source| source.parent() == Some(&self.resolvers)).map(Path::to_owned)
+    /// The files of [`Self::create_file`] that an inspected or listed container mounts, each with its path there.
+    fn files_of<'a>(&self, container: &'a Value) -> Vec<(&'a Path, &'a str)> {
+        let mounts = container["Mounts"].as_array().into_iter().flatten();
+        let files = mounts.filter_map(|it| Some((Path::new(it["Source"].as_str()?), it["Destination"].as_str()?)));
+        files.filter(|(source, _)| source.parent() == Some(&self.resolvers)).collect()
     }
+}
+
+/// From the engine's `NAME:ADDRESS` to `ADDRESS NAME`.
+fn extra_hosts(host_config: &Value) -> Vec<String> {
+    let entries = host_config["ExtraHosts"].as_array().into_iter().flatten();
+    let pairs = entries.filter_map(|entry| entry.as_str()?.split_once([':', '=']));
+    pairs.map(|(name, address)| format!("{address} {name}")).collect()
 }
 
 fn inspect_network(engine: &Engine, reference: &str) -> Result<Option<Value>, EngineError> {
