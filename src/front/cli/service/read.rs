@@ -91,7 +91,9 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
             Some(format) => {
                 format.print(&mut context.out, &format::rows::TASK, format::rows::tasks(format, rows))?;
             }
-            None => drop(context.out.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?),
+            None => {
+                context.out.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?;
+            }
         }
     }
     context.out.flush().map(drop)

@@ -49,8 +49,8 @@ pub fn stream(call: &mut Call<'_>) -> Result<Reply> {
         call.engine().filter(|_| filters.allows("type", is_engines) && filters.allows_exactly("scope", "local"));
     let executor = call.executor().filter(|_| engine.is_some());
     // Without `since` or `until`, only new events are wanted.
-    let known = executor.iter().flat_map(|it| it.health_events(0)).filter(|_| since_ns.or(until_ns).is_none());
-    let health_number = known.last().map_or(0, |event| event.number);
+    let mut known = executor.iter().flat_map(|it| it.health_events(0)).filter(|_| since_ns.or(until_ns).is_none());
+    let health_number = known.next_back().map_or(0, |event| event.number);
     let engine = engine.and_then(|engine| {
         // The engine knows an overlay by another name, so `relay` applies that filter.
         let mut for_engine = filters.clone();

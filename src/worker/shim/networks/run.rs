@@ -154,7 +154,7 @@ impl Runner {
     }
 
     fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
-        if rustix::net::sockopt::socket_peercred(stream)?.uid != rustix::process::geteuid() {
+        if crate::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
             return Err(io::Error::other("it is from another user"));
         }
         match receive(stream)? {
