@@ -4,7 +4,7 @@
 //! without the mark keeps the defaults of version 0.1.0.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 
 use ipnet::IpNet;
@@ -109,6 +109,16 @@ pub fn daemon_listeners(config: &Config) -> Vec<(String, SocketAddr)> {
     let given = flags.into_iter().filter_map(|(flag, address)| Some((flag, address?)));
     let listeners = given.flat_map(|(flag, address)| resolve(address).map(move |address| (flag.to_owned(), address)));
     listeners.filter(|(_, address)| address.port() != 0).collect()
+}
+
+/// Replaces a port 0 by the one that the kernel has chosen, which the proxy must leave alone too.
+pub fn with_bound_ports(config: &Config, listen: Option<&TcpListener>, http: Option<&TcpListener>) -> Config {
+    let bound = |given: &str, listener: Option<&TcpListener>| match listener.map(TcpListener::local_addr) {
+        Some(Ok(address)) if given.ends_with(":0") => address.to_string(),
+        _ => given.to_owned(),
+    };
+    let http = config.http.as_deref().map(|given| bound(given, http));
+    Config { listen: bound(&config.listen, listen), http, ..config.clone() }
 }
 
 fn choose(options: &Options, listen_ip: IpAddr, task_ip: IpAddr, has_current_defaults: bool) -> (Exposure, PortNotes) {

@@ -138,7 +138,8 @@ pub fn start(
     let pages = options.pages.clone();
     let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
     let worker_host = reachable_host(advertised.unwrap_or(&config.listen));
-    let tasks = TaskHost::start(&config, options, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
+    let bound = exposure::with_bound_ports(&config, listen.as_ref(), sockets.http.as_ref());
+    let tasks = TaskHost::start(&bound, options, file.phase == Phase::Worker, &own, &metrics).map_err(internal)?;
     let context = NodeContext {
         config,
         tasks,
