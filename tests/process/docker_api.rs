@@ -281,7 +281,8 @@ fn bad_requests_get_dockers_statuses_and_idle_clients_hold_up_nobody() {
     let update = format!("POST /services/a/update?version={}", docker.get("/services/a")["Version"]["Index"]);
     for (line, body, status, message) in [
         ("GET /v1.99/info", "", 400, "client version 1.99 is too new"),
-        ("GET /services/b", "", 404, "service b not found"),
+        // A name without a hyphen could be the start of the random id of `a`.
+        ("GET /services/no-such", "", 404, "service no-such not found"),
         ("GET /containers/a/json", "", 404, "No such container"),
         ("GET /containers/json", "", 501, "no container engine"),
         ("GET /nowhere", "", 404, "page not found"),
