@@ -113,3 +113,28 @@ fn a_container_has_the_names_ports_and_mtu_that_it_would_have_in_swarm() {
     }
     assert_eq!(all.hosts[0].docker("ps -aq -f name=settings"), "");
 }
+
+#[test]
+fn prune_connect_and_volumes_from_cost_no_container_its_network_or_its_names() {
+    if !engine::is_possible() || !needs::tool("nft") {
+        return;
+    }
+    let all = start();
+    let (host, socket) = (&all.hosts[0], all.swarm.managers[0].dir.join("docker.sock"));
+    let docker = |line: &str| host.sh(&format!("docker -H unix://{} {line}", socket.display()));
+    all.run("network create --attachable --label kept front").ok();
+    docker(&format!("run -d --name tool --stop-timeout 0 --network front {IMAGE} sleep 1000"));
+    docker("stop tool");
+    assert_eq!(docker("network prune -f --filter 'label!=kept'"), "");
+    host.docker("start tool");
+
+    all.create("db", "--network front --mount dst=/data");
+    let db = all.container("db");
+    assert!(docker(&format!("network connect front {db} 2>&1 || true")).contains("already attached"));
+    assert!(docker(&format!("network disconnect front {db} 2>&1 || true")).contains("from its service"));
+
+    docker(&format!("exec {db} touch /data/rows"));
+    let backup = "rm /data/rows 2>/dev/null; ls /data; cat /etc/resolv.conf";
+    let said = docker(&format!("run --rm --volumes-from {db}:ro {IMAGE} sh -c '{backup}'"));
+    assert_eq!(said, format!("rows\n{}", docker(&format!("run --rm {IMAGE} cat /etc/resolv.conf"))));
+}

@@ -13,6 +13,7 @@ mod standalone;
 mod swarm;
 mod system;
 mod tasks;
+mod volumes_from;
 
 use std::net::{IpAddr, ToSocketAddrs as _};
 

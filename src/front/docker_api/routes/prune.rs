@@ -71,9 +71,14 @@ fn prune_engine(call: &Call<'_>) -> Result<Vec<Value>> {
     let answer =
         answer.map_err(|error| ApiError::new(502, format!("the engine's networks are not pruned: {error}")))?;
     let mut deleted = answer["NetworksDeleted"].as_array().cloned().unwrap_or_default();
-    // Lists do not show the bridges of overlays, and the node makes one again when it needs it.
-    if let Some(own) = call.executor().map(|executor| executor.networks()) {
-        deleted.retain(|name| !own.is_bridge(name.as_str().unwrap_or_default()));
+    let Some(executor) = call.executor() else { return Ok(deleted) };
+    let (own, count) = (executor.networks(), deleted.len());
+    deleted.retain(|name| !name.as_str().unwrap_or_default().starts_with(&own.prefix));
+    // The engine has taken skep's networks from stopped containers, which it may start again by itself.
+    for attachment in executor.attachments().iter().filter(|it| deleted.len() < count && !it.state.is_terminal()) {
+        if engine.inspect(&attachment.container).is_ok_and(|found| found.is_some_and(|it| !it.is_alive())) {
+            executor.prepare_start(&attachment.container);
+        }
     }
     Ok(deleted)
 }

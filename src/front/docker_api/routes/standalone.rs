@@ -18,6 +18,7 @@ use super::super::json::{self, non_default};
 use super::super::model::network::{Connection, EndpointConfig};
 use super::super::version::ApiVersion;
 use super::networks::is_engines;
+use super::volumes_from;
 use crate::docker::{Attachment, ExecutorView};
 use crate::http::encode_path;
 use crate::sys::time::monotonic;
@@ -37,7 +38,9 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
     }
     // The client was told of a version that takes several networks.
     let must_split = endpoints.len() > 1 && engine.version()? < ApiVersion::SEVERAL_ENDPOINTS;
-    if pending.is_empty() && !must_split {
+    let own = call.executor().map(|executor| executor.networks());
+    let has_inherited = own.map_or(Ok(false), |own| volumes_from::expand(&engine, &own.files, &mut body))?;
+    if pending.is_empty() && !must_split && !has_inherited {
         return Ok(Reply::PassThrough);
     }
     let mut warnings = Vec::new();
@@ -280,15 +283,10 @@ fn start_with_resolver(engine: &Engine, executor: &ExecutorView, container: &Con
 
 /// Adds the file that `create` makes to a `HostConfig`, unless that mounts its own there. Returns whether it was added.
 fn mount(config: &mut Value, target: &str, create: impl FnOnce(&Value) -> io::Result<Option<PathBuf>>) -> Result<bool> {
-    let mut items = |key| field(config, &[key]).and_then(|it| it.as_array()).cloned().unwrap_or_default();
-    let (binds, mut mounts) = (items("Binds"), items("Mounts"));
-    let is_target = |path: Option<&str>| path.is_some_and(|it| Path::new(it) == Path::new(target));
-    if !config.is_object()
-        || binds.iter().any(|bind| is_target(bind.as_str().and_then(|it| it.split(':').nth(1))))
-        || mounts.iter_mut().any(|mount| is_target(field(mount, &["Target"]).and_then(|it| it.as_str())))
-    {
+    if !config.is_object() || has_mount(config, target) {
         return Ok(false);
     }
+    let mut mounts = items(config, "Mounts");
     let unwritable = |error| ApiError::new(500, format!("cannot write the container's {target}: {error}"));
     let Some(source) = create(config).map_err(unwritable)? else { return Ok(false) };
     let is_read_only = field(config, &["ReadonlyRootfs"]).is_some_and(|it| *it == true);
@@ -296,6 +294,19 @@ fn mount(config: &mut Value, target: &str, create: impl FnOnce(&Value) -> io::Re
     mounts.push(json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": is_read_only }));
     *object(config, "Mounts") = mounts.into();
     Ok(true)
+}
+
+/// Whether a `HostConfig` mounts something at `target`.
+pub fn has_mount(config: &mut Value, target: &str) -> bool {
+    let is_target = |path: Option<&str>| path.is_some_and(|it| Path::new(it) == Path::new(target));
+    items(config, "Binds").iter().any(|bind| is_target(bind.as_str().and_then(|it| it.split(':').nth(1))))
+        || items(config, "Mounts")
+            .iter_mut()
+            .any(|mount| is_target(field(mount, &["Target"]).and_then(|it| it.as_str())))
+}
+
+fn items(config: &mut Value, key: &str) -> Vec<Value> {
+    field(config, &[key]).and_then(|it| it.as_array()).cloned().unwrap_or_default()
 }
 
 fn add_endpoint(engine: &Engine, container: &str, network: &str, endpoint: &Value) -> Result<()> {
@@ -352,14 +363,14 @@ fn unsupported(endpoint: &EndpointConfig) -> impl Iterator<Item = &'static str> 
 }
 
 /// Follows keys without case, as the engine does.
-fn field<'a>(value: &'a mut Value, path: &[&str]) -> Option<&'a mut Value> {
+pub fn field<'a>(value: &'a mut Value, path: &[&str]) -> Option<&'a mut Value> {
     path.iter().try_fold(value, |value, key| {
         value.as_object_mut()?.iter_mut().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value)
     })
 }
 
 /// A member of `parent`, which must be an object. A missing one is added as an empty object.
-fn object<'a>(parent: &'a mut Value, key: &str) -> &'a mut Value {
+pub fn object<'a>(parent: &'a mut Value, key: &str) -> &'a mut Value {
     let mut names = parent.as_object().into_iter().flat_map(Map::keys);
     let name = names.find(|name| name.eq_ignore_ascii_case(key)).map_or(key, String::as_str).to_owned();
     let member = &mut parent[name];

@@ -83,6 +83,10 @@ fn attach(
         let message = "this node does not run containers".to_owned();
         return refuse(Code::FailedPrecondition, message, "`skep doctor` says what its docker executor lacks");
     }
+    if is_task_on(state, node, network.id, container) {
+        let message = format!("container {container:.12} is already attached to network {}", network.name());
+        return refuse(Code::AlreadyExists, message, "it has the network from its service");
+    }
     let own: Vec<&Task> = state.tasks(Selector::Node(node.into())).filter(|task| task.service_id.is_none()).collect();
     if own.iter().any(|task| connects(task, network.id, container) && !task.status.state.is_terminal()) {
         let message = format!("container {container:.12} is already attached to network {}", network.name());
@@ -138,6 +142,11 @@ fn detach(state: &State, node: NodeId, request: &AttachmentRequest, is_repeated:
         None if is_repeated => {
             Ok(Next::Answer(AttachmentProgress::Done { task: ObjectId(0), revision: state.revision() }))
         }
+        None if is_task_on(state, node, network.id, container) => {
+            let message = format!("container {container:.12} has network {} from its service", network.name());
+            let status = Status::new(Code::FailedPrecondition, message);
+            Err(Reject::Precondition(status.with_hint("use `skep service update --network-rm NETWORK SERVICE`")))
+        }
         None => {
             let message =
                 format!("container {container:.12} is not attached to network {} on this node", network.name());
@@ -146,6 +155,14 @@ fn detach(state: &State, node: NodeId, request: &AttachmentRequest, is_repeated:
             ))
         }
     }
+}
+
+/// Whether the container belongs to a service's task that has the network.
+fn is_task_on(state: &State, node: NodeId, network: ObjectId, container: &str) -> bool {
+    state.tasks(Selector::Node(node.into())).filter(|task| task.service_id.is_some()).any(|task| {
+        task.status.container.as_ref().is_some_and(|own| own.container_id == container)
+            && task.networks.iter().any(|attachment| attachment.network_id == network)
+    })
 }
 
 fn connects(task: &Task, network: ObjectId, container: &str) -> bool {
