@@ -70,6 +70,7 @@ fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, ac
         ulimits: spec.ulimits.clone(),
         oom_score_adj: spec.oom_score_adj,
         no_new_privileges: spec.no_new_privileges,
+        binds_low_port: ports.iter().any(|port| port.published_port < 1024),
     }
 }
 

@@ -14,6 +14,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Gid, Resource, Rlimit, Uid, getrlimit, setrlimit};
+use rustix::thread::{CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
@@ -32,6 +33,9 @@ pub struct Environment {
     pub ulimits: Vec<Ulimit>,
     pub oom_score_adj: i64,
     pub no_new_privileges: bool,
+    /// The task publishes a port below 1024 in host mode.
+    #[serde(default)]
+    pub binds_low_port: bool,
 }
 
 /// Starts a process in a session of its own, as a child subreaper, and returns its pid. The caller reaps it.
@@ -129,6 +133,8 @@ struct Setup {
     credentials: Option<(Uid, Gid, Vec<Gid>)>,
     dir: CString,
     no_new_privileges: bool,
+    /// The process keeps `CAP_NET_BIND_SERVICE`, which the shim has.
+    binds_low_port: bool,
 }
 
 /// The child can report only one number, so the step that failed goes in the bits above the error number.
@@ -144,6 +150,7 @@ enum Step {
 }
 
 const STEP_SHIFT: u32 = 16;
+const BIND: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
 
 impl Setup {
     fn new(environment: &Environment, cgroup: &Cgroup, slot: Option<Slot>) -> Result<Self, String> {
@@ -159,6 +166,9 @@ impl Setup {
             dir: CString::new(environment.dir.as_os_str().as_bytes())
                 .map_err(|_| "the working directory contains a NUL byte")?,
             no_new_privileges: environment.no_new_privileges,
+            binds_low_port: environment.binds_low_port
+                && *uid != 0
+                && rustix::thread::capabilities(None).is_ok_and(|own| own.permitted.contains(BIND)),
         })
     }
 
@@ -190,6 +200,9 @@ impl Setup {
         for (resource, limit) in &self.limits {
             setrlimit(*resource, *limit).map_err(failed(Step::Limits))?;
         }
+        if self.binds_low_port {
+            rustix::thread::set_keep_capabilities(true).map_err(failed(Step::User))?;
+        }
         // The child has one thread, so these calls change the whole process.
         if let Some((uid, gid, groups)) = &self.credentials {
             rustix::thread::set_thread_groups(groups).map_err(failed(Step::User))?;
@@ -198,6 +211,11 @@ impl Setup {
         }
         // Fails only on kernels that have no ambient capabilities.
         let _ = rustix::thread::clear_ambient_capability_set();
+        if self.binds_low_port {
+            let only = CapabilitySets { effective: BIND, permitted: BIND, inheritable: BIND };
+            rustix::thread::set_capabilities(None, only).map_err(failed(Step::User))?;
+            rustix::thread::configure_capability_in_ambient_set(BIND, true).map_err(failed(Step::User))?;
+        }
         if self.no_new_privileges {
             rustix::thread::set_no_new_privs(true).map_err(failed(Step::User))?;
         }
