@@ -51,11 +51,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use common::exposure::{PortNotes, TaskPortClients};
+pub(crate) use common::links::{LinkAddress, link_addresses};
 pub(crate) use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};
-pub(crate) use datadir::lock_data_dir;
+pub(crate) use datadir::open::{forget_failed_start, has_raft_log};
 pub use datadir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
+pub(crate) use datadir::{lock_data_dir, phase};
 pub use lifecycle::is_locked;
 pub use manager::greeting;
 pub use recovery::{rebuild, recover, repair, restore};

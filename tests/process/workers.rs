@@ -45,9 +45,7 @@ fn a_worker_is_run_by_the_same_command_and_says_what_it_is() {
     });
 
     // Everything else is for a manager, and it says where one is.
-    for command in
-        [&["config", "ls"][..], &["members"], &["raft", "status"], &["config", "rm", "x"], &["leave"], &["watch"]]
-    {
+    for command in [&["config", "ls"][..], &["members"], &["raft", "status"], &["config", "rm", "x"], &["watch"]] {
         let said = worker.skep(command).refused_with_hint(3, &["this node is a worker"]);
         assert!(swarm.managers.iter().any(|manager| said.contains(&manager.addr)), "{said}");
     }

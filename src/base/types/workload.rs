@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::object::{ContainerSpec, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec, TaskState};
+use super::object::{
+    ContainerSpec, Driver, MountKind, Node, NodeState, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec,
+    TaskState,
+};
 use super::{NodeId, ObjectId};
 
 pub(crate) mod addresses;
@@ -59,6 +62,24 @@ impl ContainerSpec {
     /// Whether the spec has a health check of its own.
     pub fn has_health_check(&self) -> bool {
         self.healthcheck.as_ref().and_then(|check| check.test.first()).is_some_and(|kind| kind != "NONE")
+    }
+
+    /// Whether it mounts a named volume whose data lies on its node.
+    pub(crate) fn has_local_volume(&self) -> bool {
+        let is_remote = |driver: &Driver| {
+            let kind = driver.options.get("type").map_or("", String::as_str);
+            !matches!(driver.name.as_str(), "" | "local") || matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3" | "ceph")
+        };
+        self.mounts.iter().filter(|mount| !mount.source.is_empty()).any(
+            |mount| matches!(&mount.kind, MountKind::Volume(volume) if !volume.driver.as_ref().is_some_and(is_remote)),
+        )
+    }
+}
+
+impl Node {
+    /// Whether its tasks belong in balancers and in the names of their services.
+    pub(crate) fn takes_traffic(&self) -> bool {
+        self.status.state != NodeState::Down && !self.description.is_shutting_down()
     }
 }
 

@@ -27,6 +27,7 @@ pub fn check<'a>(role: Role, stated: &'a str, source: &str) -> AddressCheck<'a> 
 /// Whether a change of a node may change where routes lead.
 pub fn changes_routes(old: &Node, new: &Node) -> bool {
     old.status != new.status
+        || old.takes_traffic() != new.takes_traffic()
         || old.role != new.role
         || old.description.address_check() != new.description.address_check()
         || old.description.task_ports() != new.description.task_ports()

@@ -9,7 +9,7 @@ use crate::controller::Changed;
 use crate::settings::Settings;
 use crate::store::State;
 use crate::template::{Context, NodeFields};
-use crate::types::object::{ContainerSpec, Node, NodeDescription, NodeState, Runtime, Service, Task, TaskState};
+use crate::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
 use crate::types::workload::DOCKER_EXECUTOR;
 use crate::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService,
@@ -35,7 +35,8 @@ impl Overlays {
                 changed.extend(old.into_iter().chain(new).flat_map(|it| &it.spec.task.networks).map(|it| it.target));
             }
             Changed::Network { old, new } => changed.extend(new.or(old).map(|network| network.id)),
-            Changed::Node { old: Some(old), new: Some(new) } if old.status == new.status => {}
+            Changed::Node { old: Some(old), new: Some(new) }
+                if old.status == new.status && old.takes_traffic() == new.takes_traffic() => {}
             Changed::Node { old: Some(_), .. } => changed.extend(self.ids()),
             Changed::Node { old: None, .. } | Changed::Cluster => {}
         }
@@ -156,7 +157,7 @@ fn is_container(task: &Task) -> bool {
 
 fn endpoint_state(task: &Task, node: &Node) -> EndpointState {
     match task.status.state {
-        _ if !task.is_wanted() || node.status.state == NodeState::Down => EndpointState::Stopping,
+        _ if !task.is_wanted() || !node.takes_traffic() => EndpointState::Stopping,
         _ if task.is_serving() => EndpointState::Ready,
         TaskState::Running => EndpointState::Stopping,
         _ => EndpointState::Starting,

@@ -5,7 +5,7 @@ use crate::constraint::host;
 use crate::settings::Settings;
 use crate::store::State;
 use crate::types::Selector;
-use crate::types::object::{Node, NodeState, PortConfig, PublishMode, Service, Task};
+use crate::types::object::{Node, PortConfig, PublishMode, Service, Task};
 use crate::types::workload::{Backend, Route};
 
 /// A route for each ingress port. Its backends are the tasks that run, are healthy, and are meant to go on.
@@ -17,7 +17,7 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
     }
     let serving = state.tasks(Selector::Service(service.id)).filter(|it| it.is_wanted() && it.is_serving());
     let placed = serving.filter_map(|task| Some((task, state.node(task.node_id?)?)));
-    let reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.status.state != NodeState::Down).collect();
+    let reachable: Vec<(&Task, &Node)> = placed.filter(|(_, node)| node.takes_traffic()).collect();
     let proxy_protocol = Settings::of(&service.spec).proxy_protocol;
     let task_ports = TaskPorts::of(state);
     let route = |port: &PortConfig| Route {

@@ -101,7 +101,8 @@ fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) {
     }
     let must_leave = view.is_lost(task) || view.is_drained(task) || view.is_misplaced(task);
     let has_old_placement = task.status.state < TaskState::Assigned && !view.is_current(task);
-    if task.status.state.is_terminal() || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
+    let is_over = task.status.state.is_terminal() && !view.awaits_node(task);
+    if is_over || must_leave || has_old_placement || global::is_evicted(view, slot, task) {
         plan.give_up(entry);
     } else {
         plan.start_if_due(slot, entry);

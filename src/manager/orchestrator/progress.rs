@@ -159,6 +159,9 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
     let ago = |at_ms: u64| short_duration(view.now_ms.saturating_sub(at_ms));
     let predecessor = slot.entries.iter().rev().find(|earlier| earlier.record.sequence < entry.record.sequence);
     Holdup::Waiting(match view.node_of(task) {
+        Some(node) if view.awaits_node(task) => {
+            format!("waits for node {}, which was shut down; a drain ends the wait", node.description.hostname)
+        }
         _ if status.state.is_terminal() => format!("{}, and is about to be replaced", ending(view, task)),
         Some(node) if view.is_unreachable(task) => {
             format!("is on node {}, which is down for {}", node.description.hostname, ago(node.meta.updated_at.0))
@@ -198,6 +201,7 @@ fn ending(view: &View<'_>, task: &Task) -> String {
         TaskState::Failed => format!("failed: {}", status.error),
         TaskState::Rejected => format!("could not start: {}", status.error),
         TaskState::Orphaned => format!("was given up: {}", status.message),
+        _ if status.was_stopped_for_shutdown() => format!("was {}", status.message),
         _ if view.is_unreachable(task) => "was lost with its node".to_owned(),
         _ => "was stopped".to_owned(),
     }

@@ -54,7 +54,7 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
 fn retire_if_over(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Step {
     let (view, task) = (plan.view, entry.task);
     let must_leave = view.is_lost(task) || view.is_misplaced(task) || global::is_evicted(view, slot, task);
-    if !task.status.state.is_terminal() && !must_leave {
+    if (!task.status.state.is_terminal() || view.awaits_node(task)) && !must_leave {
         return Step::Nothing;
     }
     let record = plan.give_up(entry);

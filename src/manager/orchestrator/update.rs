@@ -105,7 +105,7 @@ pub(super) fn replacement_due(view: &View<'_>, slot: &Slot<'_>) -> Option<Cause>
             (may_update && is_due).then_some(Cause::Update)
         }
         // A task on a node that is waited for cannot be stopped.
-        (Some(only), None) if !view.is_unreachable(only.task) => {
+        (Some(only), None) if !view.is_unreachable(only.task) && !view.awaits_node(only.task) => {
             let must_move = only.record.must_move || view.is_drained(only.task);
             if may_update && !view.is_current(only.task) {
                 Some(Cause::Update)

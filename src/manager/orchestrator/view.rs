@@ -182,6 +182,23 @@ impl<'a> View<'a> {
             })
     }
 
+    /// Whether the slot of a task that was stopped for a shutdown waits for the task's node, as it would for a silent node. A
+    /// reboot must not send a database to an empty volume on another node.
+    pub fn awaits_node(&self, task: &Task) -> bool {
+        let Some(node) = self.node_of(task).filter(|_| task.is_wanted() && task.status.was_stopped_for_shutdown())
+        else {
+            return false;
+        };
+        let is_bound =
+            self.settings.disconnect_wait_ms > 0 || task.spec.container().is_some_and(|it| it.has_local_volume());
+        // After a boot the daemon is back before the engine.
+        let is_starting = || {
+            matches!(node.description.executor(task.spec.executor()), ExecutorState::Unavailable(_))
+                && !self.has_passed(self.clock.restarted_ms(self.clock.node_updated_ms(node)), ENGINE_START_MS)
+        };
+        is_bound && !self.is_drained(task) && !self.is_lost(task) && (!node.takes_traffic() || is_starting())
+    }
+
     pub fn is_drained(&self, task: &Task) -> bool {
         self.node_of(task).is_some_and(|node| node.spec.availability == Availability::Drain)
     }
@@ -331,3 +348,4 @@ impl<'a> Slot<'a> {
 }
 
 const SETTLE_MS: u64 = 200;
+const ENGINE_START_MS: u64 = 120_000;

@@ -17,6 +17,7 @@ use crate::tasks::{Connector, TaskManager};
 use crate::template::NodeFields;
 use crate::types::api::Hello;
 use crate::types::object::NodeDescription;
+use crate::types::workload::wire::ShutdownState;
 use crate::types::{Code, NodeId, Status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -94,6 +95,17 @@ impl TaskHost {
         let mut description = with_links(self.description.clone());
         self.manager.iter().for_each(|manager| manager.describe(&mut description));
         description
+    }
+
+    /// The leader has stored this description.
+    pub fn described(&self, description: &NodeDescription) {
+        self.manager.iter().for_each(|manager| manager.described(description));
+    }
+
+    /// See [`TaskManager::shutdown`].
+    pub fn shutdown(&self, begins: bool) -> ShutdownState {
+        let without_tasks = if begins { ShutdownState::Done } else { ShutdownState::NotBegun };
+        self.manager.as_ref().map_or(without_tasks, |manager| manager.shutdown(begins))
     }
 
     /// Connects, as this node, to the manager that serves it.

@@ -531,7 +531,7 @@ pub fn first_advertised(path: &Path) -> Option<String> {
 }
 
 /// How far the directory says that its node has come; `None` also when it cannot be read.
-pub(in crate::node) fn phase(path: &Path) -> Option<Phase> {
+pub(crate) fn phase(path: &Path) -> Option<Phase> {
     start(path).map(|start| start.phase)
 }
 

@@ -1,10 +1,12 @@
 //! What a directory holds of a node that was there before: its certificate and keys, its log; and what to say when they cannot
 //! be used.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use super::keys::Keys;
-use super::{DataDir, NodeFile};
+use super::{DataDir, NODE_FILE, NodeFile, Phase};
+use crate::node::common::error::internal;
 use crate::node::common::{StartError, StartFailure};
 use crate::pki::{self, NodeIdentity, UnlockKey};
 use crate::raft::recover::{self, RecoverError, Recovery, Snapshots};
@@ -137,7 +139,21 @@ pub(in crate::node) fn make_room(dir: &DataDir) {
 }
 
 pub(in crate::node) fn has_log(dir: &DataDir) -> bool {
-    let names = std::fs::read_dir(dir.raft()).into_iter().flatten().flatten();
+    has_raft_log(dir.path())
+}
+
+/// Empties a directory whose first start has failed before the node had an identity, so that the next may decide otherwise.
+pub(crate) fn forget_failed_start(path: &Path) -> Result<(), StartError> {
+    if matches!(super::phase(path), Some(Phase::Founding | Phase::Joining)) && !super::is_member(path) {
+        let dir = DataDir::open(path)?;
+        dir.wipe_unfinished()?;
+        std::fs::remove_file(path.join(NODE_FILE)).map_err(internal)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn has_raft_log(data_dir: &Path) -> bool {
+    let names = std::fs::read_dir(data_dir.join("raft")).into_iter().flatten().flatten();
     names.into_iter().any(|entry| entry.file_name().to_string_lossy().starts_with("wal-"))
 }
 

@@ -14,6 +14,7 @@ use crate::node::common::error::internal;
 use crate::node::common::sockets;
 use crate::node::common::startup_server::Progress;
 use crate::node::common::stop::{StopCell, Stopped};
+use crate::node::common::task_host::TaskHost;
 use crate::node::context::NodeContext;
 use crate::node::datadir::keys::unseal;
 use crate::node::datadir::managers;
@@ -51,6 +52,7 @@ pub struct Shared {
     pub stop: StopCell<Stopped>,
     asked: AtomicBool,
     progress: Progress,
+    tasks: TaskHost,
     active_role: Mutex<ActiveRole>,
 }
 
@@ -64,6 +66,8 @@ impl Shared {
     pub fn ask_to_stop(&self) {
         self.asked.store(true, SeqCst);
         self.progress.cancel();
+        // Before the role stops answering. The thread `tasks` would connect to it again, and be late for its own stop.
+        self.tasks.unfollow();
     }
 
     fn lock(&self) -> MutexGuard<'_, ActiveRole> {
@@ -107,6 +111,7 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
         stop: StopCell::default(),
         asked: AtomicBool::new(false),
         progress: context.progress.clone(),
+        tasks: context.tasks.clone(),
         active_role: Mutex::new(active_role),
     });
     let (pause, rested) = (Duration::ZERO, Instant::default());

@@ -56,6 +56,17 @@ pub fn start(
     if let Some(error) = known.as_ref().and_then(|file| must_not_vote(file, &dir)) {
         return Err(error);
     }
+    if known.as_ref().is_some_and(|file| file.left && file.phase == Phase::Worker) {
+        let hint = format!(
+            "to join again, run `skep shim --stop --data-dir {0}`, move {0} away, and give --join and a token",
+            dir.path().display()
+        );
+        return Err(StartError::refused(
+            format!("cannot start from {}", dir.path().display()),
+            "this node left the swarm",
+            hint,
+        ));
+    }
     if known.is_none() {
         check_new(&config, &dir)?;
     }

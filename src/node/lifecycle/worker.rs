@@ -12,6 +12,7 @@ use super::relay::AttachmentRelay;
 use crate::agent::outside::{Outside, Parts};
 use crate::agent::run::{Agent, Follow};
 use crate::agent::{Link, Own, run};
+use crate::client::ClientError;
 use crate::codec::envelope;
 use crate::control;
 use crate::net::Pages;
@@ -38,10 +39,11 @@ use crate::sys::time::wall_ms;
 use crate::tasks::METRIC_PREFIXES;
 use crate::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
 use crate::types::object::NodeDescription;
-use crate::types::workload::wire::NodeReport;
+use crate::types::workload::wire::{NodeCall, NodeReport};
 use crate::types::{ClusterId, Code, NodeId, Role, Status};
 
 const LOG_TARGET: &str = "skep::node::worker";
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a worker is one no longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +90,9 @@ impl Worker {
             pages: context.pages.clone(),
             metrics: context.tasks.runs_tasks().then(|| context.metrics.clone()),
             relay: AttachmentRelay::new(context.tasks.clone()),
+            tasks: context.tasks.clone(),
+            dir: context.dir.clone(),
+            end: end.clone(),
         };
         let follower = Follower {
             end: end.clone(),
@@ -186,6 +191,10 @@ impl Follow for Follower {
     fn description(&mut self) -> Option<NodeDescription> {
         Some(self.tasks.describe())
     }
+
+    fn described(&mut self, description: &NodeDescription) {
+        self.tasks.described(description);
+    }
 }
 
 impl Follower {
@@ -224,6 +233,9 @@ struct WorkerHandler {
     in_doubt: Arc<Mutex<bool>>,
     blocked_reason: Arc<Mutex<String>>,
     relay: AttachmentRelay,
+    tasks: TaskHost,
+    dir: Arc<DataDir>,
+    end: Arc<StopCell<WorkerEnd>>,
     pages: Option<Pages>,
     /// `None` on a worker without executors, which has nothing to count.
     metrics: Option<Metrics>,
@@ -274,9 +286,18 @@ impl StartupHandler for WorkerHandler {
         {
             return self.relay.answer(attachment).map(|progress| envelope::encode_v2(&progress).into());
         }
+        if request.call == Call::Session
+            && let Ok(NodeCall::Shutdown { begins }) = envelope::decode_v2(&request.body)
+        {
+            return Ok(envelope::encode_v2(&self.tasks.shutdown(begins)).into());
+        }
+        if request.call == Call::Admin
+            && let Ok(Admin::Leave { force }) = envelope::decode(&request.body, request.body.len())
+        {
+            return self.leave(force).map(|()| control::encode(&Answer::Done));
+        }
         if !routes::route(request.call).before_joining {
-            let leaves = || matches!(envelope::decode(&request.body, request.body.len()), Ok(Admin::Leave { .. }));
-            return Err(if request.call == Call::Admin && leaves() { self.cannot_leave() } else { self.refusal() });
+            return Err(self.refusal());
         }
         match envelope::decode::<Query>(&request.body, request.body.len()) {
             Ok(Query { what: QueryKind::Status, .. }) => Ok(control::encode(&Answer::Status(Box::new(self.status())))),
@@ -315,12 +336,26 @@ impl StartupHandler for WorkerHandler {
 }
 
 impl WorkerHandler {
-    /// The order to leave: given to a manager it would take that one out.
-    fn cannot_leave(&self) -> Status {
-        let place =
-            self.link.state().manager.map(|(_, addr)| format!(", such as the one at {addr}")).unwrap_or_default();
-        let node = self.own.identity().node_id;
-        self.refusal().with_hint(format!("remove it on a manager{place}: `skep node rm --force {node}`"))
+    /// Blocks the control socket while it asks the leader. The removal ends the node, so a later answer could not be fetched.
+    fn leave(&self, force: bool) -> Result<(), Status> {
+        let asked =
+            self.tasks.connect().and_then(|mut it| it.leave_as_worker(LEAVE_TIMEOUT).map_err(ClientError::into_status));
+        if let Some(mut status) = asked.err().filter(|status| !force && !status.is_removal()) {
+            if status.code == Code::InvalidArgument {
+                "the leader's version of skep does not let workers leave".clone_into(&mut status.message);
+            }
+            return Err(status.with_hint(format!(
+                "`skep leave --force` leaves without the managers; then run `skep node rm --force {}` on one of them",
+                self.node_id
+            )));
+        }
+        // The managers may still take the node for one of theirs.
+        let mark = |file: NodeFile| self.dir.write(&NodeFile { left: true, ..file });
+        if let Err(error) = self.dir.read().and_then(|file| file.map_or(Ok(()), mark)) {
+            log::error!(target: LOG_TARGET, "{error}");
+        }
+        self.end.stop(WorkerEnd::Removed);
+        Ok(())
     }
 }
 

@@ -243,7 +243,7 @@ impl<'a> Starter<'a> {
                 .map_err(internal)?;
         let (queries, queries_thread) =
             queries::spawn(store.clone(), self.net.clone(), &self.metrics).map_err(internal)?;
-        let mut workloads = Workloads::new(levels, statuses, controllers.clone());
+        let mut workloads = Workloads::new(levels, statuses, controllers.clone(), self.context.tasks.clone());
         if self.context.sockets.http.is_some() {
             workloads.monitor = Monitor::start(store.clone()).map_err(internal)?;
         }
@@ -556,6 +556,10 @@ impl Follow for Demotion {
 
     fn description(&mut self) -> Option<NodeDescription> {
         Some(self.tasks.describe())
+    }
+
+    fn described(&mut self, description: &NodeDescription) {
+        self.tasks.described(description);
     }
 }
 

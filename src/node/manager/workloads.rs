@@ -9,13 +9,14 @@ use serde::de::DeserializeOwned;
 use super::leader::LeaderHandle;
 use super::monitor::Monitor;
 use crate::codec::envelope;
-use crate::control::workload::attachments;
+use crate::control::workload::{attachments, leave};
 use crate::control::{self, Control};
 use crate::dispatcher::assignments::Assignments;
 use crate::dispatcher::presence::Attendance;
 use crate::dispatcher::status::StatusInbox;
 use crate::net::handler::{Incoming, StreamId};
 use crate::net::requests::{Pull, Step};
+use crate::node::common::task_host::TaskHost;
 use crate::roles::level::PeerLevels;
 use crate::store::Store;
 use crate::sys::time::{Instant, monotonic, wall_ms};
@@ -34,6 +35,8 @@ pub struct Workloads {
     /// Hears when a status is waiting.
     pub controllers: Option<LeaderHandle>,
     pub monitor: Monitor,
+    /// This manager's own tasks.
+    tasks: Option<TaskHost>,
     assignments: SharedAssignments,
 }
 
@@ -48,8 +51,8 @@ pub struct AssignmentFeed {
 type SharedAssignments = Arc<Mutex<Assignments<StreamId>>>;
 
 impl Workloads {
-    pub fn new(levels: PeerLevels, statuses: StatusInbox, controllers: LeaderHandle) -> Self {
-        Self { levels, statuses, controllers: Some(controllers), ..Self::default() }
+    pub fn new(levels: PeerLevels, statuses: StatusInbox, controllers: LeaderHandle, tasks: TaskHost) -> Self {
+        Self { levels, statuses, controllers: Some(controllers), tasks: Some(tasks), ..Self::default() }
     }
 
     pub fn assignments(&self) -> MutexGuard<'_, Assignments<StreamId>> {
@@ -98,7 +101,10 @@ impl Workloads {
                     self.controllers.iter().for_each(LeaderHandle::wake);
                     Step::Answer(Bytes::new())
                 }
-                (_, NodeReport::Attachment(_)) if !confirmed => Step::Barrier,
+                (_, NodeReport::Attachment(_) | NodeReport::Leave { .. }) if !confirmed => Step::Barrier,
+                (node, NodeReport::Leave { change }) => {
+                    leave::decide(&store.snapshot(), node, change, attempt, wall_ms())
+                }
                 (node, NodeReport::Attachment(attachment)) => {
                     attachments::decide(&store.snapshot(), node, &attachment, attempt, wall_ms())
                 }
@@ -107,6 +113,12 @@ impl Workloads {
                 attendance.heard(node()?, monotonic());
                 match decode(request)? {
                     NodeCall::Heartbeat => Step::Answer(Bytes::new()),
+                    NodeCall::Shutdown { begins } => match &self.tasks {
+                        Some(tasks) if node()? == here && !request.forwarded => {
+                            Step::Answer(envelope::encode_v2(&tasks.shutdown(begins)).into())
+                        }
+                        _ => return Err(Status::new(Code::PermissionDenied, "a node can shut down only itself")),
+                    },
                     NodeCall::Logs { .. } => Step::Elsewhere,
                     // A manager that lags would leave out a fresh task, and the node would stop it.
                     NodeCall::Assignments | NodeCall::Confirm { .. } if !confirmed => Step::Barrier,
@@ -128,7 +140,10 @@ impl Workloads {
     /// The answer to a write whose change ended so.
     pub fn ended<W>(store: &Store, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
         match decode(request) {
-            _ if request.call == Call::Report => attachments::ended(outcome),
+            _ if request.call == Call::Report => match decode(request) {
+                Ok(NodeReport::Leave { .. }) => leave::ended(outcome),
+                _ => attachments::ended(outcome),
+            },
             Ok(write) => store.view(|state| control::workload::ended(state, &write, object, outcome)),
             Err(status) => Step::Refuse(status),
         }

@@ -20,6 +20,7 @@ mod overview;
 mod placement;
 mod reboots;
 mod restarts;
+mod shutdowns;
 mod tools;
 mod unplaced;
 mod updates;

@@ -1,10 +1,12 @@
 //! The nodes' sessions with the managers, and what can happen to a node.
 
 use super::{DOWN_AFTER_MS, World};
+use crate::simulation::node::EXECUTORS;
 use crate::sys::time::Instant;
 use crate::tasks::LeaseRequest;
 use crate::types::NodeId;
 use crate::types::object::NodeState;
+use crate::types::workload::capabilities::SHUTTING_DOWN;
 
 impl World {
     pub fn cut(&mut self, number: usize) {
@@ -49,6 +51,26 @@ impl World {
         let ended = self.node(number).end_by_reboot(now_ms);
         self.checker.endings.rebooted(ended);
         self.restart_daemon(number);
+    }
+
+    /// The node announces a shutdown and stops its tasks. Its daemon stays connected.
+    pub fn shut_down(&mut self, number: usize) {
+        self.describe_executors(number, Some(SHUTTING_DOWN));
+        let now = Instant::from_nanos(self.now_ms * 1_000_000);
+        self.node(number).machine.shut_down(now, true, Default::default());
+    }
+
+    /// After [`Self::shut_down`].
+    pub fn boot(&mut self, number: usize) {
+        self.reboot(number);
+        self.describe_executors(number, None);
+    }
+
+    fn describe_executors(&mut self, number: usize, unavailable: Option<&str>) {
+        self.change_node(number, |node| {
+            node.description.plugins.clear();
+            EXECUTORS.into_iter().for_each(|executor| node.description.add_executor(executor, unavailable));
+        });
     }
 
     /// The node loses its processes, and its records of them.

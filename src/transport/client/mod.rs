@@ -40,6 +40,7 @@ use crate::types::{ChangeId, Code, Kind, NodeId, Object, ObjectId, Revision, Sta
 mod assignments;
 mod backup;
 mod connection;
+mod departure;
 mod error;
 mod local;
 mod logs;

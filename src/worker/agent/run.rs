@@ -69,6 +69,8 @@ pub trait Follow: Send {
     fn description(&mut self) -> Option<NodeDescription> {
         None
     }
+    /// The leader has stored this description.
+    fn described(&mut self, _description: &NodeDescription) {}
 }
 
 /// What an agent is made of.
@@ -298,7 +300,7 @@ impl<S: Swarm> Runner<S> {
             issuer: own.issuer(),
             addr: self.agent.advertise.clone(),
         };
-        self.agent.swarm.report(&request).map(|_| ())
+        self.agent.swarm.report(&request).map(|_| self.agent.follow.described(&request.description))
     }
 }
 

@@ -154,6 +154,11 @@ impl Executor for DockerExecutor {
         self.shared.get().iter().for_each(|shared| shared.networks.set(overlays));
     }
 
+    fn attachments(&self) -> Vec<ObjectId> {
+        let Some(table) = self.shared.get().map(|shared| shared.table()) else { return Vec::new() };
+        table.entries.iter().filter(|(_, entry)| entry.record.is_attachment).map(|(id, _)| *id).collect()
+    }
+
     fn detach(&self, detach: Detach) {
         if let Some(shared) = self.shared.get() {
             if detach == Detach::RemoveTasks && !Self::remove_all(shared, true, LEAVE_PATIENCE) {

@@ -21,7 +21,7 @@
 //! Invariants: a task's record is written before its container is created, and says `Starting` before the container is
 //! started, so no task starts twice. A reboot ends every task, whatever the engine says of its container.
 //! A container is touched only if a record names it, or if it has this node's id in its labels and its task's id in its name.
-//! No named volume is deleted. Secrets and registry credentials are in no record, status or log.
+//! Only `leftovers` deletes named volumes. Secrets and registry credentials are in no record, status or log.
 
 mod attachment;
 mod boot;
@@ -31,6 +31,7 @@ mod ending;
 mod engine;
 mod executor;
 mod health;
+mod leftovers;
 mod log_limits;
 mod logs;
 mod monitor;
@@ -55,5 +56,6 @@ pub(crate) use discovery::Discovery;
 pub use executor::DockerExecutor;
 pub(crate) use executor::remove_containers;
 pub(crate) use health::{CheckResult, ContainerHealth, HealthEvent, HealthStatus};
+pub(crate) use leftovers::Leftovers;
 pub(crate) use record::{engine_state, forget_engine_state, has_records};
 pub(crate) use view::{Attachment, EngineNetworks, ExecutorView};

@@ -3,24 +3,29 @@
 //! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, if_found, text};
+use super::spec::DATA_DIR_LABEL;
 use super::start::Obstacle;
 use crate::http::encode_path;
 use crate::types::object::{ContainerSpec, Driver, MountKind, VolumeOptions};
 
-/// Returns warnings. A volume whose mount names no driver, options or labels is left to the engine, and taken as it is.
-pub fn prepare(engine: &Engine, spec: &ContainerSpec) -> Result<Vec<String>, Obstacle> {
+/// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
+pub fn prepare(engine: &Engine, spec: &ContainerSpec, data_dir: &Path) -> Result<Vec<String>, Obstacle> {
     let mut warnings = Vec::new();
     for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
         let MountKind::Volume(volume) = &mount.kind else { continue };
         let driver = volume.driver.clone().unwrap_or_default();
-        if driver != Driver::default() || !volume.labels.is_empty() {
-            let found = find_or_create(engine, &mount.source, &driver, &volume.labels)?;
-            warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);
+        let mut labels = volume.labels.clone();
+        // The volume of a plugin may be shared with other nodes, and removing it may delete their data.
+        if matches!(driver.name.as_str(), "" | "local") {
+            labels.insert(DATA_DIR_LABEL.to_owned(), data_dir.to_string_lossy().into_owned());
         }
+        let found = find_or_create(engine, &mount.source, &driver, &labels)?;
+        warnings.extend(compare(engine, &mount.source, volume, &found).map_err(Obstacle::Reject)?);
     }
     Ok(warnings)
 }

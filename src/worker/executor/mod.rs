@@ -72,6 +72,12 @@ pub trait Executor: Send + Sync {
         let _ = hosts;
     }
 
+    /// The tasks that only attach somebody else's container to a network. A shutdown of the node does not stop them, because
+    /// the container may come back with the machine.
+    fn attachments(&self) -> Vec<ObjectId> {
+        Vec::new()
+    }
+
     /// The node stops. Called once, last; may block for a second.
     fn detach(&self, detach: Detach);
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
+use super::shutdown::Shutdown;
 use crate::allocator::networks::overlays_of;
 use crate::codec::envelope;
 use crate::dispatcher::status::bounded;
@@ -17,7 +18,8 @@ use crate::template::NodeFields;
 use crate::types::object::{Task, TaskState, TaskStatus};
 use crate::types::workload::Route;
 use crate::types::workload::network::Overlay;
-use crate::types::workload::wire::{AssignedTask, Assignment, StatusBatch};
+use crate::types::workload::status::STOPPED_FOR_SHUTDOWN;
+use crate::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 
 /// Executors are named by their place in the list that the machine was made with.
@@ -45,6 +47,9 @@ pub struct Machine {
     dirty: BTreeSet<ObjectId>,
     /// Statuses that the assignments do not show yet, by when to send them.
     unconfirmed: BTreeSet<(Instant, ObjectId)>,
+    shutdown: Shutdown,
+    /// The tasks that the shutdown leaves alone.
+    spared: BTreeSet<ObjectId>,
 }
 
 /// A request to an executor.
@@ -122,6 +127,8 @@ impl Machine {
             synced: None,
             dirty: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
+            shutdown: Shutdown::default(),
+            spared: BTreeSet::new(),
         }
     }
 
@@ -169,9 +176,22 @@ impl Machine {
         }
     }
 
+    /// Starts no more tasks, and stops all but `spared` once the shutdown `is_announced` to the leader. May be repeated.
+    pub fn shut_down(&mut self, now: Instant, is_announced: bool, spared: BTreeSet<ObjectId>) {
+        self.spared = spared;
+        self.shutdown.begin(now);
+        if is_announced {
+            self.shutdown.announced();
+        }
+    }
+
+    pub const fn shutdown_state(&self) -> ShutdownState {
+        self.shutdown.state()
+    }
+
     /// The requests that the events so far call for. `now_ms` is the wall clock.
     pub fn decide(&mut self, now: Instant, now_ms: u64) -> Vec<Effect> {
-        let mut effects = Vec::new();
+        let mut effects = self.advance_shutdown(now);
         if self.synced.is_none() {
             return effects;
         }
@@ -242,6 +262,25 @@ impl Machine {
     /// The executor that has a task's log.
     pub fn holder(&self, task: ObjectId) -> Option<usize> {
         self.tasks.get(&task)?.holder
+    }
+
+    /// It needs no assignments. The tasks of an executor that does not answer are left to the service manager.
+    fn advance_shutdown(&mut self, now: Instant) -> Vec<Effect> {
+        let (mut stops, mut has_live_tasks) = (Vec::new(), false);
+        if self.shutdown.stops_tasks() {
+            let is_live = |entry: &Entry| entry.status.as_ref().is_none_or(|status| !status.state.is_terminal());
+            for (id, entry) in self.tasks.iter_mut().filter(|(id, entry)| is_live(entry) && !self.spared.contains(id)) {
+                self.dirty.insert(*id);
+                if let Some(holder) = entry.holder.filter(|holder| self.executors[*holder].is_ready()) {
+                    has_live_tasks = true;
+                    stops.extend(
+                        (!std::mem::replace(&mut entry.is_told_to_stop, true)).then_some(Effect::Stop(holder, *id)),
+                    );
+                }
+            }
+        }
+        self.shutdown.advance(now, has_live_tasks, !self.unconfirmed.is_empty());
+        stops
     }
 
     fn replace_set(&mut self, lineage: Lineage, revision: Revision) -> Result<(), OutdatedSet> {
@@ -334,6 +373,8 @@ impl Machine {
         let (state, error) = match (executor, &assigned.task) {
             _ if must_stop => (TaskState::Shutdown, String::new()),
             _ if has_started => (TaskState::Failed, "its node has lost track of it, as after a reboot".to_owned()),
+            _ if self.shutdown.stops_tasks() => (TaskState::Shutdown, String::new()),
+            _ if self.shutdown != Shutdown::NotBegun => return None,
             (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),
             (Some(_), Some(task)) if !is_listed(task, &self.overlays) => {
                 self.awaiting_overlays.insert(id);
@@ -364,7 +405,13 @@ impl Machine {
     }
 
     fn observe(&mut self, id: ObjectId, status: TaskStatus) {
-        let (status, entry) = (bounded(status), self.tasks.entry(id).or_default());
+        let (mut status, entry) = (bounded(status), self.tasks.entry(id).or_default());
+        // A program that exits with 0 at its stop signal has not finished its work.
+        let was_stopped =
+            status.state == TaskState::Shutdown || status.state == TaskState::Complete && entry.is_told_to_stop;
+        if was_stopped && self.shutdown.stops_tasks() {
+            (status.state, status.message) = (TaskState::Shutdown, STOPPED_FOR_SHUTDOWN.to_owned());
+        }
         self.dirty.insert(id);
         let is_news =
             |known: &TaskStatus| !known.state.is_terminal() && known.state <= status.state && *known != status;

@@ -5,7 +5,7 @@
 //!
 //! What the rest of the program may rely on:
 //!
-//! - No task is stopped for lack of news. Only a complete set of assignments, or the node's removal, stops one.
+//! - No task is stopped for lack of news. Only a complete set of assignments, the node's removal or its `shutdown` stops one.
 //! - A task that the store shows as starting or later, and that its executor has no record of, is reported failed and is never
 //!   started again.
 //! - A task is given to its executor only after the managers have confirmed the assignments, and while the node cannot be declared
@@ -20,6 +20,7 @@ mod lease;
 mod machine;
 mod meters;
 mod run;
+mod shutdown;
 
 pub use lease::LeaseRequest;
 pub use machine::{Effect, Machine};

@@ -21,7 +21,8 @@ use crate::sys::time::{Instant, monotonic, wall_ms};
 use crate::sys::wake::Wake;
 use crate::template::NodeFields;
 use crate::types::object::NodeDescription;
-use crate::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall};
+use crate::types::workload::capabilities::SHUTTING_DOWN;
+use crate::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
 use crate::types::workload::{LogPage, LogPosition, log_details};
 use crate::types::{Code, ObjectId, Status};
 
@@ -57,6 +58,9 @@ struct SharedState {
     engine_labels: BTreeMap<String, String>,
     engine_version: Option<String>,
     stop: Option<Detach>,
+    shutdown: ShutdownState,
+    /// The leader has stored a description that says so.
+    is_shutdown_announced: bool,
 }
 
 impl TaskManager {
@@ -104,14 +108,33 @@ impl TaskManager {
     pub fn describe(&self, description: &mut NodeDescription) {
         let state = self.shared.lock();
         for (name, readiness) in &state.readiness {
-            description.add_executor(
-                name,
-                readiness.as_ref().map_or(Some("it is starting"), |it| it.as_ref().err().map(String::as_str)),
-            );
+            let obstacle = match readiness {
+                _ if state.shutdown != ShutdownState::NotBegun => Some(SHUTTING_DOWN),
+                Some(readiness) => readiness.as_ref().err().map(String::as_str),
+                None => Some("it is starting"),
+            };
+            description.add_executor(name, obstacle);
         }
         description.engine_labels.clone_from(&state.engine_labels);
         state.engine_version.iter().for_each(|version| description.state_container_engine_version(version));
         state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
+    }
+
+    /// The leader has stored this description of the node.
+    pub fn described(&self, description: &NodeDescription) {
+        self.shared.lock().is_shutdown_announced = description.is_shutting_down();
+        self.shared.wake.wake();
+    }
+
+    /// With `begins`, the node stops its tasks, and takes none until its next start. Does not block.
+    pub fn shutdown(&self, begins: bool) -> ShutdownState {
+        let mut state = self.shared.lock();
+        if begins && state.shutdown == ShutdownState::NotBegun {
+            log::info!("shutting down: telling the managers, and then stopping all tasks");
+            state.shutdown = ShutdownState::UnderWay;
+            self.shared.wake.wake();
+        }
+        state.shutdown
     }
 
     /// Detaches the executors and ends the threads. The first call counts.
@@ -182,6 +205,7 @@ impl Runner {
                 return self.executors.iter().for_each(|(executor, _)| executor.detach(detach));
             }
             self.take_reports();
+            self.follow_shutdown();
             let received = if is_readable { self.receive() } else { Ok(()) };
             self.machine.decide(uptime(), wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
             if let Err(status) = received.and_then(|()| self.send()) {
@@ -197,7 +221,20 @@ impl Runner {
     }
 
     fn next_deadline(&self) -> Instant {
-        self.link.as_ref().map_or(self.connect_at, |link| link.heartbeat_at)
+        let deadline = self.link.as_ref().map_or(self.connect_at, |link| link.heartbeat_at);
+        let is_shutting_down = self.shared.lock().shutdown == ShutdownState::UnderWay;
+        if is_shutting_down { deadline.min(monotonic() + SHUTDOWN_TICK) } else { deadline }
+    }
+
+    fn follow_shutdown(&mut self) {
+        let state = self.shared.lock();
+        let (shutdown, is_announced) = (state.shutdown, state.is_shutdown_announced);
+        drop(state);
+        if shutdown == ShutdownState::UnderWay {
+            let spared = self.executors.iter().flat_map(|(executor, _)| executor.attachments()).collect();
+            self.machine.shut_down(uptime(), is_announced, spared);
+            self.shared.lock().shutdown = self.machine.shutdown_state();
+        }
     }
 
     /// How long until the machine has something to send.
@@ -235,6 +272,12 @@ impl Runner {
             if self.links == 0 && !reports.statuses.is_empty() {
                 self.period = ASSUMED_PERIOD;
                 self.connector.set_heartbeat(ASSUMED_PERIOD);
+            }
+            // With its readiness an executor repeats old statuses.
+            for (id, status) in
+                reports.statuses.iter().filter(|it| reports.readiness.is_none() && it.1.was_out_of_memory())
+            {
+                log::warn!("task {id} was {}", status.error);
             }
             reports.proxy.take().into_iter().for_each(|counts| self.meters.set_proxy(counts));
             self.machine.reports(index, reports);
@@ -400,5 +443,6 @@ const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
 const SHORTEST_SILENCE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const ATTACH_PATIENCE: Duration = Duration::from_secs(2);
+const SHUTDOWN_TICK: Duration = Duration::from_millis(100);
 const LOG_READS: usize = 64;
 const SMALLEST_PAGE_BYTES: usize = 4 << 10;

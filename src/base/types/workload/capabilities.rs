@@ -11,6 +11,9 @@ const EXECUTOR: &str = "Executor";
 const EXECUTOR_UNAVAILABLE: &str = "ExecutorUnavailable";
 const PORT_UNAVAILABLE: &str = "PortUnavailable";
 
+/// Why the executors of a node that shuts down are unavailable. In this form, older managers also give the node no tasks.
+pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
+
 /// The level of the releases that do not state theirs.
 const UNSTATED_LEVEL: u32 = 2;
 /// A description has at most 16 KiB.
@@ -58,6 +61,11 @@ impl NodeDescription {
             None => self.plugins.push((EXECUTOR.to_owned(), name.to_owned())),
             Some(reason) => self.add_reason(EXECUTOR_UNAVAILABLE, name, reason),
         }
+    }
+
+    /// Whether the node has announced a shutdown, and has not started since.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.entries(EXECUTOR_UNAVAILABLE).any(|entry| entry.ends_with(SHUTTING_DOWN))
     }
 
     /// Why the node cannot serve a published port, which is written as `80/tcp`.

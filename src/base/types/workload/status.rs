@@ -6,13 +6,19 @@ use crate::types::object::{TaskState, TaskStatus};
 
 /// The error of a task that ran when its machine was restarted.
 pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";
+/// The message of a task that its node has stopped for a clean shutdown.
+pub(crate) const STOPPED_FOR_SHUTDOWN: &str = "stopped because its node was shut down";
 /// Begins the error of a task that the kernel killed for memory.
 pub(crate) const OUT_OF_MEMORY: &str = "killed: out of memory";
 
 impl TaskStatus {
     /// Whether the task's node ended it, and not its own program.
     pub(crate) fn was_lost_with_node(&self) -> bool {
-        self.state == TaskState::Failed && self.error.starts_with(ENDED_BY_REBOOT)
+        self.state == TaskState::Failed && self.error.starts_with(ENDED_BY_REBOOT) || self.was_stopped_for_shutdown()
+    }
+
+    pub(crate) fn was_stopped_for_shutdown(&self) -> bool {
+        self.state == TaskState::Shutdown && self.message == STOPPED_FOR_SHUTDOWN
     }
 
     /// The settings of a running task that have no effect on its node, such as `limits are not enforced`.

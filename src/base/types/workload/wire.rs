@@ -158,6 +158,17 @@ pub(crate) enum NodeCall {
     Logs { request: u64, result: Result<LogPages, Status> },
     /// Asks for [`Assignment::Confirmed`] on this connection's stream. Needs a manager of feature level 4.
     Confirm { request: u64 },
+    /// Asks the node of a control socket, in either role, for its [`ShutdownState`]. With `begins` it stops its tasks.
+    Shutdown { begins: bool },
+}
+
+/// How far a node is with stopping its tasks for a shutdown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ShutdownState {
+    #[default]
+    NotBegun,
+    UnderWay,
+    Done,
 }
 
 /// What a node asks of the leader. It concerns that node alone.
@@ -166,6 +177,10 @@ pub(crate) enum NodeReport {
     /// An empty batch asks for a lease to start tasks. A leader below feature level 4 answers it and promises nothing.
     Statuses(StatusBatch),
     Attachment(AttachmentRequest),
+    /// Removes the node, which is a worker, from the swarm. Needs a leader of feature level 4.
+    Leave {
+        change: ChangeId,
+    },
 }
 
 /// Connects or disconnects a standalone container. The caller repeats it until the answer is `Done`.

@@ -8,6 +8,7 @@ mod census;
 mod docker_socket;
 mod explain;
 mod gauges;
+pub(crate) mod leave;
 mod networks;
 mod overview;
 mod read;

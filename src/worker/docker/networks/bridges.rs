@@ -193,5 +193,5 @@ fn network_settings(engine: &Engine, container: &str) -> Result<Value, EngineErr
 /// The target of the links that hide names.
 const NO_CONTAINER: &str = "skep.invalid";
 const NODE_LABEL: &str = "skep.node.id";
-const DATA_DIR_LABEL: &str = "skep.node.data-dir";
+pub const DATA_DIR_LABEL: &str = "skep.node.data-dir";
 const OVERLAY_LABEL: &str = "skep.network.id";

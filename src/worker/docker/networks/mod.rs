@@ -31,6 +31,7 @@ mod settings;
 mod standalone;
 mod sync;
 
+pub use bridges::DATA_DIR_LABEL as NETWORK_DATA_DIR_LABEL;
 use files::Files;
 use sync::Shared;
 

@@ -1,0 +1,34 @@
+//! A worker removes itself from the swarm.
+
+use super::super::nodes;
+use super::super::write::{Reject, nodes_attempt_id};
+use crate::codec::envelope;
+use crate::net::requests::Step;
+use crate::store::State;
+use crate::types::{Change, ChangeId, Code, Kind, NodeId, Outcome, Status, Timestamp};
+
+/// Decides on one attempt of the request of `node`, from a state that is confirmed to be current.
+pub(crate) fn decide<W>(state: &State, node: NodeId, change: ChangeId, attempt: u32, now_ms: u64) -> Step<W> {
+    let Some(stored) = state.get(Kind::Node, node.into()) else { return Step::Refuse(Status::removed(node)) };
+    if state.member_of(node).is_some() {
+        let status = Status::new(Code::FailedPrecondition, "this node is changing its role, and is in the Raft group");
+        return Step::Refuse(status.with_hint("repeat the command when `skep node ls` shows no phase for it"));
+    }
+    match nodes::remove(state, stored, true, &[]) {
+        Ok(operations) => {
+            let (id, after) = (nodes_attempt_id(change, attempt), state.revision());
+            Step::Propose(Change { id, after, time: Timestamp(now_ms), term: None, operations })
+        }
+        Err(Reject::Invalid(status) | Reject::Precondition(status)) => Step::Refuse(status),
+    }
+}
+
+/// The answer to a request whose change ended so.
+pub(crate) fn ended<W>(outcome: &Outcome) -> Step<W> {
+    match outcome {
+        Outcome::Committed(_) => Step::Answer(envelope::encode_v2(&()).into()),
+        Outcome::Refused(_) | Outcome::Forgotten => {
+            Step::Refuse(Status::new(Code::Unavailable, "the node was updated at the same time"))
+        }
+    }
+}

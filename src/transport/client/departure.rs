@@ -1,0 +1,35 @@
+//! A node's own departure: the stop of its tasks before a shutdown, and a worker's leaving.
+
+use std::time::Duration;
+
+use super::{Client, ClientError};
+use crate::codec::envelope;
+use crate::sys::entropy::{Entropy as _, OsEntropy};
+use crate::types::ChangeId;
+use crate::types::api::Call;
+use crate::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
+
+impl Client {
+    /// Has the node of this control socket stop its tasks. Returns whether they have ended; repeat it until they have.
+    pub(crate) fn shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
+        Ok(self.shutdown_state(true, timeout)? == ShutdownState::Done)
+    }
+
+    /// Whether the node of this control socket was told to [`Self::shut_down`].
+    pub(crate) fn is_shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
+        Ok(self.shutdown_state(false, timeout)? != ShutdownState::NotBegun)
+    }
+
+    /// Removes the calling worker from the swarm.
+    pub(crate) fn leave_as_worker(&mut self, timeout: Duration) -> Result<(), ClientError> {
+        self.read(timeout, |client, deadline| {
+            let body = envelope::encode_v2(&NodeReport::Leave { change: ChangeId(OsEntropy.next_u128()) });
+            client.attempt_with(Call::Report, &body, deadline, envelope::decode_v2)
+        })
+    }
+
+    fn shutdown_state(&mut self, begins: bool, timeout: Duration) -> Result<ShutdownState, ClientError> {
+        let body = envelope::encode_v2(&NodeCall::Shutdown { begins });
+        self.read(timeout, |client, deadline| client.attempt_with(Call::Session, &body, deadline, envelope::decode_v2))
+    }
+}
