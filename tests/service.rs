@@ -18,7 +18,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let paths = ["skep.service", "skep-shim.service"].map(|name| {
+    let paths = ["skep.service", "skep-shim.service", "skep-shutdown.service"].map(|name| {
         let path = dir.path().join(name);
         // systemd looks whether the program is there.
         std::fs::write(&path, unit(name).replace("/usr/local/bin/skep", env!("CARGO_BIN_EXE_skep"))).unwrap();
@@ -27,8 +27,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     let output = Command::new("systemd-analyze").args(["verify", "--man=no"]).args(paths).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     // Other units of this machine are none of our business.
-    let ours: Vec<&str> =
-        said.lines().filter(|line| line.contains("skep.service") || line.contains("skep-shim.service")).collect();
+    let ours: Vec<&str> = said.lines().filter(|line| line.contains("skep")).collect();
     assert!(output.status.success() && ours.is_empty(), "{said}");
 }
 

@@ -35,6 +35,7 @@ mod linear;
 mod links;
 mod logs;
 mod lost_log;
+mod machine;
 mod metrics;
 mod mounted;
 mod moved;

@@ -1,10 +1,11 @@
 //! Where others reach this manager, when nobody said.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::time::Duration;
 
 use super::exit::Failure;
 use super::output::tell;
+use crate::node::{LinkAddress, link_addresses};
 use crate::sys::time::{Instant, monotonic};
 use crate::types::Code;
 
@@ -21,7 +22,7 @@ pub fn check(flag: &str, address: &str) -> Result<(), Failure> {
 }
 
 /// The address to advertise: what was asked for; else `None` when `listen` names an interface, because the node then
-/// advertises what it listens on; else the machine's only global address with `listen`'s port. Of several it is the one
+/// advertises what it listens on; else the only one of `interfaces` with `listen`'s port. Of several it is the one
 /// that was advertised at the `first` start, which also counts while the network is not up.
 pub fn choose(
     listen: &str,
@@ -79,6 +80,53 @@ pub fn choose(
         }
     }
 }
+
+/// The addresses to [`choose`] from at a node's first start: the source of the route to `join`, else that of the default route,
+/// else those of all links that lead to other machines.
+pub fn first_candidates(listen: &str, join: Option<&str>) -> Vec<IpAddr> {
+    let mut all = interfaces();
+    let usable = without_local_links(all.clone(), None);
+    all.retain(|ip| ip.is_ipv4() || listen.starts_with('['));
+    let managers = join.and_then(|join| join.to_socket_addrs().ok()).into_iter().flatten();
+    let to_manager = managers.filter_map(source_towards).find(|ip| all.contains(ip));
+    let by_default =
+        || ELSEWHERE.into_iter().filter_map(source_towards).find(|ip| all.contains(ip) && usable.contains(ip));
+    let routed = to_manager.map(|ip| (ip, "the route to the manager"));
+    match routed.or_else(|| Some((by_default()?, "the default route"))) {
+        Some((ip, route)) => {
+            log::info!("advertising {ip}, the address of {route}; --advertise chooses another");
+            vec![ip]
+        }
+        None => usable,
+    }
+}
+
+/// Leaves out the addresses of links that are down and of bridges for containers, except that of `kept`.
+pub fn without_local_links(mut found: Vec<IpAddr>, kept: Option<&str>) -> Vec<IpAddr> {
+    let links = link_addresses().unwrap_or_default();
+    let is_local = |it: &LinkAddress| !it.is_up || is_engine_bridge(&it.link);
+    found.retain(|ip| kept.and_then(ip_of) == Some(*ip) || !links.iter().any(|it| it.ip == *ip && is_local(it)));
+    found
+}
+
+/// By its name, because a machine's real address may be on a bridge too, such as `br0` or `br-lan`.
+fn is_engine_bridge(name: &str) -> bool {
+    let is_network_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ["docker", "podman", "cni", "skg", "virbr", "lxcbr", "lxdbr", "incusbr"].iter().any(|start| name.starts_with(start))
+        || name.strip_prefix("br-").is_some_and(is_network_id)
+}
+
+/// The source address that the kernel would choose. Connecting a UDP socket sends nothing.
+fn source_towards(target: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect(target).and_then(|()| socket.local_addr()).ok().map(|local| local.ip())
+}
+
+/// Addresses for documentation (RFC 5737, RFC 3849), which only a default route leads to.
+const ELSEWHERE: [SocketAddr; 2] = [
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)), 9),
+    SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1)), 9),
+];
 
 /// Refuses a loopback address for a node that joins a manager on another machine, which would not use it.
 pub fn check_reachable(advertise: &str, join: &str, interfaces: impl FnOnce() -> Vec<IpAddr>) -> Result<(), Failure> {

@@ -48,7 +48,7 @@ pub struct Common {
     /// Whether `--timeout` was given. Without it, a command that waits on purpose may take longer than the default.
     #[arg(skip)]
     pub is_limited: bool,
-    /// The node's control socket [default: <data-dir>/skep.sock]
+    /// The node's control socket [default: <data-dir>/skep.sock, or that of the installed node]
     #[arg(
         long,
         global = true,
@@ -79,7 +79,7 @@ impl Cli {
         // An empty variable counts as unset.
         let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
         let heed = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
-        let command = Self::command().mut_args(heed).mut_subcommand("run", |run| run.mut_args(heed));
+        let command = Self::command().mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
         let matches = command.try_get_matches_from(arguments)?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
         let given = |name, source| matches.value_source(name) == Some(source);
@@ -109,6 +109,10 @@ fn boolean() -> impl TypedValueParser<Value = bool> {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
+    /// Install or upgrade this machine's node as a systemd service; it takes the flags of `run`, and remembers them
+    Install(super::install::InstallArgs),
+    /// Stop this machine's node and its tasks, and remove the service
+    Uninstall(super::install::UninstallArgs),
     /// Run a node: create a swarm, join one with --join, or restart from the data directory
     Run(RunArgs),
     /// Run the parent process of this node's tasks; `skep run` starts it when needed
@@ -163,8 +167,10 @@ pub enum Command {
     /// Inspect and operate the Raft group
     #[command(subcommand)]
     Raft(RaftCommand),
-    /// Remove this manager from the swarm and stop it
+    /// Remove this node from the swarm and stop it
     Leave(LeaveArgs),
+    /// Stop this node's tasks before its machine goes down; an installed node does that by itself
+    Shutdown(super::shutdown::ShutdownArgs),
     /// Save, check or restore a backup of the swarm
     #[command(subcommand)]
     Backup(BackupCommand),
@@ -200,8 +206,8 @@ pub struct RunArgs {
     /// The address to listen on for other nodes
     #[arg(long, value_name = "ADDR", default_value = "0.0.0.0:4242")]
     pub listen: String,
-    /// The address at which other nodes reach this node [default: the listen address; for 0.0.0.0, the machine's
-    /// only routable address, or the one used at the first start]
+    /// The address at which other nodes reach this node [default: the listen address; for 0.0.0.0, the one used
+    /// at the first start, which is that of the route to --join or else of the default route]
     #[arg(long, value_name = "ADDR")]
     pub advertise: Option<String>,
     /// Join the swarm of the manager at this address

@@ -32,7 +32,7 @@ impl CommandContext {
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
         let socket = match common.socket.as_slice() {
             [socket] => socket.clone(),
-            [] => data_dir(common)?.join("skep.sock"),
+            [] => default_socket(common)?,
             _ => return Err(Failure::usage("--socket is given several times; only `skep bench` takes several")),
         };
         let client = Client::local(&socket, common.timeout)?;
@@ -95,6 +95,31 @@ pub fn unexpected() -> Failure {
     Failure::internal("the manager sent an unexpected answer").with_hint("use the same version of skep as the manager")
 }
 
+pub const SOCKET_FILE: &str = "skep.sock";
+/// The data directory of root, and of an installed node.
+pub const SYSTEM_DATA_DIR: &str = "/var/lib/skep";
+/// Where an installed node has its sockets if a group may use them.
+pub const SHARED_SOCKET: &str = "/run/skep/skep.sock";
+pub const SHARED_DOCKER_SOCKET: &str = "/run/skep/docker.sock";
+
+/// The control socket in the data directory. A user who has named none, and has no node in the default one, gets the socket of
+/// the installed node.
+pub fn default_socket(common: &Common) -> Result<PathBuf, Failure> {
+    let (own, shared) = (data_dir(common).map(|dir| dir.join(SOCKET_FILE)), Path::new(SHARED_SOCKET));
+    let has_node =
+        |socket: &PathBuf| !socket.starts_with(SYSTEM_DATA_DIR) && socket.with_file_name("node.json").exists();
+    if common.data_dir.is_some() || own.as_ref().is_ok_and(|socket| socket.exists() || has_node(socket)) {
+        own
+    } else if shared.exists() {
+        Ok(shared.to_owned())
+    } else if shared.parent().is_some_and(Path::exists) {
+        // The service runs, and the error for this socket says who may use it.
+        Ok(Path::new(SYSTEM_DATA_DIR).join(SOCKET_FILE))
+    } else {
+        own
+    }
+}
+
 /// Where a manager keeps its state unless it is told.
 pub fn data_dir(common: &Common) -> Result<PathBuf, Failure> {
     if let Some(dir) = &common.data_dir {
@@ -110,7 +135,7 @@ pub fn data_dir(common: &Common) -> Result<PathBuf, Failure> {
 
 fn default_data_dir(root: bool, variable: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
     if root {
-        return Some(PathBuf::from("/var/lib/skep"));
+        return Some(PathBuf::from(SYSTEM_DATA_DIR));
     }
     // The XDG Base Directory Specification: a path that is not absolute is to be ignored.
     let absolute = |name| variable(name).filter(|path| path.is_absolute());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::daemon::{self, Daemon, Options};
 use super::exit::Failure;
+use super::socket_links::{self, SocketLinks};
 use crate::docker::Discovery;
 use crate::docker_api::{self, SOCKET_FILE};
 use crate::node::{self, SocketName};
@@ -15,12 +16,13 @@ pub struct DockerSocket {
     /// `--docker-socket` was given, so a failure to listen is fatal.
     is_named: bool,
     is_listening: bool,
+    links: SocketLinks,
 }
 
 impl DockerSocket {
     pub fn new(flag: Option<&Path>, data_dir: &Path) -> Self {
         let path = flag.map_or_else(|| data_dir.join(SOCKET_FILE), Path::to_owned);
-        Self { path: absolute(&path), is_named: flag.is_some(), is_listening: false }
+        Self { path: absolute(&path), is_named: flag.is_some(), is_listening: false, links: SocketLinks::default() }
     }
 
     pub fn path(&self) -> &Path {
@@ -42,11 +44,18 @@ impl DockerSocket {
         let is_outside = !self.path.starts_with(absolute(&options.data_dir));
         // The data directory is closed to the group.
         let group = options.socket_group.clone().filter(|_| is_outside);
+        let dir = options.data_dir.clone();
+        socket_links::remove_stale(&dir);
+        let sockets = [(super::context::SOCKET_FILE, absolute(&control_socket)), (SOCKET_FILE, self.path.clone())];
         let mut pending = Some(docker_api::Options::new(control_socket, group.is_some(), engine));
-        let mut listen = || pending.take().map_or(Ok(()), |api| self.listen(group.as_deref(), api));
-        if is_outside {
-            listen()?;
+        if let Some(api) = pending.take_if(|_| is_outside) {
+            self.listen(group.as_deref(), api)?;
         }
+        let mut listen = || {
+            pending.take().map_or(Ok(()), |api| self.listen(group.as_deref(), api))?;
+            sockets.iter().for_each(|(name, socket)| self.links.add(dir.join(name), socket));
+            Ok(())
+        };
         let mut listening = Ok(());
         let daemon = daemon::start(options, tasks, &mut |what| {
             listening = listening.clone().and(listen());

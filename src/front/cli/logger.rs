@@ -10,6 +10,7 @@ use env_logger::Target;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::OFlags;
 
+use super::journal;
 use super::output::clean;
 use crate::sys::time::wall_ms;
 use crate::types::Timestamp;
@@ -27,9 +28,17 @@ pub fn install(level: log::LevelFilter) {
             let name = thread.name().unwrap_or("-");
             // Others have a say in some messages: a line that they begin would pass for ours.
             let message = clean(&record.args().to_string());
-            writeln!(out, "{} {:5} {name}: {message}", Timestamp(wall_ms()), record.level())
+            out.write_all(format_line(record.level(), name, &message).as_bytes())
         })
         .try_init();
+}
+
+/// The journal adds the time itself.
+fn format_line(level: log::Level, thread: &str, message: &str) -> String {
+    match journal::is_connected() {
+        true => journal::with_priority(level, &format!("{level:5} {thread}: {message}")) + "\n",
+        false => format!("{} {level:5} {thread}: {message}\n", Timestamp(wall_ms())),
+    }
 }
 
 /// A terminal says that it is ready as long as there is room for a byte: it gets a descriptor that does not wait, which leaves alone
@@ -95,11 +104,8 @@ impl<W: Write + AsFd> Write for Lines<W> {
     /// Takes a whole line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.left_out > 0 && self.has_room() {
-            let text = format!(
-                "{} WARN  -: {} lines were dropped because standard error was blocked\n",
-                Timestamp(wall_ms()),
-                self.left_out
-            );
+            let notice = format!("{} lines were dropped because standard error was blocked", self.left_out);
+            let text = format_line(log::Level::Warn, "-", &notice);
             if self.put(text.as_bytes()) {
                 self.left_out = 0;
             }

@@ -46,6 +46,8 @@ mod exit;
 mod format;
 #[doc(hidden)]
 pub mod fuzz;
+mod install;
+mod journal;
 mod labels;
 mod logger;
 mod network;
@@ -63,7 +65,9 @@ mod run;
 mod service;
 mod several;
 mod shim;
+mod shutdown;
 mod snapshot;
+mod socket_links;
 mod stack;
 mod status;
 mod tar;
@@ -115,6 +119,13 @@ fn dispatch(cli: Cli) -> Ended {
     match &cli.command {
         Command::Run(args) => return shim::run_node(&cli.common, args),
         Command::Shim(args) => return shim::run(&cli.common, args),
+        Command::Install(args) => {
+            return install::install(&cli.common, args, &mut out).and_then(|exit| out.flush().and(Ok(exit)));
+        }
+        Command::Uninstall(args) => {
+            return install::uninstall(&cli.common, args, &mut out).and_then(|exit| out.flush().and(Ok(exit)));
+        }
+        Command::Shutdown(args) => return shutdown::run(&cli.common, args, out),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "skep", &mut script);
@@ -200,6 +211,9 @@ fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended
         Command::Leave(args) => raft::leave(context, args),
         Command::Run(_)
         | Command::Shim(_)
+        | Command::Install(_)
+        | Command::Uninstall(_)
+        | Command::Shutdown(_)
         | Command::Service(_)
         | Command::Stack(_)
         | Command::Unlock(_)
@@ -254,7 +268,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
 fn complain(error: &CommandError, json: bool) {
     match json {
         true => output::tell_json(&error.json()),
-        false => output::tell(error.text().trim_end_matches('\n')),
+        false => output::tell(&journal::with_priority(log::Level::Error, error.text().trim_end_matches('\n'))),
     }
 }
 

@@ -64,6 +64,7 @@ fn member_row(member: &MemberReport) -> Value {
 /// `skep node`.
 pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
     match command {
+        NodeCommand::Add(args) => super::install::add_nodes(context, args),
         NodeCommand::Ls { quiet, filter, format } => {
             let objects = list_nodes(context, filter)?;
             if let Some(format) = format.get(*quiet) {
@@ -219,7 +220,7 @@ pub fn resolve_all(context: &mut CommandContext, nodes: &[String]) -> Result<Vec
     nodes.iter().map(|node| resolve_self(context, node)).collect()
 }
 
-fn role_of(node: String, role: Role) -> Write {
+pub fn role_of(node: String, role: Role) -> Write {
     Write::UpdateNode {
         node,
         role: Some(role),

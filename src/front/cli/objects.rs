@@ -149,12 +149,14 @@ pub fn phase(node: &Node, members: &[MemberReport]) -> &'static str {
 }
 
 /// The stored state, which is the same on every manager, unless it cannot be confirmed. Without a leader nobody updates it, so a
-/// manager that cannot be reached is `disconnected`. A worker that has not returned since a recovery is `unknown`.
+/// manager that cannot be reached is `disconnected`, like a node that shuts down. A worker that has not returned since a recovery
+/// is `unknown`.
 pub fn shown_state(node: &Node, members: &[MemberReport]) -> NodeState {
     let is_led = members.iter().any(|member| member.leader && member.reachable);
     let is_unreachable = members.iter().any(|member| member.node_id == node.id && !member.reachable);
     match node.status.state {
         NodeState::Ready | NodeState::Unknown if is_unreachable && !is_led => NodeState::Disconnected,
+        NodeState::Ready if node.description.is_shutting_down() => NodeState::Disconnected,
         NodeState::Ready if node.is_awaited() => NodeState::Unknown,
         stored => stored,
     }

@@ -9,6 +9,7 @@ use std::io::{self, BufWriter, Write};
 use serde_json::Value;
 
 use super::exit::Failure;
+use super::journal::with_priority;
 
 /// Where results go.
 pub struct Output {
@@ -94,7 +95,7 @@ pub fn tell_first(json: bool, hint: &str) {
 pub fn warn(json: bool, warning: &str) {
     match json {
         true => tell_json(&serde_json::json!({ "warning": warning })),
-        false => tell(&format!("skep: warning: {}", clean(warning))),
+        false => tell(&with_priority(log::Level::Warn, &format!("skep: warning: {}", clean(warning)))),
     }
 }
 

@@ -134,12 +134,13 @@ fn wait_until_ended(context: &CommandContext) {
 /// `skep leave`.
 pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     let node = context.client.hello().node_id;
+    let is_manager = context.client.hello().raft_id.is_some();
     let attempted = || format!("cannot remove node {node} from the swarm");
     match context.admin(&Admin::Leave { force: args.force }) {
         Ok(Answer::Done) => wait_until_ended(context),
         Ok(_) => return Err(unexpected()),
         Err(error) => {
-            let hint = "it may have left: see `skep members` on another manager";
+            let hint = "it may have left: see `skep node ls` on a manager";
             return Err(Failure::of_order(error, hint).while_attempting(attempted));
         }
     }
@@ -148,7 +149,10 @@ pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
         false => context.out.line(&format!("node {node} left the swarm"))?,
     };
     if args.force && !context.out.json {
-        tell("hint: if `skep members` on another manager still lists it, it still counts towards the majority");
+        tell(match is_manager {
+            true => "hint: if `skep members` on another manager still lists it, it still counts towards the majority",
+            false => "hint: if `skep node ls` on a manager still lists it, remove it with `skep node rm --force NODE`",
+        });
     }
     DONE
 }

@@ -56,6 +56,8 @@ fn unused_flags(command: &Command, matches: &ArgMatches, path: &[&str]) -> Vec<S
         || matches!(
             path,
             ["run" | "shim" | "recover" | "wal" | "snapshot" | "leave" | "unlock", ..]
+                | ["install" | "uninstall" | "shutdown"]
+                | ["node", "add"]
                 | ["stack", "deploy" | "config" | "rm"]
                 | ["raft", "transfer" | "snapshot" | "rotate-key"]
                 | ["backup", "inspect" | "restore"]

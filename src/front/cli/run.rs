@@ -33,8 +33,8 @@ pub fn run(
     args: &RunArgs,
     start: impl FnOnce(Options, &mut dyn FnMut(&str)) -> Result<Arc<dyn Daemon>, Failure>,
 ) -> Ended {
-    let options = options(common, args)?;
     logger::install(args.log.into());
+    let options = options(common, args)?;
     forbid_core_dumps();
     let allowed = allow_open_files(OPEN_FILES);
     log::debug!("{allowed} files and connections may be open at a time");
@@ -305,8 +305,12 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     }
     let first = crate::node::first_advertised(&data_dir);
     let chosen = advertise::choose(&listen, advertised.as_deref(), first.as_deref(), || match &first {
-        Some(first) => advertise::interfaces_by(monotonic() + NETWORK_PATIENCE, first),
-        None => advertise::interfaces(),
+        Some(first) => {
+            advertise::without_local_links(advertise::interfaces_by(monotonic() + NETWORK_PATIENCE, first), Some(first))
+        }
+        // A member has had another address, which may not be that of a route.
+        None if crate::node::is_member(&data_dir) => advertise::without_local_links(advertise::interfaces(), None),
+        None => advertise::first_candidates(&listen, join.as_deref()),
     });
     let advertise = match chosen {
         // It listens nowhere.
@@ -331,7 +335,7 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
 }
 
 /// The join token: a flag wins over the environment.
-fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensitive>, Failure> {
+pub(super) fn token(args: &RunArgs, environment: Option<String>) -> Result<Option<Sensitive>, Failure> {
     let token = match (&args.token, &args.token_file) {
         (Some(token), _) => token.clone(),
         (None, Some(path)) => Sensitive(read_token(path)?.into_bytes()),
@@ -373,15 +377,20 @@ fn foreign_token(args: &RunArgs, environment: Option<String>, dir: &Path) -> Opt
         return None;
     }
     let token = token(args, environment).ok()??;
-    let root = std::fs::read_to_string(dir.join("pki/root.crt")).ok()?;
-    let token = std::str::from_utf8(&token.0).ok().and_then(|text| text.parse::<JoinToken>().ok());
-    token.is_none_or(|token| token.verify_root(&root).is_err()).then(|| {
+    is_foreign(&token, dir).then(|| {
         format!(
             "the join token is not for this node's swarm, or is older than its root certificate; the node stays in its \
              swarm; to join another, stop it, run `skep shim --stop --data-dir {0}` and move {0} away first",
             dir.display()
         )
     })
+}
+
+/// Whether a token is not for the root certificate that the node in `dir` trusts.
+pub(super) fn is_foreign(token: &Sensitive, dir: &Path) -> bool {
+    let token = std::str::from_utf8(&token.0).ok().and_then(|text| text.parse::<JoinToken>().ok());
+    std::fs::read_to_string(dir.join("pki/root.crt"))
+        .is_ok_and(|root| token.is_none_or(|token| token.verify_root(&root).is_err()))
 }
 
 /// A start at boot may come before the network: a member waits so long for it, and then goes on with the address that it had.

@@ -123,7 +123,7 @@ pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {
 const BOTH: [Role; 2] = [Role::Manager, Role::Worker];
 
 /// A new token for the swarm's root.
-fn make(context: &mut CommandContext) -> Result<Sensitive, Failure> {
+pub fn make(context: &mut CommandContext) -> Result<Sensitive, Failure> {
     let id = context.client.hello().cluster_id.to_string();
     let Answer::Object(object) = context.query(QueryKind::Inspect(Kind::Cluster, id))? else {
         return Err(unexpected());

@@ -14,6 +14,8 @@ use crate::types::object::Availability;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeCommand {
+    /// Install skep on other machines over ssh, and join them to this swarm
+    Add(crate::cli::install::AddArgs),
     /// List nodes
     #[command(alias = "list")]
     Ls {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::args::{BenchArgs, BenchCommand, Common, WatchBenchArgs, WriteBenchArgs};
-use super::context::{data_dir, unexpected};
+use super::context::{default_socket, unexpected};
 use super::exit::{Exit, Failure};
 use super::output::{Output, tell};
 use crate::client::Client;
@@ -244,7 +244,7 @@ fn prepare(
     stop: Arc<AtomicBool>,
 ) -> Result<Plan, Failure> {
     let sockets = match common.socket.as_slice() {
-        [] => vec![data_dir(common)?.join("skep.sock")],
+        [] => vec![default_socket(common)?],
         sockets => sockets.to_vec(),
     };
     let mut client = Client::local(&sockets[0], common.timeout)?;

@@ -172,9 +172,9 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
 pub fn places(common: &Common) -> Result<(PathBuf, PathBuf), Failure> {
     match (common.socket.as_slice(), &common.data_dir) {
         ([], _) => {
-            let dir = context::data_dir(common)?;
-            let socket = dir.join("skep.sock");
-            Ok((dir, socket))
+            let socket = context::default_socket(common)?;
+            let dir = socket.parent().filter(|_| socket != Path::new(context::SHARED_SOCKET));
+            Ok((dir.unwrap_or(Path::new(context::SYSTEM_DATA_DIR)).to_owned(), socket))
         }
         ([socket], Some(dir)) => Ok((dir.clone(), socket.clone())),
         ([socket], None) => {

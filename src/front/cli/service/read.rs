@@ -147,6 +147,9 @@ fn doubt(node: &Node, executor: &str, state: TaskState) -> Option<&'static str> 
     if node.status.state == NodeState::Down || node.is_awaited() {
         return Some("its node is not connected");
     }
+    if node.description.is_shutting_down() {
+        return Some("its node is shutting down");
+    }
     let is_unavailable = matches!(node.description.executor(executor), ExecutorState::Unavailable(_));
     (is_unavailable && state >= TaskState::Starting).then_some("its node's shim or engine is unavailable")
 }

@@ -1,0 +1,97 @@
+//! A node as a service of systemd: `skep install`, `skep uninstall` and `skep node add`.
+//!
+//! `install` compares the machine with what it should be, and changes the difference. That one path is a first installation,
+//! an upgrade, a change of flags, and the takeover of a node that was installed by hand.
+//!
+//! | file | has |
+//! |---|---|
+//! | `plan` | the daemon's flags, from the stored and the given ones |
+//! | `apply` | the steps of an installation, and their rollback |
+//! | `options`, `units` | the contents of the options file and of the units |
+//! | `changes` | writes that can be undone |
+//! | `systemd`, `requirements` | questions to the machine |
+//! | `uninstall`, `remote` | `skep uninstall` and `skep node add` |
+//!
+//! Invariants: a running shim is never restarted, so no task is. The binary keeps its path, because the shim executes that path
+//! in an upgrade. The options of a member have `--existing`. A join token is in no argument of a program that is started here.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::args::{RoleArg, RunArgs};
+use super::exit::Failure;
+use super::output::tell;
+use crate::types::Code;
+
+mod apply;
+mod changes;
+mod options;
+mod plan;
+mod remote;
+mod requirements;
+mod systemd;
+mod uninstall;
+mod units;
+
+pub use apply::install;
+pub use remote::add_nodes;
+pub use systemd::is_system_stopping;
+pub use uninstall::uninstall;
+
+#[derive(Clone, Debug, Args)]
+pub struct InstallArgs {
+    /// Open the control socket and the Docker socket to this group, which is created if needed; its members can run
+    /// anything as root
+    #[arg(long, value_name = "GROUP", conflicts_with = "socket_group")]
+    group: Option<String>,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct UninstallArgs {
+    /// Also leave the swarm, and delete the data directory, the options and the volumes that skep has created here
+    #[arg(long)]
+    purge: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Go on if the swarm may lose its majority, or if the container engine does not answer
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct AddArgs {
+    /// The role of the new nodes
+    #[arg(long, value_name = "ROLE", ignore_case = true, default_value = "worker")]
+    role: RoleArg,
+    /// The binary to install, for machines with another processor [default: this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Destinations for ssh; the user is root, or may use sudo
+    #[arg(value_name = "USER@HOST", required = true, value_parser = remote::destination)]
+    hosts: Vec<String>,
+    /// Flags for `skep install` on each machine
+    #[arg(value_name = "FLAG", last = true)]
+    flags: Vec<String>,
+}
+
+/// Progress is for people. With `--json`, standard error has only warnings and the error.
+fn progress(json: bool, step: &str) {
+    if !json {
+        tell(step);
+    }
+}
+
+fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Failure {
+    Failure::refused(Code::FailedPrecondition, why).with_hint(hint)
+}
+
+const CONFIG_DIR: &str = "/etc/skep";
+const OPTIONS_FILE: &str = "/etc/skep/options";
+/// Exists only until the node has joined.
+const TOKEN_FILE: &str = "/etc/skep/token";
+/// This program, also after its file was replaced.
+const OWN_BINARY: &str = "/proc/self/exe";

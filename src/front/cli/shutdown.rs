@@ -1,0 +1,50 @@
+//! `skep shutdown`: stops the tasks of a node whose machine is about to go down.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use super::args::Common;
+use super::context::CommandContext;
+use super::exit::{DONE, Ended, Failure};
+use super::install::is_system_stopping;
+use super::output::Output;
+use crate::sys::time::monotonic;
+use crate::types::Code;
+
+#[derive(Clone, Debug, Args)]
+pub struct ShutdownArgs {
+    /// Do nothing unless systemd is shutting the machine down
+    #[arg(long, hide = true)]
+    if_system_stops: bool,
+}
+
+/// `skep shutdown`.
+pub fn run(common: &Common, args: &ShutdownArgs, out: Output) -> Ended {
+    if args.if_system_stops && !is_system_stopping() {
+        return DONE;
+    }
+    let mut context = CommandContext::open(common, out)?;
+    stop_tasks(&mut context).map_err(|it| it.while_attempting(|| "cannot stop this node's tasks".to_owned()))?;
+    match context.out.json {
+        true => context.out.document(&json!({ "node_id": context.client.hello().node_id }))?,
+        false => context.out.line("the tasks have stopped; this node takes new ones after a restart of its daemon")?,
+    };
+    context.out.flush().and(DONE)
+}
+
+/// Returns when the tasks have ended. Without `--timeout`, only their grace periods limit the wait.
+pub fn stop_tasks(context: &mut CommandContext) -> Result<(), Failure> {
+    let deadline = monotonic() + context.timeout;
+    while !context.client.shut_down(context.timeout)? {
+        if context.is_limited && monotonic() >= deadline {
+            return Err(Failure::refused(Code::DeadlineExceeded, "some are still in their grace period")
+                .with_hint("they go on stopping; repeat the command to wait for them"));
+        }
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
+const POLL: Duration = Duration::from_millis(100);
