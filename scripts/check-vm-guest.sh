@@ -1,0 +1,323 @@
+#!/usr/bin/env bash
+# The checks of scripts/check-vm, which copies this file into a guest and names one function at a time.
+set -Eeu
+trap 'echo "failed in line $LINENO: $BASH_COMMAND"' ERR
+[[ $(hostname) = vm[12] ]] || { echo "this file runs only in a guest of scripts/vm" >&2; exit 2; }
+
+# Its registry is a closed port, so a pull fails at once.
+IMAGE=localhost:1/nginx
+MARKS=(--mount 'type=bind,src=/var/marks,dst=/marks')
+
+create() { skep service create -q --timeout 10m --name "$@"; }
+not() { ! "$@"; }
+# says PATTERN COMMAND...
+says() {
+    local output
+    output=$("${@:2}" 2>&1) || true
+    echo "$output"
+    grep -qE -- "$1" <<<"$output"
+}
+# fails CODE PATTERN COMMAND...
+fails() {
+    local code=0 output
+    output=$("${@:3}" 2>&1) || code=$?
+    echo "$output"
+    [ $code = "$1" ] && [[ $output =~ $2 ]]
+}
+soon() {
+    local end=$((SECONDS + 300))
+    until "$@"; do ((SECONDS < end)) && sleep 3 || return 1; done
+}
+# holds FILTER ARGUMENT...: jq's verdict on the JSON of a command of skep.
+holds() { skep --json "${@:2}" | jq -e "$1" >/dev/null; }
+main_pid() { systemctl show -P MainPID "$1"; }
+# Those of the shim and of the tasks, if they are alive.
+pids() {
+    { main_pid skep-shim; skep task ls --json | jq -r '.[] | select(.state == "running") | .pid'; } | sort | xargs ps -o pid= -p
+}
+container() { docker ps -ql -f status=running -f "name=$1"; }
+
+# Whatever skep could leave behind, by name.
+traces() {
+    {
+        systemctl list-units --all --plain
+        find /etc /usr/local/bin /run /var/tmp /home /sys/fs/cgroup 2>/dev/null || true
+        ls /var/lib
+        ps -eo comm
+        cat /proc/mounts
+        ip link
+        nft list ruleset
+    } | grep -E 'skep|\bsk[bgp][0-9a-f]{6}|^nginx$' || true
+    docker ps -aq
+    docker volume ls -q | grep -vx foreign || true
+}
+
+prepare() {
+    install -d -m 1777 /var/marks image/tmp
+    mkdir -p image/{bin,etc}
+    cp /bin/busybox /usr/sbin/nginx image/bin
+    for name in sh sleep wget; do ln -s busybox image/bin/$name; done
+    ldd /usr/sbin/nginx | grep -oP '(?<=\s)/\S+' | xargs cp -L --parents -t image /etc/passwd /etc/group
+    mkdir -p image/var/lib/nginx
+    cat >image/etc/nginx.conf <<'END'
+daemon off; pid /tmp/pid; error_log stderr; events {}
+http { access_log off; server { listen 80; location / { return 200 "on $hostname\n"; } } }
+END
+    tar -cf image.tar -C image .
+    docker import image.tar $IMAGE
+    docker volume create foreign
+    cat >stack.yml <<END
+services:
+  web:
+    image: $IMAGE
+    command: nginx -c /etc/nginx.conf
+    hostname: "{{.Node.Hostname}}"
+    stop_signal: SIGQUIT
+    ports: ["80:80"]
+    healthcheck: {test: "wget -qO- 127.0.0.1", interval: 60s, start_period: 5m}
+  client:
+    image: $IMAGE
+    command: sleep 100000
+    stop_grace_period: 1s
+    volumes: ["data:/data", "foreign:/foreign", "/var/run/docker.sock:/var/run/docker.sock"]
+volumes: {data: {}, foreign: {external: true}}
+END
+}
+
+install_needs_root_and_no_flag() {
+    install skep /tmp/skep
+    fails 3 sudo sudo -u op /tmp/skep install
+    says 'a manager at 198.51.100.1:4242' ./skep install
+    grep -- --existing /etc/skep/options
+    skep doctor
+    fails 3 sudo sudo -iu op skep status
+}
+
+a_stack_answers_on_port_80() {
+    skep stack deploy --timeout 10m -c stack.yml app
+    says 'on vm' curl -sm 30 127.0.0.1
+}
+
+a_second_install_changes_nothing() {
+    daemon=$(main_pid skep)
+    says 'nothing was changed' ./skep install
+    [ "$(main_pid skep)" = "$daemon" ]
+}
+
+a_failed_start_is_undone() {
+    state() { cksum /usr/local/bin/skep /etc/skep/* /etc/systemd/system/skep*.service; pids; }
+    before=$(state)
+    fails 1 'cannot listen on 192.0.2.99.*runs as before' ./skep install --http 192.0.2.99:9100
+    [ "$(state)" = "$before" ]
+}
+
+a_group_gets_both_sockets() {
+    before=$(pids)
+    skep install --group skep
+    fails 3 socket sudo -iu op skep service ls
+    usermod -aG skep op
+    says app_web sudo -iu op skep service ls
+    says app_web sudo -iu op docker -H unix:///run/skep/docker.sock service ls
+    skep doctor
+    # The socket that a running container has mounted.
+    says app_web curl -s --unix-socket /var/lib/skep/shim/docker.sock localhost/services
+    systemctl restart skep skep-shutdown
+    [ "$(pids)" = "$before" ]
+}
+
+processes_have_limits_and_low_ports() {
+    create low -p mode=host,published=81,target=81 host busybox httpd -f -p 81 -h /etc
+    soon says Debian curl -s 127.0.0.1:81/issue
+    create memory -d --limit-memory 32M --restart-condition none host tail /dev/zero
+    soon says 'out of memory' skep service ps --json memory
+    create forks -d --limit-pids 3 --restart-condition none host sh -c 'for i in 1 2 3 4 5; do sleep 9 & done; wait'
+    soon says 'non-zero exit' skep service ps --json forks
+    create cpu --limit-cpu 0.02 host sh -c 'while :; do :; done'
+    soon grep -q '^nr_throttled [1-9]' /sys/fs/cgroup/system.slice/skep-shim.service/skep-task-*/cpu.stat
+    skep service rm low memory forks cpu
+}
+
+the_journal_has_priorities_and_identifiers() {
+    says '^WARN .* out of memory' journalctl -t skep -p warning -o cat
+    says '^skep: cannot listen' journalctl -t skep -p err -o cat
+    not says INFO journalctl -t skep -p warning
+    not says 'did not stop in time' journalctl -t skep
+}
+
+a_failed_join_leaves_nothing() {
+    fails 1 'cannot join .*undone' ./skep install --join vm1 --token wrong
+    not compgen -G '/etc/systemd/system/skep*'
+    [ ! -e /usr/local/bin/skep ] && [ ! -e /etc/skep ] && [ ! -e /var/lib/skep/node.json ]
+}
+
+node_add_joins_a_worker() {
+    says 'vm2 is ready: a worker' skep node add op@vm2
+    holds 'length == 0' token ls
+    ssh vm2 test ! -e /etc/skep/token
+}
+
+the_overlay_crosses_both() {
+    skep service scale --timeout 10m app_web=2
+    for node in vm1 vm2; do
+        soon says "on $node" docker exec "$(container app_client)" wget -qO- web
+        soon says "on $node" curl -sm 30 vm2
+    done
+}
+
+start_load() {
+    create slow --constraint node.hostname==vm2 --network app_default "${MARKS[@]}" --stop-grace-period 3m $IMAGE \
+        sh -c 'trap "sleep 15; wget -qO /marks/last web; exit" TERM; sleep 100000 & wait'
+    # A replacement that waited for the node to be down would not come.
+    skep cluster update --heartbeat 10m
+    create db --constraint node.hostname==vm2 --mount src=db,dst=/db --stop-grace-period 1s $IMAGE sleep 100000
+    skep service update --constraint-rm node.hostname==vm2 db
+    systemd-run -u load sh -c 'while sleep 0.2; do busybox wget -qO- 127.0.0.1 || echo failed; done >/root/published 2>&1'
+    docker exec -d "$(container app_client)" \
+        sh -c 'until [ -e /tmp/stop ]; do wget -qO- web || echo failed; sleep 0.2; done >/data/virtual 2>&1'
+    soon grep -q vm2 published
+}
+
+replicas_moved_at_once_and_no_request_failed() {
+    soon holds 'map(select(.state == "running") | .node) == ["vm1", "vm1"]' service ps app_web
+    says 'its node was shut down' skep task why "$(skep service ps -q -f node=vm2 app_web)"
+    soon holds 'map(.state) | sort == ["running", "shutdown"]' service ps db
+    holds 'all(.node == "vm2")' service ps db
+    systemctl stop load
+    docker exec "$(container app_client)" sh -c ': >/tmp/stop'
+    answers=(published /var/lib/docker/volumes/app_data/_data/virtual)
+    not grep -v '^on vm[12]$' "${answers[@]}"
+    echo "note: $(cat "${answers[@]}" | wc -l) requests"
+    skep cluster update --heartbeat 5s
+}
+
+containers_kept_their_network_to_the_end() {
+    grep 'on vm1' /var/marks/last
+    says 'stopping all tasks' journalctl -b -1 -t skep-shim
+    not says 'did not stop in time|ordering cycle' journalctl -b -1 -p notice
+}
+
+the_only_manager_is_not_uninstalled() {
+    fails 3 'only manager' skep uninstall --yes
+    skep service rm db
+    skep service scale app_web=1
+}
+
+a_worker_leaves() {
+    skep leave
+    soon not systemctl is-active skep
+    fails 1 'left the swarm' skep install
+}
+
+node_add_joins_a_manager() {
+    the_swarm_has_one_node
+    says 'a manager at 198.51.100.2:4242' skep node add --role manager root@vm2
+    soon holds 'map(.role) == ["voter", "voter"]' members
+    skep service wait --timeout 10m slow
+}
+
+the_swarm_has_one_node() { holds 'length == 1' node ls; }
+
+purge_leaves_nothing() {
+    skep uninstall --purge --yes
+    not says . traces
+    docker volume inspect foreign
+}
+
+a_job_runs_on() {
+    create job -d --mode replicated-job "${MARKS[@]}" $IMAGE \
+        sh -c '[ -e /marks/first ] && exec echo again; : >/marks/first; sleep 100000'
+    soon test -e /var/marks/first
+    soon holds '.[0].state == "running"' service ps job
+    ln -s /dev/null "/etc/systemd/system/$1.service"
+    sync
+}
+
+write_configs() { for number in {1..1000}; do echo x | skep config create "c$number" - >/dev/null && echo "c$number"; done; }
+
+a_power_cut_loses_no_acknowledged_write() {
+    soon skep status
+    xargs skep config inspect <acknowledged
+}
+
+no_dead_container_is_listed_as_running() { soon holds 'all(.state != "running")' task ls; }
+
+the_interrupted_job_runs_again_on() {
+    systemctl unmask "$1.service"
+    systemctl start "$1.socket" "$1.service"
+    skep service wait --timeout 10m job
+    says again skep service logs job
+}
+
+uninstall_keeps_the_data_and_an_empty_disk_begins_no_swarm() {
+    skep uninstall --yes
+    not says . docker ps -aq
+    docker volume inspect app_data
+    mv /var/lib/skep /var/lib/away
+    fails 3 'is empty' ./skep install
+    mv /var/lib/away /var/lib/skep
+    ./skep install
+    soon says 'on vm1' curl -sm 30 127.0.0.1
+}
+
+a_container_runs_on_podman() {
+    systemctl enable --now podman.socket
+    podman import image.tar $IMAGE
+    ./skep install --engine-socket /run/podman/podman.sock
+    create slow "${MARKS[@]}" --mount src=data,dst=/data --restart-condition on-failure --stop-signal SIGUSR1 \
+        --stop-grace-period 3m $IMAGE sh -c 'trap "echo TERM >>/marks/signals" TERM
+            trap "sleep 20 && echo USR1 >>/marks/signals; exit 0" USR1; : >/marks/ready; sleep 100000 & wait'
+    soon test -e /var/marks/ready
+}
+
+it_got_only_its_stop_signal_and_runs_again() {
+    diff /var/marks/signals <(echo USR1)
+    soon holds 'map(.state) | sort == ["running", "shutdown"]' service ps slow
+}
+
+the_old_release_runs() {
+    mkdir /etc/skep
+    echo 'SKEP_OPTIONS="--advertise 198.51.100.2:4242"' >/etc/skep/options
+    sed -i 's/^TimeoutStopSec=5min/TimeoutStopSec=7min/' /etc/systemd/system/skep-shim.service
+    systemctl enable --now skep
+    a_stack_answers_on_port_80
+    create process host sleep 100000
+}
+
+install_upgrades_it_with_the_same_pids() {
+    before=$(pids)
+    ./skep install
+    soon test "/proc/$(main_pid skep-shim)/exe" -ef /usr/local/bin/skep
+    soon says 'feature_level: 4' skep cluster inspect
+    says 'on vm2' curl -sm 30 vm2
+    says 'on vm2' docker exec "$(container app_client)" wget -qO- web
+    [ "$(pids)" = "$before" ]
+    echo "note: $(wc -l <<<"$before") pids"
+    says 7min systemctl show -P TimeoutStopUSec skep-shim
+    grep -x 'SKEP_OPTIONS=--advertise 198.51.100.2:4242 --existing' /etc/skep/options
+    # That release did not mark its volumes, so a purge would keep this one.
+    skep service rm app_client
+    soon docker volume rm app_data
+}
+
+the_package_starts_nothing() {
+    dpkg -i skep.deb
+    not pgrep -x skep
+    [ ! -e /var/lib/skep ] && ls /usr/share/man/man1/skep.1.gz /usr/share/bash-completion/completions/skep
+}
+
+its_upgrade_restarts_the_daemon_alone() {
+    skep install
+    create process host sleep 100000
+    before=$(pids) daemon=$(main_pid skep)
+    dpkg -i skep.deb
+    soon test "/proc/$(main_pid skep-shim)/exe" -ef /usr/bin/skep
+    [ "$(pids)" = "$before" ] && [ "$(main_pid skep)" != "$daemon" ]
+}
+
+its_removal_keeps_the_data() {
+    dpkg -r skep
+    not pgrep -x 'skep|sleep'
+    [ ! -e /etc/systemd/system/skep.service ] && [ -e /var/lib/skep/node.json ]
+}
+
+"$@"
