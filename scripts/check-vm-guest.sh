@@ -42,11 +42,11 @@ traces() {
     {
         systemctl list-units --all --plain
         find /etc /usr/local/bin /run /var/tmp /home /sys/fs/cgroup 2>/dev/null || true
-        ls /var/lib
+        find /var/lib -maxdepth 1
         ps -eo comm
         cat /proc/mounts
         ip link
-        nft list ruleset
+        nft list ruleset 2>&1
     } | grep -E 'skep|\bsk[bgp][0-9a-f]{6}|^nginx$' || true
     docker ps -aq
     docker volume ls -q | grep -vx foreign || true

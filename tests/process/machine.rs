@@ -33,6 +33,7 @@ fn a_worker_leaves_with_its_tasks_and_without_a_manager_only_by_force() {
     run_on(cluster.node("w1"), "leave").ok();
     assert_eq!(cluster.rows("node ls").len(), 2);
     cluster.node_mut("m1").kill();
+    eventually("the worker has no manager", || (run_on(cluster.node("w2"), "status").code == Some(4)).then_some(()));
     run_on(cluster.node("w2"), "leave --timeout 3s").refused_with_hint(4, &["--force"]);
     run_on(cluster.node("w2"), "leave --force").ok();
     for worker in &mut cluster.workers {

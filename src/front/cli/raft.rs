@@ -5,14 +5,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::{LeaveArgs, RaftCommand};
-use super::bundle;
 use super::context::{CommandContext, unexpected};
 use super::exit::{DONE, Ended, Failure};
 use super::nodes::resolve_self;
-use super::output::{seconds, table, tell, word};
+use super::output::{seconds, table, tell, warn, word};
+use super::{bundle, shutdown};
 use crate::sys::time::monotonic;
 use crate::types::MemberRole;
-use crate::types::api::{Admin, Answer, Call, QueryKind, RaftReport};
+use crate::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
 
 /// `skep raft`.
 pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
@@ -134,12 +134,19 @@ fn wait_until_ended(context: &CommandContext) {
 /// `skep leave`.
 pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
     let node = context.client.hello().node_id;
-    let is_manager = context.client.hello().raft_id.is_some();
     let attempted = || format!("cannot remove node {node} from the swarm");
+    let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
+    let is_manager = status.role != RaftState::Worker;
+    // A manager may be refused, and must then still have its tasks. The removal stops what is left, in a hurry.
+    let has_stopped_tasks =
+        !is_manager && (args.force || status.manager.is_some()) && shutdown::stop_tasks(context).is_ok();
     match context.admin(&Admin::Leave { force: args.force }) {
         Ok(Answer::Done) => wait_until_ended(context),
         Ok(_) => return Err(unexpected()),
         Err(error) => {
+            if has_stopped_tasks {
+                warn(context.out.json, "its tasks have stopped; it takes new ones after a restart of its daemon");
+            }
             let hint = "it may have left: see `skep node ls` on a manager";
             return Err(Failure::of_order(error, hint).while_attempting(attempted));
         }

@@ -214,7 +214,7 @@ fn executor(facts: &Facts) -> Vec<Found> {
             "until it answers, its tasks cannot be stopped and their states may be out of date; the node then recovers by itself"
         }
         false => {
-            "under systemd, install and start skep-shim.service; for a node without tasks, use `skep run --executor none`"
+            "under systemd, `skep install` starts skep-shim.service; for a node without tasks, use `skep run --executor none`"
         }
     };
     warn(format!("this node cannot start processes, and gets no new tasks: {reason}"), hint)

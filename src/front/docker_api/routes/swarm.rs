@@ -106,11 +106,7 @@ pub fn enter(call: &mut Call<'_>) -> Result<Reply> {
 }
 
 pub fn leave(_: &mut Call<'_>) -> Result<Reply> {
-    Err(ApiError::new(
-        503,
-        "This node stays in its swarm while skep runs. Use `skep leave` on a manager. Stop a worker, and remove it with \
-         `skep node rm NODE` on a manager.",
-    ))
+    Err(ApiError::new(503, "This node stays in its swarm while skep runs. Use `skep leave`, or `skep uninstall`."))
 }
 
 pub fn cluster(call: &mut Call<'_>, stale: bool) -> Result<Cluster> {
