@@ -56,6 +56,7 @@ pub(crate) use common::sockets::{SocketName, bind_private_socket};
 pub use common::stop::Stopped;
 pub use common::{Config, Options, StartError, StartFailure};
 pub(crate) use datadir::open::{forget_failed_start, has_raft_log};
+pub(crate) use datadir::purge::purge;
 pub use datadir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
 pub(crate) use datadir::{lock_data_dir, phase};
 pub use lifecycle::is_locked;

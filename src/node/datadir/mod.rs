@@ -21,6 +21,7 @@ pub mod credential_store;
 pub mod keys;
 pub mod managers;
 pub mod open;
+pub mod purge;
 pub mod replace;
 mod retired;
 

@@ -10,7 +10,7 @@ use crate::wal;
 const LOG_TARGET: &str = "skep::node::dir::retired";
 
 /// What the log of a node that is no longer a member is called from then on.
-const RETIRED: &str = "raft.removed-";
+pub(super) const RETIRED: &str = "raft.removed-";
 /// The same in the log's directory, where that cannot be renamed.
 pub(in crate::node) const RETIRED_WITHIN: &str = "removed-";
 /// How the name of such a directory ends while files are moved to it.

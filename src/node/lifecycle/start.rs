@@ -58,7 +58,7 @@ pub fn start(
     }
     if known.as_ref().is_some_and(|file| file.left && file.phase == Phase::Worker) {
         let hint = format!(
-            "to join again, run `skep shim --stop --data-dir {0}`, move {0} away, and give --join and a token",
+            "to join again, run `skep shim --stop --data-dir {0}`, move all files out of {0}, and give --join and a token",
             dir.path().display()
         );
         return Err(StartError::refused(

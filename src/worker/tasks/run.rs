@@ -253,7 +253,9 @@ impl Runner {
                 self.shared.readiness_known.notify_all();
             } else if let Some(readiness) = &reports.readiness {
                 let before = state.readiness.insert(executor.name().to_owned(), Some(readiness.clone()));
-                if let Some(why) = readiness.as_ref().err().filter(|_| before.flatten().as_ref() != Some(readiness)) {
+                // The engine stops with the machine.
+                let is_news = before.flatten().as_ref() != Some(readiness) && state.shutdown != ShutdownState::Done;
+                if let Some(why) = readiness.as_ref().err().filter(|_| is_news) {
                     log::warn!("the {} executor cannot start tasks: {why}", executor.name());
                 }
                 self.shared.readiness_known.notify_all();

@@ -75,6 +75,10 @@ impl Installation {
         let token = match run::token(&args.run, std::env::var("SKEP_TOKEN").ok()) {
             Ok(Some(token)) if node::is_member(dir) && run::is_foreign(&token, dir) => return Err(other_swarm()),
             // The command that joined a node can be repeated after its token file is gone.
+            Ok(None) | Err(_) if plan::is_member(before.phase) && given.has("join") => {
+                warn(common.json, "--join has no effect: this machine is a node already, and stays in its swarm");
+                None
+            }
             _ if plan::is_member(before.phase) => None,
             token => token?,
         };
@@ -90,12 +94,15 @@ impl Installation {
         self.changes.write(&self.binary, &program, 0o755)?;
         if let Some(token) = &self.token {
             self.changes.write(Path::new(TOKEN_FILE), &token.0, 0o600)?;
+        } else if plan::is_member(self.before.phase) {
+            self.changes.remove(Path::new(TOKEN_FILE))?;
         }
         write_options(&mut self.changes, &self.before.options, &self.flags)?;
         for path in self.changes.files() {
             progress(self.json, &format!("{} {}", if path.exists() { "wrote" } else { "removed" }, path.display()));
         }
-        if self.before.daemon.needs_reload || self.changes.files().any(|path| path.starts_with(units::UNIT_DIR)) {
+        // systemd does not always notice a new drop-in by itself.
+        if !self.is_daemon_current() || self.changes.files().any(|path| path.starts_with(units::UNIT_DIR)) {
             systemctl(&["daemon-reload"])?;
         }
         let command = format!("ExecStart={}", UnitState::of(DAEMON)?.command);
@@ -268,7 +275,11 @@ impl Before {
         if DAEMON.is_masked() {
             return Err(refusal("skep.service is masked", "run `systemctl unmask skep`"));
         }
-        if daemon.command.is_empty() && dir.exists() && node::lock_data_dir(dir).is_err() {
+        if dir.is_symlink() && !daemon.is_active {
+            let why = format!("{SYSTEM_DATA_DIR} is a symbolic link, which systemd does not take as a state directory");
+            return Err(refusal(why, "make it a directory, and mount the disk there or use `mount --bind`"));
+        }
+        if daemon.command.is_empty() && dir.join("LOCK").exists() && node::lock_data_dir(dir).is_err() {
             let hint = "stop that daemon, and its tasks with `skep shim --stop`; the node's data is then taken over";
             return Err(refusal(format!("a daemon that is not skep.service uses {SYSTEM_DATA_DIR}"), hint));
         }
@@ -319,10 +330,14 @@ fn bad_options(why: String) -> Failure {
     refusal(format!("{OPTIONS_FILE}: {why}"), "correct the file; it is UTF-8, with a line SKEP_OPTIONS=FLAGS")
 }
 
+/// It names the machine, because `skep node add` shows it on another.
 fn other_swarm() -> Failure {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     refusal(
-        "this machine is a node already, and the token is not a current one of its swarm",
-        "to keep the node, give no token; to join another swarm, run `skep uninstall --purge` first",
+        format!("{host} is a node already, and the token is of another swarm or older than the root certificate"),
+        format!(
+            "to delete that node with its data and volumes, run `skep uninstall --purge` on {host}; then join again"
+        ),
     )
 }
 

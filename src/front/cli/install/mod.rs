@@ -40,6 +40,8 @@ pub use systemd::is_system_stopping;
 pub use uninstall::uninstall;
 
 #[derive(Clone, Debug, Args)]
+// `--http` may be among the stored flags.
+#[command(mut_arg("ui", |ui| ui.requires(clap::builder::Resettable::Reset)))]
 pub struct InstallArgs {
     /// Open the control socket and the Docker socket to this group, which is created if needed; its members can run
     /// anything as root

@@ -16,6 +16,9 @@ pub fn flags(stored: Flags, given: Flags, phase: Option<Phase>, has_token: bool)
     if flags.has("socket-group") && !flags.has("socket") {
         flags.set("socket", Some(SHARED_SOCKET));
     }
+    if flags.has("ui") && !flags.has("http") {
+        return Err(Failure::usage("--ui needs --http").with_hint("add an address, such as `--http 127.0.0.1:9100`"));
+    }
     if is_member(phase) {
         return Ok(of_member(flags));
     }
@@ -63,6 +66,10 @@ fn for_daemon(mut given: Flags) -> Result<Flags, Failure> {
         if path.is_some_and(|path| Path::new(path).is_relative()) {
             return Err(Failure::usage(format!("--{name} is a relative path")).with_hint("begin it with /"));
         }
+        if path.is_some_and(|path| HIDDEN.iter().any(|dir| Path::new(path).starts_with(dir))) {
+            return Err(Failure::usage(format!("--{name}: the service does not see {}", HIDDEN.join(", ")))
+                .with_hint("put files into /etc/skep, and sockets into /run/skep"));
+        }
     }
     if let Some(group) = given.get("group").or(given.get("socket-group")).map(str::to_owned) {
         let is_plain = group.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
@@ -78,6 +85,8 @@ fn for_daemon(mut given: Flags) -> Result<Flags, Failure> {
     Ok(given.without(&["group", "token", "token-file", "json", "stale", "timeout"]))
 }
 
+/// By the `ProtectHome=` and `PrivateTmp=` of the unit.
+const HIDDEN: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 /// The unit gives these itself.
 const OF_UNIT: [&str; 2] = ["data-dir", "external-shim"];
 
@@ -107,6 +116,15 @@ mod tests {
         assert!(check("", "--token T", None).contains("without --join"));
         assert!(check("", "--join m", None).contains("needs a token"));
         assert_eq!(check("--existing", "--join m --token T", None), "--join m --token-file /etc/skep/token");
+    }
+
+    #[test]
+    fn flags_that_the_service_could_not_use_are_refused() {
+        assert_eq!(
+            [check("--http a:1", "--ui", None), check("", "--ui", None)],
+            ["--http a:1 --ui", "--ui needs --http"]
+        );
+        assert!(check("", "--unlock-key-file /root/key", None).contains("does not see"));
     }
 
     #[test]

@@ -138,7 +138,8 @@ impl Job {
                 host.run(&format!("cat >{}/token", quote(dir)), &token.0, |_| {})?;
                 let mut ssh = host.command("-t", &script("sudo", r#"<"$dir/token""#));
                 let status = ssh.stdout(io::stderr()).status().map_err(no_ssh)?;
-                if status.success() { Ok(()) } else { Err(Failure::internal("`sudo skep install` has failed there")) }
+                let why = "the node is not ready; the lines above say why";
+                host.outcome(status.code(), why.to_owned(), String::new())
             }
         }
     }
@@ -196,8 +197,12 @@ impl Host<'_> {
                 }
             }
         });
-        let why = error.unwrap_or(last);
-        match ssh.wait().map_err(no_ssh)?.code() {
+        self.outcome(ssh.wait().map_err(no_ssh)?.code(), error.unwrap_or(last), hint)
+    }
+
+    /// By the exit code of ssh, which is that of the script if it has run.
+    fn outcome(&self, code: Option<i32>, why: String, hint: String) -> Result<(), Failure> {
+        match code {
             Some(0) => Ok(()),
             Some(SSH_FAILED) => Err(Failure::refused(Code::Unavailable, why).with_hint(format!(
                 "`ssh {}` must work for this user; under sudo, `sudo --preserve-env=SSH_AUTH_SOCK` keeps your agent",

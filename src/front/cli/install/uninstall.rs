@@ -42,7 +42,8 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     let _lock = systemd::lock(common)?;
     let (dir, binary, json) = (Path::new(SYSTEM_DATA_DIR), units::binary(), common.json);
     let is_installed = DAEMON.path().exists();
-    if !(is_installed || args.purge && dir.exists()) {
+    let was_installed = is_installed || Path::new(OPTIONS_FILE).exists();
+    if !(is_installed || args.purge && (was_installed || dir.exists())) {
         return report(out, false, "skep is not installed as a service");
     }
     // A unit with another data directory is not ours to remove.
@@ -82,9 +83,10 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     leftovers.remove(args.purge).iter().for_each(|warning| warn(json, warning));
     remove_units(args.purge)?;
     if args.purge {
-        purge(json)?;
+        node::purge(dir).iter().for_each(|warning| warn(json, warning));
+        remove_options()?;
     }
-    if is_installed && binary != Path::new(units::PACKAGED_BINARY) {
+    if was_installed && binary != Path::new(units::PACKAGED_BINARY) {
         remove(&binary)?;
     }
     let mut summary = match args.purge {
@@ -119,7 +121,7 @@ fn standing(daemon: Option<&mut CommandContext>, is_installed: bool) -> Result<S
     }
     let unknown = |why: &str| {
         let why = format!("this node is a manager, and it is not known whether the swarm needs it: {why}");
-        refusal(why, "get it ready first: see `systemctl start skep` and `skep status`")
+        refusal(why, "start the managers that are down, this one or others; `skep doctor` names them")
     };
     let daemon = daemon.ok_or_else(|| unknown("its daemon does not answer"))?;
     let all = daemon.client.list_as(Kind::Node, &Filter::default(), false, daemon.timeout, drop);
@@ -165,8 +167,8 @@ fn consequences(args: &UninstallArgs, standing: Standing, volumes: &[String]) ->
     text.push_str(match (args.purge, standing) {
         (false, Standing::Manager) => "\nThe node becomes a worker. Its data directory and its volumes stay.",
         (false, _) => "\nIts data directory and its volumes stay.",
-        (true, Standing::Alone) => "\nIt DELETES the swarm with its services and secrets: all of ",
-        (true, _) => "\nThe node leaves the swarm. It DELETES all of ",
+        (true, Standing::Alone) => "\nIt DELETES the swarm with its services and secrets: skep's files in ",
+        (true, _) => "\nThe node leaves the swarm. It DELETES skep's files in ",
     });
     if args.purge {
         text.push_str(&format!("{SYSTEM_DATA_DIR}."));
@@ -200,15 +202,10 @@ fn remove_units(purges: bool) -> Result<(), Failure> {
     systemctl(&["daemon-reload"])
 }
 
-fn purge(json: bool) -> Result<(), Failure> {
-    // Entry by entry, because the directory may be a mount point.
-    let entries = fs::read_dir(SYSTEM_DATA_DIR).into_iter().flatten().flatten();
-    for entry in entries.filter(|entry| entry.file_name() != "lost+found") {
-        remove(&entry.path()).unwrap_or_else(|failure| warn(json, &failure.message));
-    }
-    [OPTIONS_FILE, TOKEN_FILE].into_iter().try_for_each(|file| remove(Path::new(file)))?;
-    // A mount point stays, and so do the operator's own files.
-    let _ = (fs::remove_dir(SYSTEM_DATA_DIR), fs::remove_dir(CONFIG_DIR));
+fn remove_options() -> Result<(), Failure> {
+    [TOKEN_FILE, OPTIONS_FILE].into_iter().try_for_each(|file| remove(Path::new(file)))?;
+    // It stays if it has files of the operator.
+    let _ = fs::remove_dir(CONFIG_DIR);
     Ok(())
 }
 
