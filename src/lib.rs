@@ -5,7 +5,39 @@
 //! protocol over mutual TLS, and a certificate authority with join tokens. There is no gRPC and no async runtime. skep
 //! runs as a daemon (`skep run`) or as a library.
 //!
-//! # Map
+//! # Embedding
+//!
+//! [`Node::start`] starts a node that runs no tasks. [`Node::start_with`] also takes the executors in [`Options`].
+//!
+//! ```
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! use std::time::Duration;
+//! use skep::types::api::Write;
+//!
+//! let dir = tempfile::tempdir()?;
+//! let node = skep::Node::start(skep::Config::local(dir.path()))?;
+//! let mut client = node.client()?;
+//! let write = Write::CreateConfig { name: "motd".into(), labels: Default::default(), data: b"be kind".to_vec() };
+//! let written = client.write(write, Duration::from_secs(10))?;
+//! println!("config {} at revision {}", written.id, written.revision);
+//! node.stop(Duration::from_secs(5));
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! | To | Use |
+//! |---|---|
+//! | configure, start and stop a node | [`Config`], [`Options`], [`Node`] |
+//! | read, write and watch objects | [`client`], with the objects and requests of [`types`] |
+//! | run tasks as processes or containers | [`shim::ProcessExecutor`], [`docker::DockerExecutor`] |
+//! | run tasks in another way | [`executor::Executor`] |
+//! | see skep's messages | any logger for the `log` crate; targets begin with `skep::`, or are `raft` |
+//!
+//! The page `docs/embedding.md` has more examples. An embedder needs none of the other modules, nor the rest of this page.
+//!
+//! # Internals
+//!
+//! ## Threads
 //!
 //! Dedicated OS threads communicate through bounded queues, and read the store from snapshots. They share only a few
 //! other values, such as the node's certificate, the list of sessions, and Raft's latest status.
@@ -43,34 +75,15 @@
 //! An actor has two files. `machine.rs` decides, without a clock, I/O, threads or randomness. `run.rs` acts, and owns
 //! the thread, the queues and the clock. `tests/sim` runs a whole cluster of machines in one thread under one seed.
 //!
-//! # Embedding
-//!
-//! [`Node::start`] starts a node that runs no tasks. [`Node::start_with`] also takes the executors in [`Options`].
-//!
-//! ```
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! use std::time::Duration;
-//! use skep::types::api::Write;
-//!
-//! let dir = tempfile::tempdir()?;
-//! let node = skep::Node::start(skep::Config::local(dir.path()))?;
-//! let mut client = node.client()?;
-//! let write = Write::CreateConfig { name: "motd".into(), labels: Default::default(), data: b"be kind".to_vec() };
-//! let written = client.write(write, Duration::from_secs(10))?;
-//! println!("config {} at revision {}", written.id, written.revision);
-//! node.stop(Duration::from_secs(5));
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! # Layers
+//! ## Layers
 //!
 //! The folders form seven groups. A folder may import only from folders above it in this table; `tests/layers.rs` reads
-//! the table and enforces that. A group is a directory and not a module: `src/consensus/raft` is `skep::raft`, so paths
-//! and log targets do not depend on the grouping.
+//! the table and enforces that. Public paths and log targets leave the group out: `consensus::raft` is exported as
+//! `skep::raft`.
 //!
 //! | folder | charter |
 //! |---|---|
+//! | `logging` | the logging macros |
 //! | `base/sys` | the only door to time, randomness, threads, queues, metrics, and files that a simulated disk must see |
 //! | `base/types` | the nouns: ids, revisions, the eleven object kinds, changes, requests, limits; plain serde data |
 //! | `base/codec` | bytes: frames, versioned envelopes with size limits, Raft messages |
@@ -110,85 +123,31 @@
 //! | `front/cli` | what a person types and reads |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |
 
-#[path = "worker/agent/mod.rs"]
-pub mod agent;
-#[path = "manager/allocator/mod.rs"]
-mod allocator;
-#[path = "consensus/apply/mod.rs"]
-pub mod apply;
-#[path = "consensus/backup/mod.rs"]
-pub mod backup;
-#[path = "manager/ca/mod.rs"]
-pub mod ca;
-#[path = "front/cli/mod.rs"]
-pub mod cli;
-#[path = "transport/client/mod.rs"]
-pub mod client;
-#[path = "base/codec/mod.rs"]
-pub mod codec;
-#[path = "manager/constraint/mod.rs"]
-mod constraint;
-#[path = "manager/control/mod.rs"]
-pub mod control;
-#[path = "manager/controller/mod.rs"]
-mod controller;
-#[path = "manager/dispatcher/mod.rs"]
-pub mod dispatcher;
-#[path = "worker/docker/mod.rs"]
-pub mod docker;
-#[path = "front/docker_api/mod.rs"]
-mod docker_api;
-#[path = "worker/executor/mod.rs"]
-pub mod executor;
-#[path = "base/http/mod.rs"]
-mod http;
-#[path = "manager/logbroker/mod.rs"]
-mod logbroker;
-#[path = "transport/net/mod.rs"]
-pub mod net;
+// First, so that every module sees its macros.
+#[macro_use]
+mod logging;
+
+mod base;
+mod consensus;
+mod front;
+mod manager;
 pub mod node;
-#[path = "manager/orchestrator/mod.rs"]
-mod orchestrator;
-#[path = "worker/overlay/mod.rs"]
-mod overlay;
-#[path = "base/pki/mod.rs"]
-pub mod pki;
-#[path = "consensus/raft/mod.rs"]
-pub mod raft;
-#[path = "manager/roles/mod.rs"]
-pub mod roles;
-#[path = "manager/scheduler/mod.rs"]
-mod scheduler;
-#[path = "manager/settings/mod.rs"]
-mod settings;
-#[path = "worker/shim/mod.rs"]
-pub mod shim;
 #[cfg(test)]
 mod simulation;
+mod transport;
+mod worker;
+
+pub use node::{Config, Node, Options, StartError};
+
+// The public paths have no group. Code in this crate uses the real ones.
+pub use base::{codec, pki, sys, types};
+pub use consensus::{apply, backup, raft, store, wal};
+pub use front::cli;
+pub use manager::{ca, control, dispatcher, roles, term};
+pub use transport::{client, net};
+pub use worker::{agent, docker, executor, shim};
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/embedding.md")]
 struct EmbeddingPage;
-#[path = "front/stack/mod.rs"]
-mod stack;
-#[path = "consensus/store/mod.rs"]
-pub mod store;
-#[path = "front/syntax/mod.rs"]
-mod syntax;
-#[path = "base/sys/mod.rs"]
-pub mod sys;
-#[path = "worker/tasks/mod.rs"]
-mod tasks;
-#[path = "base/template/mod.rs"]
-mod template;
-#[path = "manager/term/mod.rs"]
-pub mod term;
-#[path = "base/types/mod.rs"]
-pub mod types;
-#[path = "consensus/wal/mod.rs"]
-pub mod wal;
-#[path = "front/web/mod.rs"]
-mod web;
-
-pub use node::{Config, Node, Options, StartError};

@@ -1,193 +1,204 @@
-//! The layer rule: a folder of `src` names only folders above it in the table of `src/lib.rs`. The same holds
-//! for the parts of `src/node` and the table of `src/node/mod.rs`.
+//! The layer rule: code names only modules that stand above its own in a table.
+//!
+//! `src/lib.rs` has the table of the crate's folders. Each module in [`LAYERED`] has a table of its own parts. A row has the
+//! form ``//! | `path` | charter |``. The rule leaves no room for an import circle between the rows of a table.
 
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders in the order of the table: rows of the form ``//! | `group/name` | charter |``.
-fn table(lib: &str) -> Vec<String> {
-    lib.lines()
-        .filter_map(|line| line.strip_prefix("//! | `")?.split_once("` |"))
-        .map(|(folder, _)| folder.to_owned())
-        .collect()
+/// The modules whose `mod.rs` has a table.
+const LAYERED: &[&str] = &["node"];
+
+/// A path from the root of the crate, such as `["consensus", "raft"]`.
+type ModulePath = Vec<String>;
+
+/// A file of `src`.
+struct Source {
+    file: String,
+    module: ModulePath,
+    /// Without comments, whose links may point anywhere.
+    code: String,
 }
 
-/// The names that follow `prefix` in code: for `crate::`, `crate::x::y` and `crate::{x, y::z}` give `x` and `y`.
-fn named(code: &str, prefix: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    let mut rest = code;
-    while let Some(at) = rest.find(prefix) {
-        let before = rest[..at].chars().next_back();
-        rest = &rest[at + prefix.len()..];
-        // `mycrate::x` is another crate.
-        if before.is_some_and(|c| c.is_alphanumeric() || c == '_') {
-            continue;
+impl Source {
+    fn new(file: &str, text: &str) -> Self {
+        let module = split(file.trim_end_matches(".rs").trim_end_matches("/mod"));
+        let lines = text.lines().map(|line| line.split_once("//").map_or(line, |(code, _)| code));
+        Self { file: file.to_owned(), module, code: lines.collect::<Vec<_>>().join("\n") }
+    }
+
+    /// The paths that the code names, outside its tests.
+    fn product_paths(&self) -> Vec<ModulePath> {
+        match self.module.iter().any(|name| name == "tests") {
+            true => Vec::new(),
+            false => paths(self.code.split("mod tests {").next().unwrap(), &self.module),
         }
-        match rest.strip_prefix('{') {
-            None => names.push(first_name(rest)),
-            Some(group) => {
-                let mut depth = 0;
-                let mut start = true;
-                for (at, c) in group.char_indices() {
-                    match c {
-                        '}' if depth == 0 => break,
-                        '{' => depth += 1,
-                        '}' => depth -= 1,
-                        ',' if depth == 0 => start = true,
-                        c if start && !c.is_whitespace() => {
-                            names.push(first_name(&group[at..]));
-                            start = false;
-                        }
-                        _ => {}
-                    }
-                }
+    }
+
+    /// The paths that the code names, its tests included.
+    fn all_paths(&self) -> Vec<ModulePath> {
+        let (product, tests) = self.code.split_once("mod tests {").unwrap_or((&self.code, ""));
+        let within = [self.module.clone(), split("tests")].concat();
+        [paths(product, &self.module), paths(tests, &within)].concat()
+    }
+}
+
+fn split(path: &str) -> ModulePath {
+    path.split('/').filter(|name| !name.is_empty()).map(str::to_owned).collect()
+}
+
+fn src() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+}
+
+fn sources() -> Vec<Source> {
+    let (mut found, mut directories) = (Vec::new(), vec![src()]);
+    while let Some(directory) = directories.pop() {
+        for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() {
+                directories.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let file = path.strip_prefix(src()).unwrap().to_str().unwrap();
+                found.push(Source::new(file, &fs::read_to_string(&path).unwrap()));
             }
         }
     }
-    names.retain(|name| !name.is_empty());
-    names
+    found
 }
 
-fn first_name(text: &str) -> String {
-    text.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
+/// The rows of a module's table, lowest layer first. The empty path is the crate.
+fn table(module: &str) -> Vec<ModulePath> {
+    let file = if module.is_empty() { src().join("lib.rs") } else { src().join(module).join("mod.rs") };
+    let text = fs::read_to_string(file).unwrap();
+    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | `")?.split_once("` |"));
+    rows.map(|(row, _)| split(&format!("{module}/{row}"))).collect()
 }
 
-/// The source without comments, whose links may point anywhere.
-fn without_comments(source: &str) -> String {
-    source.lines().map(|line| line.split_once("//").map_or(line, |(code, _)| code)).collect::<Vec<_>>().join("\n")
+fn is_in_name(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
 }
 
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            sources(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+/// The paths in the code of `module` that begin with `crate` or `super`.
+fn paths(code: &str, module: &[String]) -> Vec<ModulePath> {
+    let mut found = Vec::new();
+    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        let before = &code[..at];
+        if !before.ends_with(is_in_name) && !before.ends_with("::") && !before.ends_with("pub(in ") {
+            read_tree(&code[at..], module.to_vec(), &mut found);
+        }
+    }
+    found
+}
+
+/// Reads a path, or a tree of paths such as `a::{b, c::d}`, below `path`. Returns the text that follows it.
+fn read_tree<'a>(text: &'a str, mut path: ModulePath, found: &mut Vec<ModulePath>) -> &'a str {
+    if let Some(mut rest) = text.strip_prefix('{') {
+        while !rest.trim_start().starts_with('}') {
+            rest = read_tree(rest.trim_start(), path.clone(), found);
+            rest = rest[rest.find([',', '}']).unwrap()..].trim_start_matches(',');
+        }
+        return &rest.trim_start()[1..];
+    }
+    let (name, rest) = text.split_at(text.find(|c| !is_in_name(c)).unwrap_or(text.len()));
+    match name {
+        "crate" => path.clear(),
+        "super" => drop(path.pop()),
+        "self" | "" => {}
+        _ => path.push(name.to_owned()),
+    }
+    match rest.strip_prefix("::") {
+        Some(rest) => read_tree(rest, path, found),
+        None => {
             found.push(path);
+            rest
         }
     }
 }
 
-/// The module that a folder of the table is.
-fn module(folder: &str) -> &str {
-    folder.rsplit('/').next().unwrap()
+/// Those of `paths` that the table of `root` forbids in `module`. A path into `root` that is in no row is forbidden too,
+/// because a re-export would hide a dependency.
+fn forbidden(root: &[String], rows: &[ModulePath], module: &[String], paths: Vec<ModulePath>) -> Vec<String> {
+    let Some(own) = rows.iter().position(|row| module.starts_with(row)) else { return Vec::new() };
+    let is_allowed =
+        |path: &ModulePath| !path.starts_with(root) || rows[..=own].iter().any(|row| path.starts_with(row));
+    paths.iter().filter(|path| !is_allowed(path)).map(|path| path.join("::")).collect()
 }
 
-/// The directories in `dir`.
-fn folders(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
-    let dirs = entries.filter(|entry| entry.file_type().unwrap().is_dir());
-    dirs.map(|entry| entry.file_name().into_string().unwrap()).collect()
-}
-
-/// Uses of a folder that is not above the user, as `file: name`.
-fn upward(folder: &str, table: &[String], code: &str) -> Vec<String> {
-    let own = table.iter().position(|name| name == folder).unwrap();
-    named(code, "crate::")
-        .into_iter()
-        .filter(|name| match table.iter().position(|folder| module(folder) == name) {
-            Some(place) => place > own,
-            // Nothing but the folders stands at the top, so that a name which is none hides a dependency.
-            None => true,
-        })
-        .collect()
-}
-
-/// Uses of a part of `node` that is not above the user. `depth` counts the modules from `node` down to the code.
-fn upward_in_node(part: &str, depth: usize, parts: &[String], code: &str) -> Vec<String> {
-    let own = parts.iter().position(|name| name == part).unwrap();
-    let mut names = named(code, "crate::node::");
-    names.extend(named(code, &"super::".repeat(depth)));
-    // What `node` itself defines or re-exports is no part, and would hide a dependency.
-    names.retain(|name| !parts[..=own].contains(name));
-    names
-}
-
-#[test]
-fn no_part_of_node_names_one_below_it() {
-    let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node");
-    let parts = table(&fs::read_to_string(node.join("mod.rs")).unwrap());
-    let mut files = Vec::new();
-    sources(&node, &mut files);
-    let mut wrong = Vec::new();
-    for file in files {
-        let path = file.strip_prefix(&node).unwrap().with_extension("");
-        let modules: Vec<&str> = path.iter().map(|name| name.to_str().unwrap()).filter(|name| *name != "mod").collect();
-        // Tests may start a whole node.
-        if modules.is_empty() || modules.contains(&"tests") {
-            continue;
-        }
-        assert!(parts.iter().any(|part| part == modules[0]), "src/node/mod.rs does not list {}", modules[0]);
-        let source = without_comments(&fs::read_to_string(&file).unwrap());
-        let code = source.split("\nmod tests {").next().unwrap();
-        let names = upward_in_node(modules[0], modules.len(), &parts, code);
-        wrong.extend(names.iter().map(|name| format!("src/node/{}.rs names node::{name}", path.display())));
+/// Fails with `rule` if `offences` finds something in a file.
+fn check(rule: &str, offences: impl Fn(&Source) -> Vec<String>) {
+    let mut lines = Vec::new();
+    for source in sources() {
+        lines.extend(offences(&source).iter().map(|offence| format!("src/{}: {offence}", source.file)));
     }
-    assert!(wrong.is_empty(), "a part may name only parts above it in src/node/mod.rs:\n{}", wrong.join("\n"));
-}
-
-#[test]
-fn an_upward_import_within_node_is_found_however_it_is_written() {
-    let parts = ["common", "datadir", "manager"].map(str::to_owned);
-    let check =
-        |depth, code: &str, expected: &[&str]| assert_eq!(upward_in_node("datadir", depth, &parts, code), expected);
-    check(2, "use super::keys; use crate::node::common::Config;", &[]);
-    check(2, "use crate::node::{common, manager::Manager};", &["manager"]);
-    check(2, "use super::super::manager;", &["manager"]);
-    check(1, "use super::manager;", &["manager"]);
-    check(2, "use crate::node::Node;", &["Node"]);
+    assert!(lines.is_empty(), "{rule}:\n{}", lines.join("\n"));
 }
 
 #[test]
 fn no_folder_names_one_below_it() {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let table = table(&fs::read_to_string(src.join("lib.rs")).unwrap());
-    let mut wrong = Vec::new();
-    for folder in &table {
-        let mut files = Vec::new();
-        sources(&src.join(folder), &mut files);
-        for file in files {
-            let code = without_comments(&fs::read_to_string(&file).unwrap());
-            let file = file.strip_prefix(&src).unwrap().display().to_string();
-            wrong.extend(
-                upward(folder, &table, &code).into_iter().map(|name| format!("src/{file} names crate::{name}")),
-            );
-        }
-    }
-    assert!(wrong.is_empty(), "a folder may name only folders above it in src/lib.rs:\n{}", wrong.join("\n"));
+    let rows = table("");
+    check("a folder may name only folders above it in src/lib.rs", |source| {
+        forbidden(&[], &rows, &source.module, source.all_paths())
+    });
 }
 
 #[test]
-fn the_table_lists_every_folder_and_nothing_else() {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut listed = table(&fs::read_to_string(src.join("lib.rs")).unwrap());
-    let mut there = Vec::new();
-    for group in folders(&src) {
-        if src.join(&group).join("mod.rs").exists() {
-            there.push(group);
-        } else {
-            there.extend(folders(&src.join(&group)).iter().map(|folder| format!("{group}/{folder}")));
+fn no_part_of_a_folder_names_one_below_it() {
+    for root in LAYERED {
+        let rows = table(root);
+        // Tests are free to start a whole node, or to parse a whole command line.
+        check(&format!("a part may name only parts above it in src/{root}/mod.rs"), |source| {
+            forbidden(&split(root), &rows, &source.module, source.product_paths())
+        });
+    }
+}
+
+#[test]
+fn each_table_lists_every_module_and_nothing_else() {
+    let sources = sources();
+    for root in LAYERED.iter().chain(&[""]) {
+        let rows = table(root);
+        for row in &rows {
+            assert!(sources.iter().any(|source| source.module == *row), "src/{} does not exist", row.join("/"));
+        }
+        for Source { file, module, .. } in sources.iter().filter(|source| source.module.starts_with(&split(root))) {
+            let is_listed = rows.iter().any(|row| module.starts_with(row) || row.starts_with(module));
+            let is_exempt = file == "lib.rs" || file == "main.rs" || module.iter().any(|name| name == "tests");
+            assert!(is_listed || is_exempt, "the table of src/{root} has no row for src/{file}");
         }
     }
-    listed.sort();
-    there.sort();
-    assert_eq!(listed, there);
+}
+
+#[test]
+fn modules_are_where_their_paths_say() {
+    check("declare the module in the mod.rs of its directory", |source| {
+        source.code.matches("#[path").map(str::to_owned).collect()
+    });
+}
+
+#[test]
+fn log_calls_have_a_stable_target() {
+    check("use the macros of src/logging.rs", |source| {
+        let calls = ["error", "warn", "info", "debug", "trace", "log"].map(|name| format!("log::{name}!("));
+        let lacks_target = |call: &String| source.code.split(call).skip(1).any(|rest| !rest.starts_with("target:"));
+        calls.into_iter().filter(lacks_target).collect()
+    });
 }
 
 #[test]
 fn an_upward_import_is_found_however_it_is_written() {
-    let table: Vec<String> = ["base/sys", "base/types", "transport/net"].map(str::to_owned).to_vec();
-    let check =
-        |code: &str, expected: &[&str]| assert_eq!(upward("base/types", &table, &without_comments(code)), expected);
-    check("use crate::sys::time;", &[]);
-    check("use crate::types::{Kind, Object};", &[]);
-    check("use crate::net::run;", &["net"]);
-    check("use crate::{sys::time, net::{a, b}, types};", &["net"]);
-    check("fn f() { crate::net::g(); }", &["net"]);
-    check("// crate::net is below\nuse crate::sys;", &[]);
-    check("macro_rules! m { () => { $crate::net::x } }", &["net"]);
-    check("use mycrate::net;", &[]);
-    check("use crate::Hidden;", &["Hidden"]);
+    let rows = ["base/sys", "base/types", "base/pki", "transport/net"].map(split);
+    let check = |code: &str, expected: &[&str]| {
+        let source = Source::new("base/types/ids.rs", code);
+        assert_eq!(forbidden(&[], &rows, &source.module, source.all_paths()), expected, "{code}");
+    };
+    check("use crate::base::sys::time; use super::{Kind, Object};", &[]);
+    check("use crate::transport::net::run;", &["transport::net::run"]);
+    check("use crate::base::{sys::time as t, pki::{self, a},\n types,\n};", &["base::pki", "base::pki::a"]);
+    check("fn f() { super::super::pki::g::<u8>(); }", &["base::pki::g"]);
+    check("\nmod tests { use super::super::Kind; use crate::base::pki::*; }", &["base::pki"]);
+    check("// crate::transport::net is below\nuse mycrate::net;", &[]);
+    check("macro_rules! m { () => { $crate::base::pki::x } }", &["base::pki::x"]);
+    check("use crate::sys;", &["sys"]);
 }

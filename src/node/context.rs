@@ -2,15 +2,15 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::agent::Own;
-use crate::net::Pages;
+use crate::base::sys::metrics::Metrics;
 use crate::node::common::Config;
 use crate::node::common::sockets::Sockets;
 use crate::node::common::startup_server::Progress;
 use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
 use crate::node::datadir::keys::Keys;
-use crate::sys::metrics::Metrics;
+use crate::transport::net::Pages;
+use crate::worker::agent::Own;
 
 /// What outlives a change of role.
 #[derive(Debug)]

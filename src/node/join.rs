@@ -5,22 +5,22 @@
 
 use std::time::Duration;
 
-use crate::agent::Own;
-use crate::ca;
-use crate::client::{Client, ClientError, TlsTarget};
-use crate::net::requests::is_unreachable_joiner;
+use crate::base::pki::keyfile::Lock;
+use crate::base::pki::seal::DataKey;
+use crate::base::pki::{self, JoinToken, KeyFile, NodeIdentity, Trust, UnlockKey};
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, IssueRequest, JoinAnswer, JoinRequest};
+use crate::base::types::object::{Availability, NodeDescription, Sensitive};
+use crate::base::types::{ChangeId, Code, Lineage, NodeId, Status};
+use crate::manager::ca;
 use crate::node::common::startup_server::Progress;
 use crate::node::common::{StartError, StartFailure};
 use crate::node::datadir::keys::Keys;
 use crate::node::datadir::{DataDir, NodeFile};
-use crate::pki::keyfile::Lock;
-use crate::pki::seal::DataKey;
-use crate::pki::{self, JoinToken, KeyFile, NodeIdentity, Trust, UnlockKey};
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, Call, FEATURE_LEVEL, Hello, IssueRequest, JoinAnswer, JoinRequest};
-use crate::types::object::{Availability, NodeDescription, Sensitive};
-use crate::types::{ChangeId, Code, Lineage, NodeId, Status};
+use crate::transport::client::{Client, ClientError, TlsTarget};
+use crate::transport::net::requests::is_unreachable_joiner;
+use crate::worker::agent::Own;
 
 /// One attempt may take so long.
 const ATTEMPT: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ fn patiently<T>(
         };
         if ca::is_waiting(&status) {
             if told.as_ref() != Some(&status.message) {
-                log::info!("joining {addr}: {} ({})", status.message, status.hint);
+                info!("joining {addr}: {} ({})", status.message, status.hint);
                 told = Some(status.message.clone());
             }
             progress.say(format!("{asking}: {} ({})", status.message, status.hint));
@@ -123,7 +123,7 @@ fn patiently<T>(
             }
         } else {
             let level = if told.as_ref() == Some(&status.message) { log::Level::Debug } else { log::Level::Info };
-            log::log!(level, "joining {addr}: {status}; trying again");
+            log!(level, "joining {addr}: {status}; trying again");
             told = Some(status.message.clone());
             progress.say(format!("{asking}, without success so far: {}", status.message));
         }
@@ -352,7 +352,7 @@ pub fn lock(addrs: &[String], keys: &Keys, hello: &Hello) -> Option<Lock> {
                 return Some(Lock { key: Some(key), version });
             }
             Ok(_) => return None,
-            Err(error) => log::warn!("{addr} did not report whether autolock is on: {}", error.into_status()),
+            Err(error) => warn!("{addr} did not report whether autolock is on: {}", error.into_status()),
         }
     }
     None
@@ -380,7 +380,7 @@ pub fn find_peers(
                 Ok(client) => found(client.hello().node_id, addr),
                 Err(error) => {
                     let status = error.into_status();
-                    log::debug!("--peer {addr}: {status}");
+                    debug!("--peer {addr}: {status}");
                     failed(status);
                     silent.push(addr);
                 }

@@ -25,9 +25,6 @@
 //! | `lifecycle` | start, the worker, change of role |
 //! | `fuzz` | exports for the fuzz targets |
 //!
-//! Programs that embed skep filter its log by target. A file whose released target differs from its module path states
-//! that target in `LOG_TARGET`.
-//!
 //! # Invariants
 //!
 //! - A worker has no `raft/`, so no old log can vote when it becomes a manager again.
@@ -64,13 +61,13 @@ pub use manager::greeting;
 pub use recovery::{rebuild, recover, repair, restore};
 
 use self::lifecycle::{ActiveRole, Shared};
-use crate::client::{Client, ClientError};
-use crate::sys::metrics::Metrics;
-use crate::sys::thread::Thread;
-use crate::sys::time::monotonic;
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::thread::Thread;
+use crate::base::sys::time::monotonic;
 #[cfg(debug_assertions)]
-use crate::types::Change;
-use crate::types::{NodeId, RaftId};
+use crate::base::types::Change;
+use crate::base::types::{NodeId, RaftId};
+use crate::transport::client::{Client, ClientError};
 
 /// A running node. The crate's own page shows how to embed one.
 ///
@@ -198,7 +195,7 @@ impl Node {
         if let Some(role_loop) = role_loop
             && !role_loop.join(deadline)
         {
-            log::warn!("the node did not stop in time");
+            warn!("the node did not stop in time");
         }
     }
 

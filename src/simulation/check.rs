@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::node::SimNode;
 use super::world::World;
-use crate::allocator::networks::NODE_ADDRESS_OPTION;
-use crate::control::workload;
-use crate::store::State;
-use crate::types::object::*;
-use crate::types::workload::network::EndpointState;
-use crate::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
-use crate::types::{NodeId, Object, ObjectId, Selector};
+use crate::base::types::object::*;
+use crate::base::types::workload::network::EndpointState;
+use crate::base::types::workload::wire::{Assignment, WorkloadAnswer, WorkloadRead};
+use crate::base::types::{NodeId, Object, ObjectId, Selector};
+use crate::consensus::store::State;
+use crate::manager::allocator::networks::NODE_ADDRESS_OPTION;
+use crate::manager::control::workload;
 
 mod endings;
 mod routes;
@@ -310,8 +310,8 @@ pub fn updates_have_ended(state: &State) {
 mod broken {
     use super::super::spec::{GIB, Program, Spec};
     use super::*;
-    use crate::types::Operation;
-    use crate::types::workload::wire::AssignedFile;
+    use crate::base::types::Operation;
+    use crate::base::types::workload::wire::AssignedFile;
 
     pub fn running(spec: &Spec) -> (World, Task) {
         let mut world = World::new(1, 1);
@@ -419,7 +419,7 @@ mod broken {
     #[should_panic(expected = "promise 7")]
     fn a_completed_slot_whose_task_is_deleted() {
         let (mut world, task) = running(&Spec::job("a", 1, 1));
-        world.commit(vec![Operation::Remove { kind: crate::types::Kind::Task, id: task.id, version: None }]);
+        world.commit(vec![Operation::Remove { kind: crate::base::types::Kind::Task, id: task.id, version: None }]);
         world.settle();
     }
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::spec::Program;
-use crate::codec::envelope;
-use crate::executor::Reports;
-use crate::sys::time::Instant;
-use crate::tasks::{Effect, Machine};
-use crate::template::NodeFields;
-use crate::types::object::{PortConfig, Task, TaskState, TaskStatus};
-use crate::types::workload::network::Overlay;
-use crate::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
-use crate::types::workload::wire::Assignment;
-use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
-use crate::types::{NodeId, ObjectId, Timestamp};
+use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
+use crate::base::template::NodeFields;
+use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::base::types::workload::wire::Assignment;
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
+use crate::base::types::{NodeId, ObjectId, Timestamp};
+use crate::worker::executor::Reports;
+use crate::worker::tasks::{Effect, Machine};
 
 pub struct SimNode {
     pub id: NodeId,
@@ -163,7 +163,7 @@ impl SimNode {
         for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms) {
             match effect {
                 Effect::Start(_, launch) => {
-                    for attachment in crate::allocator::networks::overlays_of(&launch.task) {
+                    for attachment in crate::manager::allocator::networks::overlays_of(&launch.task) {
                         let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
                         assert!(overlay.nodes.iter().any(|node| node.id == self.id), "the node has no address");
                     }

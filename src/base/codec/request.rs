@@ -5,7 +5,7 @@
 //! ```
 
 use super::{DecodeError, Reader, envelope};
-use crate::types::api::{Call, DiskLevel, Forwarded};
+use crate::base::types::api::{Call, DiskLevel, Forwarded};
 
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ impl Ping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Caller;
+    use crate::base::types::Caller;
 
     #[test]
     fn a_request_survives_and_a_short_one_is_refused() {

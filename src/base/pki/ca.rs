@@ -19,8 +19,8 @@ use x509_parser::x509::X509Name;
 
 use super::keys::{PrivateKey, PublicKey, Signer, generate_key};
 use super::{PkiError, identity, pem, tls};
-use crate::sys::entropy::Entropy;
-use crate::types::{ClusterId, NodeId, Role, Timestamp};
+use crate::base::sys::entropy::Entropy;
+use crate::base::types::{ClusterId, NodeId, Role, Timestamp};
 
 mod cross;
 mod sign;

@@ -3,7 +3,7 @@
 use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
 
 use super::PkiError;
-use crate::types::Timestamp;
+use crate::base::types::Timestamp;
 
 /// Says what a TLS error means and what to do about it: (message, hint); the hint may be empty.
 ///

@@ -30,8 +30,8 @@ use zeroize::Zeroizing;
 use super::seal::{DataKey, SALT_BYTES, TAG_BYTES};
 use super::unlock::UnlockKey;
 use super::{PrivateKey, pem};
-use crate::sys::entropy::Entropy;
-use crate::types::{Revision, base64};
+use crate::base::sys::entropy::Entropy;
+use crate::base::types::{Revision, base64};
 
 /// What a key file holds. Its `Debug` shows ids of keys only.
 #[derive(Clone, Debug)]
@@ -331,8 +331,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::pki::generate_key;
-    use crate::sys::entropy::SeededEntropy;
+    use crate::base::pki::generate_key;
+    use crate::base::sys::entropy::SeededEntropy;
 
     fn unlock_key(byte: u8) -> UnlockKey {
         UnlockKey::from_bytes(&[byte; 32]).unwrap()

@@ -36,12 +36,12 @@
 //! # Inputs
 //!
 //! Everything is a function of bytes, time and entropy: the caller passes milliseconds since 1970 and an
-//! [`Entropy`](crate::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of `sys`, and
+//! [`Entropy`](crate::base::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of `sys`, and
 //! ring draws the nonce of an ECDSA signature from the operating system (Ed25519 needs none).
 //!
 //! Not here: files, sockets, and revocation and authorisation, which need the store.
 
-use crate::types::{Code, Status, Timestamp};
+use crate::base::types::{Code, Status, Timestamp};
 
 pub mod ca;
 mod der;

@@ -8,8 +8,8 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 
 use super::*;
-use crate::sys::entropy::SeededEntropy;
-use crate::types::{ClusterId, NodeId, Role};
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::{ClusterId, NodeId, Role};
 
 /// 2026-01-01T00:00:00Z.
 pub const NOW_MS: u64 = 1_767_225_600_000;

@@ -164,7 +164,7 @@ fn patiently(mut open: impl FnMut() -> io::Result<std::fs::File>) -> io::Result<
                     && until.is_none_or(|until| monotonic() < until) =>
             {
                 if until.is_none() {
-                    log::warn!("waiting for a free file descriptor: raise LimitNOFILE in the unit, or `ulimit -n`");
+                    warn!("waiting for a free file descriptor: raise LimitNOFILE in the unit, or `ulimit -n`");
                     until = Some(monotonic() + PATIENCE);
                 }
                 std::thread::sleep(Duration::from_millis(20));

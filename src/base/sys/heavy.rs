@@ -29,7 +29,7 @@ impl<T: Send + 'static> Drop for Heavy<T> {
             && let Err(error) = thread::spawn_background("reaper", move || drop(value))
         {
             // It went with the thread that could not be made.
-            log::debug!("memory was given back in place: {error}");
+            debug!("memory was given back in place: {error}");
         }
     }
 }

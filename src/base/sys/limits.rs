@@ -30,7 +30,7 @@ pub fn forbid_core_dumps() {
     // The hard limit may be 0. The flag is second choice, because it also hides /proc/PID/fd from the process's own user.
     let result = setrlimit(Resource::Core, limit).or_else(|_| set_dumpable_behavior(DumpableBehavior::NotDumpable));
     if let Err(error) = result {
-        log::warn!("cannot disable core dumps: {error}");
+        warn!("cannot disable core dumps: {error}");
     }
 }
 

@@ -362,7 +362,7 @@ impl Waiter {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::sys::metrics::Metrics;
+    use crate::base::sys::metrics::Metrics;
     use std::time::Duration;
 
     #[test]

@@ -43,7 +43,7 @@ pub fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> std
     spawn(name, move || {
         // Linux takes the calling thread for its id zero. Lowering oneself is always allowed.
         if let Err(error) = rustix::process::setpriority_process(None, BACKGROUND_NICE) {
-            log::debug!("a background thread keeps its priority: {error}");
+            debug!("a background thread keeps its priority: {error}");
         }
         body();
     })
@@ -98,8 +98,8 @@ pub fn abort(why: &str) -> ! {
 
 /// Says why the process ends, also where the program around the node has no logger.
 pub fn last_words(why: &str) {
-    log::error!("{why}");
-    if !log::log_enabled!(log::Level::Error) {
+    error!("{why}");
+    if !log::log_enabled!(target: &crate::logging::target(module_path!()), log::Level::Error) {
         eprintln!("skep: {why}");
     }
 }

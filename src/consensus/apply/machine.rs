@@ -5,11 +5,11 @@ use std::sync::Arc;
 use raft::eraftpb::Entry;
 
 use super::read::{Commands, Content, Decoded, Decoder, Head, read};
-use crate::codec::DecodeError;
-use crate::store::{Event, EventBatch, Prepared, State, Store};
-use crate::types::api::Action;
-use crate::types::log::{Command, StateHash};
-use crate::types::{Index, MemberChange, NodeId, Object, Outcome, Position, Role};
+use crate::base::codec::DecodeError;
+use crate::base::types::api::Action;
+use crate::base::types::log::{Command, StateHash};
+use crate::base::types::{Index, MemberChange, NodeId, Object, Outcome, Position, Role};
+use crate::consensus::store::{Event, EventBatch, Prepared, State, Store};
 
 /// Applies entries to the store. There is one per node: it is the only writer.
 #[derive(Debug)]
@@ -243,9 +243,11 @@ pub(super) mod tests {
     use raft::eraftpb::{ConfChange, ConfChangeType, EntryType};
 
     use super::*;
-    use crate::codec::envelope;
-    use crate::types::object::{Config, MembershipState, Node};
-    use crate::types::{Change, ChangeId, Kind, Lineage, ObjectId, Operation, RaftId, Refusal, Revision, Timestamp};
+    use crate::base::codec::envelope;
+    use crate::base::types::object::{Config, MembershipState, Node};
+    use crate::base::types::{
+        Change, ChangeId, Kind, Lineage, ObjectId, Operation, RaftId, Refusal, Revision, Timestamp,
+    };
 
     pub fn applier() -> Applier {
         Applier::new(Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), 1 << 20)))
@@ -472,7 +474,7 @@ pub(super) mod tests {
         let (applied, replayed) = (applied.store(), replayed.store());
         assert_eq!(applied.view(State::hash), replayed.view(State::hash));
         let oldest = |store: &Store| match store.watch_from(Lineage(1), Revision(1)) {
-            Err(crate::store::WatchError::TooOld { oldest }) => oldest,
+            Err(crate::consensus::store::WatchError::TooOld { oldest }) => oldest,
             found => panic!("{found:?}"),
         };
         assert_eq!(oldest(applied), oldest(replayed));

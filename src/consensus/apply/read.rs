@@ -11,13 +11,13 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 
 use super::ApplyError;
-use crate::codec::{DecodeError, envelope};
-use crate::store::{Prepared, State};
-use crate::sys::memory;
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::log::Command;
-use crate::types::workload::change::{TaskChange, TaskOperation};
-use crate::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
+use crate::base::codec::{DecodeError, envelope};
+use crate::base::sys::memory;
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::log::Command;
+use crate::base::types::workload::change::{TaskChange, TaskOperation};
+use crate::base::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
+use crate::consensus::store::{Prepared, State};
 
 /// Reads the entries of a replay on another thread, and does there what it can of the applier's work.
 #[derive(Debug)]

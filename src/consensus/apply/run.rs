@@ -1,6 +1,6 @@
 //! The apply thread, and the way to it.
 //!
-//! A small request that is alone runs on the caller's thread if the stage is idle ([`crate::sys::stage`]), because the
+//! A small request that is alone runs on the caller's thread if the stage is idle ([`crate::base::sys::stage`]), because the
 //! hop to this thread and back costs more than applying one small write.
 
 use std::io;
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use raft::eraftpb::Entry;
 
 use super::{Applier, ApplyError, Effect};
-use crate::store::State;
-use crate::sys::metrics::{Counter, Histogram, Metrics};
-use crate::sys::queue::{self, Full, Receiver, Sender};
-use crate::sys::stage::Stage;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::monotonic;
-use crate::types::log::StateHash;
-use crate::types::{Index, NodeId, Outcome, Position};
+use crate::base::sys::metrics::{Counter, Histogram, Metrics};
+use crate::base::sys::queue::{self, Full, Receiver, Sender};
+use crate::base::sys::stage::Stage;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::monotonic;
+use crate::base::types::log::StateHash;
+use crate::base::types::{Index, NodeId, Outcome, Position};
+use crate::consensus::store::State;
 
 /// Committed entries in log order. The token is the proposer's, where it waits at this manager.
 #[derive(Debug)]
@@ -210,8 +210,8 @@ mod tests {
 
     use super::super::machine::tests::{applier, create, entry, learner, member};
     use super::*;
-    use crate::types::log::Command;
-    use crate::types::{Kind, Revision};
+    use crate::base::types::log::Command;
+    use crate::base::types::{Kind, Revision};
 
     const SOON: Duration = Duration::from_secs(10);
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::store::SnapshotError;
+use crate::consensus::store::SnapshotError;
 
 /// Why a backup cannot be read.
 #[derive(Debug, thiserror::Error)]

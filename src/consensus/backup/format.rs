@@ -1,7 +1,7 @@
 //! The bytes of preamble and record heads. Frozen: backups outlive the program that wrote them.
 
 use super::BackupError;
-use crate::pki::seal::{DataKey, SALT_BYTES};
+use crate::base::pki::seal::{DataKey, SALT_BYTES};
 
 pub const MAGIC: [u8; 8] = *b"SKEPBACK";
 /// The newest format known here: since 2 the state hash is made of XXH3.

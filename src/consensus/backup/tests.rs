@@ -1,11 +1,11 @@
 use super::*;
-use crate::store::{SnapshotEncoder, State};
-use crate::sys::entropy::SeededEntropy;
-use crate::types::api::BackupInfo;
-use crate::types::object::{Cluster, Config, Profile, RootCa};
-use crate::types::{
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::api::BackupInfo;
+use crate::base::types::object::{Cluster, Config, Profile, RootCa};
+use crate::base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, ObjectId, Operation, Outcome, Revision, Term, Timestamp,
 };
+use crate::consensus::store::{SnapshotEncoder, State};
 
 const PASSPHRASE: &[u8] = b"correct horse";
 /// Enough for a test, which asks for the derived key some hundred times.
@@ -143,7 +143,7 @@ fn a_sealed_backup_shows_nothing_of_its_contents() {
 fn records_that_change_places_are_noticed_even_with_their_sums() {
     // Two chunks of the same length, exchanged.
     let bytes = save(&state(900_000), Some(PASSPHRASE));
-    let record = format::HEAD + format::CHUNK_BYTES + crate::pki::seal::TAG_BYTES;
+    let record = format::HEAD + format::CHUNK_BYTES + crate::base::pki::seal::TAG_BYTES;
     let first = format::PREAMBLE + format::HEAD + head_len(&bytes[format::PREAMBLE..]);
     let mut swapped = bytes.clone();
     swapped[first..first + record].copy_from_slice(&bytes[first + record..first + 2 * record]);

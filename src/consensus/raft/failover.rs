@@ -14,9 +14,9 @@
 use std::time::Duration;
 
 use super::journal::Cause;
-use crate::codec::digest128;
-use crate::sys::faults::{Fault, planted};
-use crate::sys::time::Instant;
+use crate::base::codec::digest128;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::time::Instant;
 
 /// Campaigns that may follow one after the leader's death or a timeout, before the next timeout.
 const DUELS: u8 = 3;

@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use crate::sys::time::Instant;
-use crate::types::api::RaftEvent;
-use crate::types::{Index, NodeId, RaftId, Term};
+use crate::base::sys::time::Instant;
+use crate::base::types::api::RaftEvent;
+use crate::base::types::{Index, NodeId, RaftId, Term};
 
 /// Why a manager asked for votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

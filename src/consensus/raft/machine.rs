@@ -39,15 +39,15 @@ use super::{
     Applied, Effects, Event, FetchSnapshot, Leadership, Order, OrderResult, Outgoing, Replicated, Reply, Report, Stop,
     Timing, Token,
 };
-use crate::codec::envelope;
-use crate::sys::faults::{Fault, planted};
-use crate::sys::time::Instant;
-use crate::types::api::{Answer, DiskLevel, DiskSpace, FEATURE_LEVEL, JoinAnswer, Progress, RaftState};
-use crate::types::log::{Command, Configuration, StateHash};
-use crate::types::member::MemberChange;
-use crate::types::object::Profile;
-use crate::types::{Code, Index, Lineage, Member, MemberRole, NodeId, Position, RaftId, Status, Term};
-use crate::wal::{self, Persist};
+use crate::base::codec::envelope;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Answer, DiskLevel, DiskSpace, FEATURE_LEVEL, JoinAnswer, Progress, RaftState};
+use crate::base::types::log::{Command, Configuration, StateHash};
+use crate::base::types::member::MemberChange;
+use crate::base::types::object::Profile;
+use crate::base::types::{Code, Index, Lineage, Member, MemberRole, NodeId, Position, RaftId, Status, Term};
+use crate::consensus::wal::{self, Persist};
 
 /// Ticks from one heartbeat to the next. Half of what an idle manager does is heartbeats and their answers: five in the
 /// shortest election timeout will do.
@@ -628,7 +628,7 @@ impl Machine {
             self.elections += 1;
             self.effects.happened.push(Happened::Campaigned { term: Term(raft.term + 1), cause });
             if let Err(error) = self.node.campaign() {
-                log::debug!("raft did not campaign: {error}");
+                debug!("raft did not campaign: {error}");
             }
         }
     }
@@ -735,7 +735,7 @@ fn snapshot_position(message: &Message) -> Position {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::types::object::RaftSettings;
+    use crate::base::types::object::RaftSettings;
 
     /// The first of so many voters, its log empty after a snapshot at index 1.
     pub(super) fn machine(now: Instant, voters: u64) -> Machine {

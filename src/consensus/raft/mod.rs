@@ -55,11 +55,11 @@ use bytes::Bytes;
 pub use reads::Token;
 pub use storage::{Fetch, SnapshotMark};
 
-use crate::types::api::{Answer, DiskLevel, DiskSpace, RaftReport};
-use crate::types::log::StateHash;
-use crate::types::object::{Profile, RaftSettings};
-use crate::types::{Index, Member, NodeId, Position, RaftId, Status, Term};
-use crate::wal::Persist;
+use crate::base::types::api::{Answer, DiskLevel, DiskSpace, RaftReport};
+use crate::base::types::log::StateHash;
+use crate::base::types::object::{Profile, RaftSettings};
+use crate::base::types::{Index, Member, NodeId, Position, RaftId, Status, Term};
+use crate::consensus::wal::Persist;
 
 /// Timing of a profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use super::{OrderResult, Reply, Token};
-use crate::sys::time::Instant;
-use crate::types::member::MemberChange;
-use crate::types::{Index, NodeId, RaftId, Term};
+use crate::base::sys::time::Instant;
+use crate::base::types::member::MemberChange;
+use crate::base::types::{Index, NodeId, RaftId, Term};
 
 /// Membership orders held at once; each takes a round of the group.
 const MAX_WAITING: usize = 64;

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::sys::faults::{Fault, planted};
-use crate::sys::time::Instant;
-use crate::types::Index;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::time::Instant;
+use crate::base::types::Index;
 
 /// A caller's number for a request.
 pub type Token = u64;

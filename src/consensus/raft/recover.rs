@@ -18,14 +18,14 @@ use std::sync::Arc;
 use ::raft::eraftpb::HardState;
 
 use super::storage::{LogView, SnapshotMark};
-use crate::apply::{Applier, ApplyError};
-use crate::pki::Keyring;
-use crate::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
-use crate::sys::entropy::Entropy;
-use crate::sys::faults::{Fault, planted};
-use crate::sys::files::Disk;
-use crate::types::{Index, Lineage, Position, RaftId};
-use crate::wal::{
+use crate::base::pki::Keyring;
+use crate::base::sys::entropy::Entropy;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::files::Disk;
+use crate::base::types::{Index, Lineage, Position, RaftId};
+use crate::consensus::apply::{Applier, ApplyError};
+use crate::consensus::store::{SnapshotDecoder, SnapshotEncoder, SnapshotError, State, Store};
+use crate::consensus::wal::{
     self, LogReader, Persist, ReadError, Recovered, SnapshotMeta, SnapshotReader, SnapshotWriter, Wal, WalError,
 };
 
@@ -278,10 +278,10 @@ mod tests {
     use ::raft::eraftpb::Entry;
 
     use super::*;
-    use crate::pki::seal::DataKey;
-    use crate::sys::entropy::SeededEntropy;
-    use crate::sys::files::RealDisk;
-    use crate::types::{NodeId, Term};
+    use crate::base::pki::seal::DataKey;
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::base::sys::files::RealDisk;
+    use crate::base::types::{NodeId, Term};
 
     const LINEAGE: Lineage = Lineage(7);
 

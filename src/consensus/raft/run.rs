@@ -5,7 +5,7 @@
 //! everybody it concerns.
 //!
 //! A turn is not tied to the thread. Whoever has queued a little takes it here and now if nobody else is at it
-//! ([`Handle::turn`], [`crate::sys::stage`]): a lone write then crosses 6 threads on its way through leader and follower
+//! ([`Handle::turn`], [`crate::base::sys::stage`]): a lone write then crosses 6 threads on its way through leader and follower
 //! instead of 12. Much is left to the thread, so that a busy leader has two processors for sockets and for Raft.
 
 use std::collections::VecDeque;
@@ -24,18 +24,18 @@ use super::frames::send_all;
 use super::journal::Journal;
 use super::machine::{Durable, Machine};
 use super::{Applied, Effects, Event, FetchSnapshot, Leadership, Outgoing, Replicated, Reply, Report, Stop};
-use crate::apply;
-use crate::store::{State, Store};
-use crate::sys::heavy::Heavy;
-use crate::sys::metrics::{Counter, Gauge, Histogram, Metrics};
-use crate::sys::queue::{self, Bell, Receiver, Sender, Waiter, Waker};
-use crate::sys::stage::Stage;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::api::RaftEvent;
-use crate::types::log::StateHash;
-use crate::types::{Index, Member, NodeId, Outcome, Position};
-use crate::wal::{self, LogReader, ReadError};
+use crate::base::sys::heavy::Heavy;
+use crate::base::sys::metrics::{Counter, Gauge, Histogram, Metrics};
+use crate::base::sys::queue::{self, Bell, Receiver, Sender, Waiter, Waker};
+use crate::base::sys::stage::Stage;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::RaftEvent;
+use crate::base::types::log::StateHash;
+use crate::base::types::{Index, Member, NodeId, Outcome, Position};
+use crate::consensus::apply;
+use crate::consensus::store::{State, Store};
+use crate::consensus::wal::{self, LogReader, ReadError};
 
 /// What leaves the raft, wal and apply threads for the rest of the node. No call may block.
 pub trait Outlet: Send + Sync + 'static {
@@ -331,7 +331,7 @@ pub fn spawn(
                 // Whoever needs them asks again with every heartbeat.
                 if fetch.high > told {
                     told = fetch.high;
-                    log::warn!("cannot read log entries from {} for a follower: {error}", fetch.low);
+                    warn!("cannot read log entries from {} for a follower: {error}", fetch.low);
                 }
                 if matches!(error, ReadError::Damaged { .. } | ReadError::Io { .. }) {
                     back.internal(Input::Event(Event::Unreadable { upto: Index(fetch.high.0 - 1) }));
@@ -626,7 +626,7 @@ pub fn replicated(state: &State) -> Replicated {
     Replicated {
         members: state.members().values().cloned().collect(),
         next_raft_id: state.next_raft_id(),
-        settings: settings.unwrap_or(crate::types::object::RaftSettings::for_profile(Default::default())),
+        settings: settings.unwrap_or(crate::base::types::object::RaftSettings::for_profile(Default::default())),
     }
 }
 

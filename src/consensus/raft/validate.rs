@@ -6,7 +6,7 @@
 use raft::eraftpb::{ConfState, EntryType, Message, MessageType};
 use raft::{RaftLog, Storage};
 
-use crate::sys::faults::{Fault, planted};
+use crate::base::sys::faults::{Fault, planted};
 
 /// Why a message was not stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

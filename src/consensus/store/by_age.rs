@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::{Objects, Stored};
-use crate::types::{ObjectId, Timestamp};
+use crate::base::types::{ObjectId, Timestamp};
 
 /// When it was created, and its id. The newest belong at the end of the set, which is in the processor's cache, where
 /// random ids would each touch another leaf.
@@ -144,8 +144,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::sys::entropy::{Entropy as _, SeededEntropy};
-    use crate::types::object::Resource;
+    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
+    use crate::base::types::object::Resource;
 
     fn resource(id: u128, created: u64) -> Arc<Stored> {
         let mut resource = Resource { id: ObjectId(id), kind: "k".to_owned(), ..Resource::default() };

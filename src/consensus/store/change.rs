@@ -5,14 +5,14 @@ use std::sync::Arc;
 use super::state::{State, Stored};
 use super::table::{New, Taken};
 use super::watch::{Event, EventBatch, Events};
-use crate::sys::faults::{Fault, planted};
-use crate::sys::time;
-use crate::types::api::Action;
-use crate::types::change::InvalidChange;
-use crate::types::limits::MAX_LABEL_BYTES;
-use crate::types::object::Meta;
-use crate::types::workload::change::{TaskEdit, TaskOperation};
-use crate::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::time;
+use crate::base::types::api::Action;
+use crate::base::types::change::InvalidChange;
+use crate::base::types::limits::MAX_LABEL_BYTES;
+use crate::base::types::object::Meta;
+use crate::base::types::workload::change::{TaskEdit, TaskOperation};
+use crate::base::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
 
 /// An operation, with what could be done for it beforehand: without the store's lock, or on another thread.
 #[derive(Debug)]

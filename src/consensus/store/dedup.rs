@@ -15,10 +15,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::hash;
 use super::pages::Pages;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::faults::{Fault, planted};
-use crate::types::limits::{MAX_REMEMBERED_BYTES, MAX_REMEMBERED_CHANGES};
-use crate::types::{ChangeId, Outcome, Refusal, Revision};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::limits::{MAX_REMEMBERED_BYTES, MAX_REMEMBERED_CHANGES};
+use crate::base::types::{ChangeId, Outcome, Refusal, Revision};
 
 /// Remembered changes, oldest first. A clone shares everything until one side writes.
 #[derive(Clone)]
@@ -376,7 +376,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
-    use crate::sys::entropy::SeededEntropy;
+    use crate::base::sys::entropy::SeededEntropy;
 
     /// That the ring holds these records, finds each, and keeps nothing of others.
     fn check(ring: &Ring, expected: &VecDeque<Record>) {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::dedup::{Limits, Ring};
 use super::state::{State, Stored};
-use crate::sys::faults::{Fault, planted};
-use crate::types::{Kind, Lineage, NodeId, Object, Position, Revision, Term};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::{Kind, Lineage, NodeId, Object, Position, Revision, Term};
 
 /// How far a new history raises the revision. No history makes as many changes, so that a revision tells by its upper part
 /// which of two histories is the later one, and no revision of the former one is given away again.
@@ -76,11 +76,11 @@ impl State {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::store::{Store, WatchError};
-    use crate::types::object::Config;
-    use crate::types::{
+    use crate::base::types::object::Config;
+    use crate::base::types::{
         Change, ChangeId, Index, MemberChange, MemberRole, ObjectId, Operation, Outcome, RaftId, Refusal, Timestamp,
     };
+    use crate::consensus::store::{Store, WatchError};
 
     fn create(id: u128, after: u64) -> Change {
         let mut config = Config { id: ObjectId(id), ..Config::default() };
@@ -179,8 +179,8 @@ mod tests {
         assert_eq!(remembered[4], late(ERA + 4));
         assert_eq!((state.revision(), state.hash()), (Revision(ERA + 4), state.recompute_hash()));
         // And a snapshot of it is read back as it is.
-        let chunks = crate::store::SnapshotEncoder::new(state.clone()).map(Result::unwrap);
-        let mut decoder = crate::store::SnapshotDecoder::new();
+        let chunks = crate::consensus::store::SnapshotEncoder::new(state.clone()).map(Result::unwrap);
+        let mut decoder = crate::consensus::store::SnapshotDecoder::new();
         chunks.for_each(|chunk| decoder.push(&chunk).unwrap());
         assert_eq!(decoder.finish().unwrap().hash(), state.hash());
     }

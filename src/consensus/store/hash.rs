@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::dedup::Record;
 use super::state::State;
-use crate::codec::{digest128, envelope};
-use crate::types::{Kind, Object};
+use crate::base::codec::{digest128, envelope};
+use crate::base::types::{Kind, Object};
 
 /// Seeds, so that parts of several sorts never cancel out. Remembered changes have their numbers, counted from the other end:
 /// their order is a part of the hash.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::revoked::Revocations;
-use crate::sys::faults::{Fault, planted};
-use crate::types::log::Configuration;
-use crate::types::{Index, Member, MemberChange, MemberRole, NodeId, RaftId};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::log::Configuration;
+use crate::base::types::{Index, Member, MemberChange, MemberRole, NodeId, RaftId};
 
 /// Members, the ids that were used up, how far each voter's log is known to reach, and who is not to come back. Nothing here
 /// grows with the number of those who were once members.

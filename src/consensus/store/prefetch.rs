@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use super::Stored;
-use crate::types::Object;
+use crate::base::types::Object;
 
 /// As many as a processor core fetches at a time, two or three times over.
 const AHEAD: usize = 32;
@@ -51,8 +51,8 @@ fn fetch(objects: &[&Arc<Stored>]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ObjectId;
-    use crate::types::object::{Annotations, Config, Meta, Resource};
+    use crate::base::types::ObjectId;
+    use crate::base::types::object::{Annotations, Config, Meta, Resource};
 
     #[test]
     fn the_same_objects_come_in_the_same_order_however_many_there_are() {

@@ -535,7 +535,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::sys::entropy::{Entropy as _, SeededEntropy};
+    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
 
     /// Looks at every node: keys where their bits lead, no bit looked at twice, no room wasted, entries counted.
     fn check_shape<V>(node: &Node<V>, keys: RangeInclusive<u128>, shift_above: u32) -> usize {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{NodeId, Timestamp};
+use crate::base::types::{NodeId, Timestamp};
 
 /// A manager that this replica does not know may be one that joined while it was cut off, and its votes are needed. One
 /// that was removed has a certificate all the same: these are the ones not to be heard, each until its certificate means
@@ -79,7 +79,7 @@ impl From<Revocations> for BTreeMap<NodeId, Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::envelope;
+    use crate::base::codec::envelope;
 
     /// Revokes node, until and now in turn; what is left.
     #[track_caller]

@@ -27,8 +27,8 @@ pub use run::{Pace, Pass, Scrub, spawn};
 
 use super::dedup::Ring;
 use super::{State, hash};
-use crate::codec::envelope;
-use crate::types::{Kind, ObjectId};
+use crate::base::codec::envelope;
+use crate::base::types::{Kind, ObjectId};
 
 /// Memory that does not hold what was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -193,9 +193,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::store::Stored;
-    use crate::types::object::Config;
-    use crate::types::{Change, ChangeId, Lineage, NodeId, Object, Operation, Revision, Term, Timestamp};
+    use crate::base::types::object::Config;
+    use crate::base::types::{Change, ChangeId, Lineage, NodeId, Object, Operation, Revision, Term, Timestamp};
+    use crate::consensus::store::Stored;
 
     /// A state with so many configs; config and change `n` have the id `n`.
     fn state(configs: u128) -> State {

@@ -14,11 +14,11 @@ use super::names::NameKey;
 use super::radix::Paths;
 use super::table::{New, Search, Table, Taken};
 use super::watch::EventBatch;
-use crate::codec::digest128;
-use crate::sys::faults::{Fault, planted};
-use crate::types::log::{Configuration, StateHash};
-use crate::types::object::{Cluster, MembershipState};
-use crate::types::{
+use crate::base::codec::digest128;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::log::{Configuration, StateHash};
+use crate::base::types::object::{Cluster, MembershipState};
+use crate::base::types::{
     Change, ChangeId, Index, Kind, Lineage, Member, MemberChange, NodeId, Object, ObjectId, Operation, Outcome,
     Position, RaftId, Refusal, Revision, Role, Selector, Standing, Term, Timestamp,
 };

@@ -9,8 +9,8 @@ use super::Stored;
 use super::by_age::{ByAge, Place};
 use super::names::{NameKey, Names};
 use super::radix::{Paths, Radix};
-use crate::sys::faults::{Fault, planted};
-use crate::types::{Kind, Object, ObjectId};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::{Kind, Object, ObjectId};
 
 mod load;
 mod relation;
@@ -237,9 +237,9 @@ pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
     use super::load::MANY;
     use super::*;
-    use crate::store::names::tests::colliding;
-    use crate::types::Selector;
-    use crate::types::object::Resource;
+    use crate::base::types::Selector;
+    use crate::base::types::object::Resource;
+    use crate::consensus::store::names::tests::colliding;
 
     fn stored(id: u128, name: &str) -> Arc<Stored> {
         let mut resource = Resource { id: ObjectId(id), kind: "k".to_owned(), ..Resource::default() };
@@ -262,7 +262,7 @@ pub(super) mod tests {
         let of_kind = |id: u128, kind: &str, created: u64| {
             let mut resource = Resource { id: ObjectId(id), kind: kind.to_owned(), ..Resource::default() };
             resource.annotations.name = id.to_string();
-            resource.meta.created_at = crate::types::Timestamp(created);
+            resource.meta.created_at = crate::base::types::Timestamp(created);
             Arc::new(Stored::new(Object::from(resource)))
         };
         let find =

@@ -1,8 +1,8 @@
 //! Reads that return the object of a kind instead of an [`Object`].
 
 use super::State;
-use crate::types::object::{Network, Node, Service, Task};
-use crate::types::{Kind, NodeId, Object, ObjectId, Selector};
+use crate::base::types::object::{Network, Node, Service, Task};
+use crate::base::types::{Kind, NodeId, Object, ObjectId, Selector};
 
 impl State {
     pub(crate) fn node(&self, id: NodeId) -> Option<&Node> {

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::sys::files::{DIRECT_ALIGN, Disk, File};
+use crate::base::sys::files::{DIRECT_ALIGN, Disk, File};
 
 /// The most bytes of one direct write, and so of the memory that they are copied to: a full batch, wherever it begins.
 const PIECE: usize = super::BATCH_BYTES + 2 * DIRECT_ALIGN;
@@ -38,7 +38,7 @@ impl Appender {
         match self.direct.as_mut().map(|direct| direct.write_at(self.end, bytes)) {
             // Some file systems say only now that they cannot, or that they need larger blocks.
             Some(Err(error)) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
-                log::debug!("the log is written through the page cache: {error}");
+                debug!("the log is written through the page cache: {error}");
                 self.direct = None;
                 self.file.write_at(self.end, bytes)?;
             }
@@ -105,8 +105,8 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
     use super::*;
-    use crate::sys::entropy::{Entropy as _, SeededEntropy};
-    use crate::sys::files::{self, RealDisk};
+    use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
+    use crate::base::sys::files::{self, RealDisk};
 
     /// Takes what a direct file takes, whatever the file system of the tests, and fails once.
     #[derive(Debug)]

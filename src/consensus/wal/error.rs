@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use crate::types::Lineage;
+use crate::base::types::Lineage;
 
 /// Why a log or snapshot file could not be used. After any error of [`super::Wal`] the process stops: what the disk
 /// holds is known again only after the next open.

@@ -13,8 +13,8 @@ use ::raft::eraftpb::{Entry, EntryType};
 use bytes::Bytes;
 
 use super::error::WalError;
-use crate::pki::seal::{SALT_BYTES, TAG_BYTES};
-use crate::types::{Index, Lineage, Position, RaftId, Term};
+use crate::base::pki::seal::{SALT_BYTES, TAG_BYTES};
+use crate::base::types::{Index, Lineage, Position, RaftId, Term};
 
 /// What a disk writes at once or not at all.
 pub(super) const SECTOR: u64 = 512;

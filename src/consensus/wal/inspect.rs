@@ -16,10 +16,10 @@ use super::format::{BATCH_HEADER, BatchHeader, Record, Records, SECTOR, SECTOR_B
 use super::newest::{self, NEWEST};
 use super::segment::{self, Next, Segment};
 use super::snapshot::{self, SnapshotReader};
-use crate::pki::Keyring;
-use crate::pki::seal::DataKey;
-use crate::sys::files::Disk;
-use crate::types::{Index, Lineage};
+use crate::base::pki::Keyring;
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::files::Disk;
+use crate::base::types::{Index, Lineage};
 
 /// One thing found in a log's directory.
 #[derive(Clone, Debug, PartialEq)]

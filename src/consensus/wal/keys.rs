@@ -7,8 +7,8 @@ use super::error::{Doing, WalError};
 use super::format::SEGMENT_MAGIC;
 use super::segment;
 use super::snapshot;
-use crate::sys::files::Disk;
-use crate::types::Index;
+use crate::base::sys::files::Disk;
+use crate::base::types::Index;
 
 /// What [`named_keys`] found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -105,12 +105,12 @@ pub use self::snapshot::{
     SnapshotFile, SnapshotMeta, SnapshotReader, SnapshotWriter, list_snapshots, remove_snapshots_before,
     remove_unfinished_snapshots,
 };
-use crate::pki::Keyring;
-use crate::pki::seal::DataKey;
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::faults::{Fault, planted};
-use crate::sys::files::Disk;
-use crate::types::{Index, Lineage, Position};
+use crate::base::pki::Keyring;
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::files::Disk;
+use crate::base::types::{Index, Lineage, Position};
 
 /// How a log is laid out.
 #[derive(Clone, Copy, Debug)]
@@ -479,7 +479,7 @@ impl Wal {
         }
         format::put_entry(&mut self.buffer, entry);
         self.entries += 1;
-        self.state.last = Position { term: crate::types::Term(entry.term), index: Index(entry.index) };
+        self.state.last = Position { term: crate::base::types::Term(entry.term), index: Index(entry.index) };
         let first = self.effect.entries.map_or(self.state.last.index, |(first, _)| first);
         self.effect.entries = Some((first, self.state.last));
         Ok(())
@@ -506,7 +506,7 @@ impl Wal {
         if bytes > self.segment.header.bytes - self.appender.end() || self.key_is_old() {
             self.roll(bytes)?;
         }
-        let records = self.buffer.len() - BATCH_HEADER + crate::pki::seal::TAG_BYTES;
+        let records = self.buffer.len() - BATCH_HEADER + crate::base::pki::seal::TAG_BYTES;
         let mut header = BatchHeader {
             length: u32::try_from(records).expect("a batch fits into a segment, which has less than 4 GiB"),
             epoch: self.segment.header.epoch,
@@ -587,7 +587,7 @@ impl Begin {
         entropy: &mut Source,
         ahead: &mut Preallocator,
     ) -> Result<(Arc<Segment>, Appender), WalError> {
-        let mut salt = [0; crate::pki::seal::SALT_BYTES];
+        let mut salt = [0; crate::base::pki::seal::SALT_BYTES];
         entropy.0.fill(&mut salt);
         let header = SegmentHeader {
             lineage: options.lineage,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::error::{Doing, WalError};
 use super::format::{self, Cursor, MIN_READER, SECTOR, SECTOR_BYTES, VERSION};
 use super::reserve::with_reserve;
-use crate::sys::files::{self, Disk, File};
+use crate::base::sys::files::{self, Disk, File};
 
 /// Its file's name.
 pub(super) const NEWEST: &str = "newest";

@@ -20,13 +20,10 @@ use super::append::{Appender, aligned};
 use super::error::{Doing, WalError};
 use super::format::SECTOR_BYTES;
 use super::{reserve, segment};
-use crate::sys::files::{DIRECT_ALIGN, Disk, File};
-use crate::sys::metrics::Gauge;
-use crate::sys::queue::{self, Receiver, Sender};
-use crate::sys::thread::{self, Thread};
-
-/// The released log target of this module.
-const LOG_TARGET: &str = "skep::wal::ahead";
+use crate::base::sys::files::{DIRECT_ALIGN, Disk, File};
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{self, Receiver, Sender};
+use crate::base::sys::thread::{self, Thread};
 
 /// The name of a segment that is not in use yet.
 pub(super) const SPARE: &str = "spare";
@@ -138,7 +135,7 @@ impl Preallocator {
             match worker.made.recv() {
                 Some(Ok(file)) => return Ok(file),
                 Some(Err(error)) => {
-                    log::warn!(target: LOG_TARGET, "cannot preallocate the next log segment: {error}")
+                    warn!("cannot preallocate the next log segment: {error}")
                 }
                 None => {}
             }
@@ -247,7 +244,7 @@ impl Maker {
         };
         let is_whole = || Ok(file.len()? == self.bytes && self.is_zero(file.as_ref())?);
         if is_whole().unwrap_or_else(|error: io::Error| {
-            log::warn!(target: LOG_TARGET, "making another spare segment, this one cannot be read: {error}");
+            warn!("making another spare segment, this one cannot be read: {error}");
             false
         }) {
             return Ok(Some(file));
@@ -341,7 +338,7 @@ impl Maker {
     fn stay(&self, sequence: u64, doing: &str, path: &Path, error: &io::Error) {
         self.old.fetch_max(sequence, Relaxed);
         if self.stuck.swap(sequence, Relaxed) != sequence {
-            log::warn!(target: LOG_TARGET, "keeping old log segments: cannot {doing} {}: {error}", path.display());
+            warn!("keeping old log segments: cannot {doing} {}: {error}", path.display());
         }
     }
 }

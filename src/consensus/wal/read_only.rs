@@ -11,9 +11,9 @@ use std::sync::Arc;
 use super::catalog::LogReader;
 use super::error::WalError;
 use super::{Options, Recovered, recover, segment, snapshot};
-use crate::pki::Keyring;
-use crate::sys::files::{Disk, File};
-use crate::types::{Index, Lineage};
+use crate::base::pki::Keyring;
+use crate::base::sys::files::{Disk, File};
+use crate::base::types::{Index, Lineage};
 
 /// What [`super::Wal::open`] would find in `dir`, by the same rules, and a reader of the entries. Nothing is written: an
 /// unfinished last write is passed over and stays where it is. Nobody may write the log meanwhile.

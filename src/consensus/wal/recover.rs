@@ -18,10 +18,10 @@ use super::format::{BATCH_HEADER, BatchHeader, FILLER, HardState, Record, Record
 use super::newest;
 use super::reserve::with_reserve;
 use super::segment::{self, Next, Segment};
-use crate::pki::Keyring;
-use crate::sys::faults::{Fault, planted};
-use crate::sys::files::{self, Disk};
-use crate::types::{Index, Position, Term};
+use crate::base::pki::Keyring;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::files::{self, Disk};
+use crate::base::types::{Index, Position, Term};
 
 /// An unfinished write at the end of the log that was cut off. Nothing of it had been acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl State {
             if next == Some((self.next_number, self.previous))
                 && let Some(at) = segment.unreadable(offset)?
             {
-                log::warn!(
+                warn!(
                     "the disk cannot read byte {at} of {}: nothing was written there, but more may fail (`dmesg`)",
                     segment.name
                 );
@@ -146,7 +146,7 @@ impl State {
                 Step::Torn => {
                     let cut = cut(disk, dir, &segment, offset, TORN)?;
                     forget_old_ends(disk, &dir.join(LOST));
-                    log::warn!(
+                    warn!(
                         "the last write to {} was not finished when this manager stopped; {} bytes from byte {offset} on \
                          were cut off{}; nothing of it had been acknowledged",
                         segment.name,
@@ -310,7 +310,7 @@ fn forget_old_ends(disk: &dyn Disk, lost: &Path) {
     names.retain(|name| name.starts_with(TORN));
     for old in names.iter().rev().skip(TORN_KEPT) {
         if let Err(error) = disk.remove(&lost.join(old)) {
-            log::warn!("cannot remove the unused {old} from {}: {error}", lost.display());
+            warn!("cannot remove the unused {old} from {}: {error}", lost.display());
         }
     }
 }
@@ -336,7 +336,7 @@ pub(super) fn cut(disk: &dyn Disk, dir: &Path, segment: &Segment, offset: u64, p
     let end = segment.last_used(offset)?;
     let mut bytes = vec![0; usize::try_from(end - offset).map_err(io::Error::other).doing("read", &segment.path)?];
     if let Some(at) = segment.salvage(offset, &mut bytes)? {
-        log::warn!(
+        warn!(
             "the disk cannot read all of {} from byte {at} on: the copy in {LOST} has bytes of {FILLER:#x} instead",
             segment.name
         );
@@ -347,11 +347,7 @@ pub(super) fn cut(disk: &dyn Disk, dir: &Path, segment: &Segment, offset: u64, p
         Err(WalError::Io { path, source, .. })
             if prefix == TORN && source.kind() == io::ErrorKind::PermissionDenied =>
         {
-            log::warn!(
-                "the end of {} that is cut off is not kept: cannot write {}: {source}",
-                segment.name,
-                path.display()
-            );
+            warn!("the end of {} that is cut off is not kept: cannot write {}: {source}", segment.name, path.display());
             None
         }
         kept => Some(kept?),

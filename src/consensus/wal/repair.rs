@@ -29,9 +29,9 @@ use super::read_only::look;
 use super::recover::{self, LOST};
 use super::segment::{self, Segment};
 use super::snapshot::{self, SnapshotReader};
-use crate::pki::Keyring;
-use crate::sys::files::{Disk, File};
-use crate::types::Index;
+use crate::base::pki::Keyring;
+use crate::base::sys::files::{Disk, File};
+use crate::base::types::Index;
 
 /// What [`carry_out`] would do.
 #[derive(Clone, Debug, PartialEq, Eq)]

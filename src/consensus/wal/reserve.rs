@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use super::preallocate::{SPARE, UNFINISHED};
-use crate::sys::files::Disk;
-use crate::types::api::{DiskLevel, DiskSpace};
+use crate::base::sys::files::Disk;
+use crate::base::types::api::{DiskLevel, DiskSpace};
 
 /// The reserve's file.
 const RESERVE: &str = "reserve";
@@ -79,7 +79,7 @@ impl Reserve {
                 *refused = Refused::default();
             } else {
                 if refused.pause == 0 {
-                    log::warn!(
+                    warn!(
                         "cannot reserve {target} bytes at {}, although {free} bytes are reported free: check for a \
                          quota",
                         dir.display()
@@ -195,7 +195,7 @@ pub(super) fn with_reserve_for<T>(
         result = act();
     }
     if used > 0 {
-        log::warn!("the disk of {} is full: using {used} reserved bytes", dir.display());
+        warn!("the disk of {} is full: using {used} reserved bytes", dir.display());
     }
     result
 }

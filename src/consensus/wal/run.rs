@@ -6,11 +6,11 @@ use std::time::Duration;
 use std::{io, mem};
 
 use super::{Persist, Wal, WalError, format};
-use crate::sys::metrics::{Counter, Histogram, Metrics};
-use crate::sys::queue::Receiver;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::Index;
+use crate::base::sys::metrics::{Counter, Histogram, Metrics};
+use crate::base::sys::queue::Receiver;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::Index;
 
 /// What the thread is asked to do.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ pub fn spawn<R: Send + 'static>(
         let pulse = wal.pulse();
         if let Err(error) = run(wal, &inbox, &counts, on_durable) {
             if pulse.0.given_up.load(Relaxed) {
-                log::warn!("stopped while the log was blocked, so the last writes are not in it: {error}");
+                warn!("stopped while the log was blocked, so the last writes are not in it: {error}");
                 return;
             }
             // Nobody knows what the disk holds now, and a second attempt would be answered with a success that means
@@ -169,7 +169,7 @@ fn wait_for_space(pulse: Pulse, mut relieve: impl FnMut() + Send + 'static) -> i
         let now = monotonic();
         if told.is_none_or(|at| now.since(at) > TELL_AGAIN) {
             told = Some(now);
-            log::error!("the disk is full: the log waits until there is room");
+            error!("the disk is full: the log waits until there is room");
         }
         pulse.end();
         pulse.begin(now);

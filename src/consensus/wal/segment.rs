@@ -10,10 +10,10 @@ use bytes::Bytes;
 use super::error::{Doing, WalError};
 use super::format::{BATCH_AAD, BATCH_HEADER, BatchHeader, FILLER, SECTOR, SECTOR_BYTES, SegmentHeader};
 use super::map::Map;
-use crate::pki::Keyring;
-use crate::pki::seal::{DataKey, SegmentKey};
-use crate::sys::files::{Disk, File};
-use crate::types::Lineage;
+use crate::base::pki::Keyring;
+use crate::base::pki::seal::{DataKey, SegmentKey};
+use crate::base::sys::files::{Disk, File};
+use crate::base::types::Lineage;
 
 /// A segment's file, open. Its readers keep it alive when the log has removed it.
 #[derive(Debug)]

@@ -21,11 +21,11 @@ pub(super) use self::reader::{describe, meta};
 pub use self::writer::SnapshotWriter;
 use super::error::{Doing, WalError};
 use super::format::{self, Cursor};
-use crate::pki::Keyring;
-use crate::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
-use crate::sys::files::{Disk, File};
-use crate::types::log::Configuration;
-use crate::types::{Index, Lineage, Position, RaftId};
+use crate::base::pki::Keyring;
+use crate::base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
+use crate::base::sys::files::{Disk, File};
+use crate::base::types::log::Configuration;
+use crate::base::types::{Index, Lineage, Position, RaftId};
 
 const MAGIC: [u8; 8] = *b"SKEPSNAP";
 /// The format that this program writes: since 2 the state hash in it is made of XXH3.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::exit::Failure;
 use super::output::tell;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::Code;
 use crate::node::{LinkAddress, link_addresses};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::Code;
 
 /// Checks `HOST:PORT`.
 pub fn check(flag: &str, address: &str) -> Result<(), Failure> {
@@ -94,7 +94,7 @@ pub fn first_candidates(listen: &str, join: Option<&str>) -> Vec<IpAddr> {
     let routed = to_manager.map(|ip| (ip, "the route to the manager"));
     match routed.or_else(|| Some((by_default()?, "the default route"))) {
         Some((ip, route)) => {
-            log::info!("advertising {ip}, the address of {route}; --advertise chooses another");
+            info!("advertising {ip}, the address of {route}; --advertise chooses another");
             vec![ip]
         }
         None => usable,

@@ -20,8 +20,8 @@ pub use self::recovery::*;
 pub use self::swarm::*;
 use super::parse;
 use super::service::{ServiceCommand, TaskCommand};
-use crate::syntax::values;
-use crate::types::object::{Profile, Sensitive};
+use crate::base::types::object::{Profile, Sensitive};
+use crate::front::syntax::values;
 
 /// Docker Swarm mode in one binary: run services across a group of machines
 #[derive(Clone, Debug, Parser)]

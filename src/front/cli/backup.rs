@@ -16,13 +16,13 @@ use super::exit::{Ended, Exit, Failure};
 use super::output::{Output, clean, tell, warn};
 use super::passphrase::Passphrase;
 use super::{address, advertise, question};
-use crate::backup::{self, BackupError, Reader, Summary, Writer};
-use crate::client;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::api::BackupInfo;
+use crate::base::types::{Code, Kind, Revision};
+use crate::consensus::backup::{self, BackupError, Reader, Summary, Writer};
+use crate::consensus::store::State;
 use crate::node::restore;
-use crate::store::State;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::types::api::BackupInfo;
-use crate::types::{Code, Kind, Revision};
+use crate::transport::client;
 
 /// `skep backup`.
 pub fn run(common: &Common, command: &BackupCommand, out: Output) -> Ended {

@@ -18,11 +18,11 @@ use super::exit::{Ended, Exit, Failure};
 use super::output::Output;
 use super::tar::Archive;
 use super::{objects, wal};
-use crate::client::Client;
-use crate::sys::files::RealDisk;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Answer, QueryKind};
-use crate::types::{Code, Kind};
+use crate::base::sys::files::RealDisk;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Answer, QueryKind};
+use crate::base::types::{Code, Kind};
+use crate::transport::client::Client;
 
 const README: &str = "\
 What is wrong with a skep manager: one bundle for each manager that is asked about.
@@ -161,7 +161,7 @@ fn collect(common: &Common) -> Result<Vec<(String, Vec<u8>)>, Failure> {
 }
 
 /// What happened to Raft lately, for people.
-pub(super) fn events(events: &[crate::types::api::RaftEvent]) -> String {
+pub(super) fn events(events: &[crate::base::types::api::RaftEvent]) -> String {
     let mut text = String::from("seconds ago  kind  what\n");
     for event in events {
         let _ = writeln!(text, "{:>12.3}  {:<18}  {}", event.age_ms as f64 / 1000.0, event.kind, event.text);
@@ -192,7 +192,7 @@ fn directory(bundle: &mut Bundle, facts: &facts::Facts) {
     if facts.worker.is_some() && !dir.join("raft").exists() {
         return;
     }
-    match crate::wal::inspect(&RealDisk, &dir.join("raft"), None) {
+    match crate::consensus::wal::inspect(&RealDisk, &dir.join("raft"), None) {
         Ok(found) => {
             let mut text = String::new();
             for found in found.take(MAX_LOG_ROWS) {

@@ -11,15 +11,15 @@ use super::exit::{Ended, Exit, Failure};
 use super::nodes::resolve_all;
 use super::output::{Output, Written, clean, table, tell};
 use super::text::TextFile;
-use crate::client::{given_root, own_root};
-use crate::pki::root_digest;
-use crate::sys::entropy::OsEntropy;
-use crate::sys::time::{monotonic, wall_ms};
-use crate::types::Code;
-use crate::types::api::{
+use crate::base::pki::root_digest;
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::Code;
+use crate::base::types::api::{
     Answer, Call, NewRoot, QueryKind, RootCaReport, RootCertificate, RotationNode, RotationReport, Write,
 };
-use crate::types::object::Standing;
+use crate::base::types::object::Standing;
+use crate::transport::client::{given_root, own_root};
 
 /// `skep ca`.
 pub fn run(common: &Common, command: &CaCommand, out: Output) -> Ended {
@@ -304,7 +304,7 @@ const MAX_PEM_BYTES: usize = 64 << 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{NodeId, Role, Timestamp};
+    use crate::base::types::{NodeId, Role, Timestamp};
 
     fn certificate(digest: &str) -> RootCertificate {
         RootCertificate {

@@ -15,13 +15,13 @@ use super::objects;
 use super::output::{Written, clean, tell, tell_first, warn};
 use super::parse;
 use super::{labels, several, unlock};
-use crate::client;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Answer, Autolock, QueryKind, Write};
-use crate::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
-use crate::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
-use crate::types::workload::wire::WorkloadWrite;
-use crate::types::{Object, ObjectId};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Answer, Autolock, QueryKind, Write};
+use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
+use crate::base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Object, ObjectId};
+use crate::transport::client;
 
 /// The bytes of the file, or of standard input, that a command sends; none for a command that sends none. Read before a
 /// manager is asked anything: a person who types them keeps no connection waiting.

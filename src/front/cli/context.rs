@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::args::{Common, WriteArgs};
 use super::exit::Failure;
 use super::output::Output;
-use crate::client::{Client, ClientError, Written};
-use crate::sys::time::monotonic;
-use crate::types::Code;
-use crate::types::api::{Admin, Answer, Call, QueryKind, Write};
-use crate::types::workload::wire::WorkloadWrite;
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::api::{Admin, Answer, Call, QueryKind, Write};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::transport::client::{Client, ClientError, Written};
 
 /// One command's dealings with a manager.
 pub struct CommandContext {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::exit::{DATA_LOSS, Exit, Failure};
+use crate::base::pki::UnlockKey;
+use crate::base::types::Code;
+use crate::base::types::object::Profile;
 use crate::node::{self, Node, StartError, StartFailure};
-use crate::pki::UnlockKey;
-use crate::types::Code;
-use crate::types::object::Profile;
 
 /// What `skep run` was told, checked and with defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Options {
     /// A manager of the swarm to join.
     pub join: Option<String>,
     /// The join token.
-    pub token: Option<crate::types::object::Sensitive>,
+    pub token: Option<crate::base::types::object::Sensitive>,
     /// Managers to try besides those remembered.
     pub peers: Vec<String>,
     /// Refuse an empty data directory.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::daemon::{self, Daemon, Options};
 use super::exit::Failure;
 use super::socket_links::{self, SocketLinks};
-use crate::docker::Discovery;
-use crate::docker_api::{self, SOCKET_FILE};
+use crate::front::docker_api::{self, SOCKET_FILE};
 use crate::node::{self, SocketName};
+use crate::worker::docker::Discovery;
 
 /// The socket of a node's Docker API. Dropping it removes the file, if it was made.
 pub struct DockerSocket {
@@ -75,7 +75,7 @@ impl DockerSocket {
             Err(error) if self.is_named => Err(error.into()),
             // The node worked without this socket before there was one.
             Err(error) => {
-                log::warn!("{}: {}; the node runs without the Docker API ({})", error.what, error.why, error.hint);
+                warn!("{}: {}; the node runs without the Docker API ({})", error.what, error.why, error.hint);
                 Ok(())
             }
         }

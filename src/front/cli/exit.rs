@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::output::clean;
 use super::parse;
-use crate::client::{ClientError, WriteId};
-use crate::types::{Code, Status};
+use crate::base::types::{Code, Status};
+use crate::transport::client::{ClientError, WriteId};
 
 /// The exit codes. Scripts depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -219,7 +219,7 @@ impl From<ClientError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{ChangeId, Revision};
+    use crate::base::types::{ChangeId, Revision};
 
     #[test]
     fn every_code_has_its_exit() {

@@ -4,7 +4,7 @@ use clap::Parser as _;
 
 pub use super::advertise::{check as address, choose as advertised};
 pub use super::parse::*;
-pub use crate::docker_api::fuzz as docker_api;
+pub use crate::front::docker_api::fuzz as docker_api;
 
 /// Whether these words, the program's name first, are a command line.
 pub fn command_line(words: &[&str]) -> bool {

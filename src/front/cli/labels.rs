@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::args::WriteArgs;
 use super::context::CommandContext;
 use super::output::{clean, warn};
-use crate::types::Kind;
-use crate::types::api::{Answer, QueryKind};
+use crate::base::types::Kind;
+use crate::base::types::api::{Answer, QueryKind};
 
 /// The keys that `--label-rm` names as `K` or `K=V`. Warns of each that the object does not have.
 pub fn keys_to_remove(

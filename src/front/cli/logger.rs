@@ -12,8 +12,8 @@ use rustix::fs::OFlags;
 
 use super::journal;
 use super::output::clean;
-use crate::sys::time::wall_ms;
-use crate::types::Timestamp;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
 
 /// Installs it. A second call, and a program that has a logger already, keep the first one.
 pub fn install(level: log::LevelFilter) {

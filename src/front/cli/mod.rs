@@ -2,7 +2,7 @@
 //! surroundings (logger, signals, service manager).
 //!
 //! [`main`] is the whole of the binary. Most commands are a conversation with a running manager over its control socket,
-//! through [`crate::client`]. `run` is the daemon itself; `recover`, `backup inspect`, `backup restore`, `wal` and
+//! through [`crate::transport::client`]. `run` is the daemon itself; `recover`, `backup inspect`, `backup restore`, `wal` and
 //! `snapshot` work on files of one that does not run; `doctor` and `debug bundle` take whatever they can get of either.
 //!
 //! What people and scripts may rely on:
@@ -88,7 +88,7 @@ use service::CommandError;
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
     // `run` reads its log through a map.
-    if let Err(error) = crate::wal::report_media_errors() {
+    if let Err(error) = crate::consensus::wal::report_media_errors() {
         output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -192,7 +192,7 @@ fn dispatch(cli: Cli) -> Ended {
 
 /// Commands that are questions to a manager; `input` is what the command read.
 fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended {
-    use crate::types::Kind;
+    use crate::base::types::Kind;
     match command {
         Command::Status => status::status(context),
         Command::Members(format) => nodes::members(context, format),

@@ -14,14 +14,14 @@ use super::output::{clean, tell, word};
 use super::parse::{self, FilterTerm};
 use super::service::{drain, node_ps};
 use super::{labels, objects, several};
-use crate::client::ClientError;
-use crate::control::even_managers;
-use crate::docker_api::node_documents;
-use crate::syntax::values::choice;
-use crate::sys::time::monotonic;
-use crate::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
-use crate::types::object::Kind;
-use crate::types::{Code, MemberRole, Object, ObjectId, Role};
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
+use crate::base::types::object::Kind;
+use crate::base::types::{Code, MemberRole, Object, ObjectId, Role};
+use crate::front::docker_api::node_documents;
+use crate::front::syntax::values::choice;
+use crate::manager::control::even_managers;
+use crate::transport::client::ClientError;
 
 /// `skep members`.
 pub fn members(context: &mut CommandContext, format: &FormatArg) -> Ended {

@@ -25,7 +25,7 @@ impl Notify {
             Some(name) if !name.is_empty() => match open(name.as_bytes()) {
                 Ok(socket) => Some(socket),
                 Err(error) => {
-                    log::warn!("the service manager's socket {} cannot be reached: {error}", name.to_string_lossy());
+                    warn!("the service manager's socket {} cannot be reached: {error}", name.to_string_lossy());
                     None
                 }
             },
@@ -63,7 +63,7 @@ impl Notify {
         if let Some((socket, address)) = &self.socket
             && let Err(error) = socket.send_to_addr(message.as_bytes(), address)
         {
-            log::warn!("cannot send {:?} to the service manager: {error}", message.trim_end());
+            warn!("cannot send {:?} to the service manager: {error}", message.trim_end());
         }
     }
 }

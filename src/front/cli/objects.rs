@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::roles;
-use crate::types::api::MemberReport;
-use crate::types::object::{Kind, Node, NodeState, TokenEnd};
-use crate::types::{Object, Timestamp, base64};
+use crate::base::types::api::MemberReport;
+use crate::base::types::object::{Kind, Node, NodeState, TokenEnd};
+use crate::base::types::{Object, Timestamp, base64};
+use crate::manager::roles;
 
 /// The columns of `ls`, as (heading, key of the row).
 pub const fn columns(kind: Kind) -> &'static [(&'static str, &'static str)] {
@@ -237,8 +237,8 @@ fn text_or_size(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::{Annotations, Config, ConfigSpec, Meta, Secret, SecretSpec, Sensitive};
-    use crate::types::{ObjectId, Revision};
+    use crate::base::types::object::{Annotations, Config, ConfigSpec, Meta, Secret, SecretSpec, Sensitive};
+    use crate::base::types::{ObjectId, Revision};
 
     fn annotations(name: &str) -> Annotations {
         Annotations { name: name.to_owned(), ..Annotations::default() }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::exit::Failure;
-use crate::client::WriteId;
-pub use crate::syntax::values::{any_duration, pair};
-use crate::types::api::Filter;
-use crate::types::limits::MAX_CONFIG_BYTES;
-use crate::types::object::{Kind, Sensitive};
-use crate::types::size::{self, SizeError};
-use crate::types::{ChangeId, Revision};
+use crate::base::types::api::Filter;
+use crate::base::types::limits::MAX_CONFIG_BYTES;
+use crate::base::types::object::{Kind, Sensitive};
+use crate::base::types::size::{self, SizeError};
+use crate::base::types::{ChangeId, Revision};
+pub use crate::front::syntax::values::{any_duration, pair};
+use crate::transport::client::WriteId;
 
 /// `64MiB`, `1.5GiB`, `100000`: bytes. Powers of 1024 for KiB and its like, of 1000 for kB.
 pub fn size(text: &str) -> Result<u64, String> {

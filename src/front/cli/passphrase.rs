@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 use super::args::PassphraseArgs;
 use super::exit::Failure;
 use super::text::{TextFile, open_descriptor};
-use crate::types::Code;
+use crate::base::types::Code;
 
 /// The contents of a passphrase file.
 pub struct Passphrase {

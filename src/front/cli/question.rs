@@ -4,7 +4,7 @@ use std::io::BufRead;
 
 use super::exit::Failure;
 use super::output::tell;
-use crate::types::Code;
+use crate::base::types::Code;
 
 /// Goes on only if the answer to `question`, read from `input`, is `yes`, or `assumed` says so. With `json` a script asks, to
 /// which nothing is said but the error.

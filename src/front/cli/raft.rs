@@ -10,9 +10,9 @@ use super::exit::{DONE, Ended, Failure};
 use super::nodes::resolve_self;
 use super::output::{seconds, table, tell, warn, word};
 use super::{bundle, shutdown};
-use crate::sys::time::monotonic;
-use crate::types::MemberRole;
-use crate::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
+use crate::base::sys::time::monotonic;
+use crate::base::types::MemberRole;
+use crate::base::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
 
 /// `skep raft`.
 pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {

@@ -10,8 +10,8 @@ use super::output::{Output, clean};
 use super::question;
 use super::run::STOPPED_FILE;
 use super::unlock;
+use crate::base::types::MemberRole;
 use crate::node::recover::{Basis, Found, Recovered, Recovery};
-use crate::types::MemberRole;
 
 /// `skep recover`.
 pub fn run(common: &Common, args: &RecoverArgs, out: &mut Output) -> Ended {

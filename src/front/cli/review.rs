@@ -13,7 +13,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 
 use super::args::Cli;
-use crate::syntax::values;
+use crate::front::syntax::values;
 
 /// The warnings for a valid command line.
 pub fn warnings(arguments: &[OsString]) -> Vec<String> {

@@ -18,14 +18,14 @@ use super::notify::Notify;
 use super::output::{clean, warn};
 use super::text::TextFile;
 use super::{address, advertise, logger, unlock};
-use crate::pki::JoinToken;
-use crate::sys::files::{self, RealDisk};
-use crate::sys::limits::{allow_open_files, forbid_core_dumps};
-use crate::sys::metrics::Gauge;
-use crate::sys::queue::{Received, Receiver, Sender, bounded};
-use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::object::{Profile, Sensitive};
+use crate::base::pki::JoinToken;
+use crate::base::sys::files::{self, RealDisk};
+use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::{Profile, Sensitive};
 
 /// Runs a node until it is told to stop or stops by itself.
 pub fn run(
@@ -37,7 +37,7 @@ pub fn run(
     let options = options(common, args)?;
     forbid_core_dumps();
     let allowed = allow_open_files(OPEN_FILES);
-    log::debug!("{allowed} files and connections may be open at a time");
+    debug!("{allowed} files and connections may be open at a time");
     let (events, inbox) = bounded(8, Gauge::default());
     let signals = Signals::install(&events)?;
     let notify = Notify::from_environment(|name| std::env::var_os(name));
@@ -117,7 +117,7 @@ fn serve(
         addr if addr.port() == 0 => "running as a worker: `skep status` shows its manager".to_owned(),
         addr => format!("listening on {addr}"),
     };
-    log::info!("{listening}");
+    info!("{listening}");
     notify.ready(&listening);
 
     let mut stopping: Option<Instant> = None;
@@ -126,7 +126,7 @@ fn serve(
         let deadline = [stopping, next_ping].into_iter().flatten().min().unwrap_or(monotonic() + IDLE);
         match inbox.recv_until(deadline) {
             Received::Item(Event::Signal) if stopping.is_none() => {
-                log::info!("asked to stop: handing over and stopping within {} s", STOP_LIMIT.as_secs());
+                info!("asked to stop: handing over and stopping within {} s", STOP_LIMIT.as_secs());
                 notify.stopping("stopping");
                 stopping = Some(monotonic() + STOP_LIMIT);
                 let daemon = daemon.clone();
@@ -142,7 +142,7 @@ fn serve(
         }
         let now = monotonic();
         if stopping.is_some_and(|limit| now >= limit) {
-            log::warn!(
+            warn!(
                 "still not stopped after {} s: exiting anyway; all acknowledged writes are on disk",
                 STOP_LIMIT.as_secs()
             );
@@ -155,7 +155,7 @@ fn serve(
             if daemon.progress() {
                 notify.alive();
             } else {
-                log::warn!(
+                warn!(
                     "no progress for {} s: not sending the watchdog signal to the service manager",
                     interval.as_secs()
                 );
@@ -177,14 +177,14 @@ fn note(dir: &Path, stopped: &Stopped) {
     let Stopped { reason, hint, exit } = stopped;
     let text = serde_json::json!({ "exit": *exit as u8, "reason": reason, "hint": hint }).to_string();
     if let Err(error) = files::replace(&RealDisk, &dir.join(STOPPED_FILE), text.as_bytes()) {
-        log::warn!("cannot write {}: {error}", dir.join(STOPPED_FILE).display());
+        warn!("cannot write {}: {error}", dir.join(STOPPED_FILE).display());
     }
 }
 
 fn ended_by_itself(stopped: Stopped, notify: &Notify) -> Ended {
     notify.stopping(&stopped.reason);
     if stopped.exit == Exit::Done {
-        log::info!("{}", stopped.reason);
+        info!("{}", stopped.reason);
         return Ok(Exit::Done);
     }
     let mut failure = match stopped.exit {
@@ -192,7 +192,7 @@ fn ended_by_itself(stopped: Stopped, notify: &Notify) -> Ended {
         _ => Failure::internal(stopped.reason),
     };
     if stopped.exit == Exit::Refused {
-        failure.code = crate::types::Code::FailedPrecondition.name();
+        failure.code = crate::base::types::Code::FailedPrecondition.name();
     }
     failure.exit = stopped.exit;
     Err(failure.with_hint(stopped.hint).while_attempting(|| "the daemon has stopped".to_owned()))
@@ -275,7 +275,7 @@ fn options(common: &Common, args: &RunArgs) -> Result<Options, Failure> {
     let data_dir = data_dir(common)?;
     if let Some(descriptor) = args.unlock.unlock_key_fd {
         // Child processes must not inherit the descriptor, even if the key is not needed. A bad one fails when it is read.
-        let _ = crate::shim::duplicate_descriptor(descriptor);
+        let _ = crate::worker::shim::duplicate_descriptor(descriptor);
     }
     let unlock_key = if crate::node::is_locked(&data_dir) { unlock::given(&args.unlock)? } else { None };
     // The same command line starts and restarts a node: one that is part of a swarm needs no token, so that a token file

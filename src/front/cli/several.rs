@@ -6,8 +6,8 @@ use super::args::WriteArgs;
 use super::context::CommandContext;
 use super::exit::{DONE, Ended, Failure};
 use super::output::{clean, tree};
-use crate::client::Written;
-use crate::types::api::Write;
+use crate::base::types::api::Write;
+use crate::transport::client::Written;
 
 /// Prints the document that `read` returns for each name. Prints nothing if one of them fails.
 pub fn show(

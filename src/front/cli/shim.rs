@@ -15,12 +15,12 @@ use super::docker_socket::DockerSocket;
 use super::exit::{Ended, Exit, Failure};
 use super::output::warn;
 use super::{logger, run};
-use crate::docker::{self, Discovery, DockerExecutor};
+use crate::base::types::Code;
+use crate::base::types::object::GenericResource;
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
 use crate::node::{self, TaskPortClients};
-use crate::shim::{self, ProcessExecutor, ServeOptions};
-use crate::types::Code;
-use crate::types::object::GenericResource;
-use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::worker::docker::{self, Discovery, DockerExecutor};
+use crate::worker::shim::{self, ProcessExecutor, ServeOptions};
 
 #[derive(Clone, Debug, Args)]
 pub struct ShimArgs {
@@ -168,9 +168,10 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     })
 }
 
-fn status_page(options: &super::Options) -> Result<crate::net::Pages, Failure> {
+fn status_page(options: &super::Options) -> Result<crate::transport::net::Pages, Failure> {
     let socket = options.socket.clone().unwrap_or_else(|| options.data_dir.join("skep.sock"));
-    crate::web::start(&socket).map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
+    crate::front::web::start(&socket)
+        .map_err(|error| Failure::internal(format!("cannot start the status page: {error}")))
 }
 
 /// Waits until the containers have ended. The managers replace them as soon as the node reports that it lacks the executor.
@@ -181,8 +182,8 @@ fn remove_earlier_containers(data_dir: &Path) -> Result<(), Failure> {
     // The containers may belong to another daemon.
     let _lock = node::lock_data_dir(data_dir)?;
     if docker::has_records(data_dir) {
-        log::info!("removing the containers of an earlier start, because the node runs without the docker executor");
-        docker::remove_containers(data_dir).unwrap_or_else(|error| log::warn!("{error}"));
+        info!("removing the containers of an earlier start, because the node runs without the docker executor");
+        docker::remove_containers(data_dir).unwrap_or_else(|error| warn!("{error}"));
     }
     docker::forget_engine_state(data_dir);
     Ok(())
@@ -196,15 +197,15 @@ fn stop_earlier_processes(program: &Path, data_dir: &Path, needs_shim: bool) -> 
     let _lock = node::lock_data_dir(data_dir)?;
     shim::forget_unavailable_reason(data_dir);
     if shim::has_state(data_dir) {
-        log::info!("stopping the tasks of an earlier start, because the node runs without the process executor");
+        info!("stopping the tasks of an earlier start, because the node runs without the process executor");
         let mut command = Command::new(program);
         command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());
         match command.output() {
             // Else every start would stop the shim for them.
             Ok(output) if output.status.success() && needs_shim => shim::forget_processes(data_dir),
             Ok(output) if output.status.success() => {}
-            Ok(output) => log::warn!("{}", String::from_utf8_lossy(&output.stderr).trim()),
-            Err(error) => log::warn!("cannot run `skep shim --stop`: {error}"),
+            Ok(output) => warn!("{}", String::from_utf8_lossy(&output.stderr).trim()),
+            Err(error) => warn!("cannot run `skep shim --stop`: {error}"),
         }
     }
     Ok(())

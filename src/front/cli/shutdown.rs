@@ -10,8 +10,8 @@ use super::context::CommandContext;
 use super::exit::{DONE, Ended, Failure};
 use super::install::is_system_stopping;
 use super::output::Output;
-use crate::sys::time::monotonic;
-use crate::types::Code;
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
 
 #[derive(Clone, Debug, Args)]
 pub struct ShutdownArgs {

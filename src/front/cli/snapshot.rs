@@ -10,11 +10,11 @@ use super::exit::{Ended, Exit, Failure};
 use super::output::Output;
 use super::unlock;
 use super::wal::failed;
+use crate::base::sys::files::RealDisk;
+use crate::base::types::{Code, Kind};
+use crate::consensus::store::{SnapshotDecoder, State};
+use crate::consensus::wal::{SnapshotFile, WalError};
 use crate::node::repair::data_keys;
-use crate::store::{SnapshotDecoder, State};
-use crate::sys::files::RealDisk;
-use crate::types::{Code, Kind};
-use crate::wal::{SnapshotFile, WalError};
 
 /// `skep snapshot inspect`.
 pub fn run(common: &Common, out: &mut Output, command: &SnapshotCommand) -> Ended {

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::client::connect_unix;
+use crate::transport::client::connect_unix;
 
 /// Dropping it removes the links.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl SocketLinks {
         let _ = fs::remove_file(&link);
         match symlink(socket, &link) {
             Ok(()) => self.0.push(link),
-            Err(error) => log::warn!("cannot link {} to {}: {error}", link.display(), socket.display()),
+            Err(error) => warn!("cannot link {} to {}: {error}", link.display(), socket.display()),
         }
     }
 }
@@ -36,7 +36,7 @@ impl Drop for SocketLinks {
 
 /// Removes the links of a daemon that was killed. They are in the way of a socket at the default path.
 pub fn remove_stale(data_dir: &Path) {
-    for link in [super::context::SOCKET_FILE, crate::docker_api::SOCKET_FILE].map(|name| data_dir.join(name)) {
+    for link in [super::context::SOCKET_FILE, crate::front::docker_api::SOCKET_FILE].map(|name| data_dir.join(name)) {
         if link.is_symlink() && connect_unix(&link, Duration::from_secs(1)).is_err() {
             // Binding reports a link that stays.
             let _ = fs::remove_file(link);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit};
 use super::output::{clean, micros, seconds, table, word};
-use crate::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
+use crate::base::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {

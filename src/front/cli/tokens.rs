@@ -10,12 +10,12 @@ use super::commands::{ids, inspect, list, milliseconds, pairs};
 use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
 use super::{objects, several};
-use crate::pki::JoinToken;
-use crate::sys::entropy::OsEntropy;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Answer, QueryKind, Write};
-use crate::types::object::{Kind, Sensitive};
-use crate::types::{Code, Object, ObjectId, Role, Timestamp};
+use crate::base::pki::JoinToken;
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Answer, QueryKind, Write};
+use crate::base::types::object::{Kind, Sensitive};
+use crate::base::types::{Code, Object, ObjectId, Role, Timestamp};
 
 /// Carries the command out.
 pub fn token(context: &mut CommandContext, command: &TokenCommand) -> Ended {

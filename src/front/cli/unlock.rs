@@ -14,11 +14,11 @@ use super::context::{CommandContext, unexpected};
 use super::exit::{Ended, Exit, Failure};
 use super::output::tell_first;
 use super::text::{TextFile, open_descriptor};
-use crate::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
-use crate::sys::entropy::OsEntropy;
-use crate::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
-use crate::types::object::Sensitive;
-use crate::types::{Code, Revision};
+use crate::base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::types::api::{Answer, Call, QueryKind, UnlockRequest, Write};
+use crate::base::types::object::Sensitive;
+use crate::base::types::{Code, Revision};
 
 /// The name of the credential that systemd hands to the service (systemd.exec(5), `LoadCredentialEncrypted=`).
 const CREDENTIAL: &str = "skep-unlock-key";
@@ -255,9 +255,9 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::args::{Cli, Command};
-    use crate::cli::commands;
-    use crate::cli::output::Output;
+    use crate::front::cli::args::{Cli, Command};
+    use crate::front::cli::commands;
+    use crate::front::cli::output::Output;
     use crate::node::{Config, Node};
 
     const TEXT: &str = "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";

@@ -11,11 +11,11 @@ use super::args::{UnlockArgs, WalCommand};
 use super::exit::{Ended, Exit, Failure};
 use super::output::{Output, Written};
 use super::{question, unlock};
+use crate::base::sys::files::RealDisk;
+use crate::base::types::Code;
+use crate::consensus::wal::repair::{CutOff, Plan};
+use crate::consensus::wal::{Found, WalError, inspect};
 use crate::node::repair::{self, Repair};
-use crate::sys::files::RealDisk;
-use crate::types::Code;
-use crate::wal::repair::{CutOff, Plan};
-use crate::wal::{Found, WalError, inspect};
 
 /// `skep wal`.
 pub fn run(out: &mut Output, command: &WalCommand) -> Ended {
@@ -266,7 +266,7 @@ fn line(found: &Found) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wal::BatchHeader;
+    use crate::consensus::wal::BatchHeader;
 
     fn batch() -> Found {
         let header = BatchHeader { length: 1, epoch: 1, number: 1, first: 7, entries: 3, previous: 0, payload_crc: 0 };

@@ -11,8 +11,8 @@ use super::exit::{DONE, Ended, Failure};
 use super::objects;
 use super::output::{Written, clean};
 use super::service::rows;
-use crate::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
-use crate::types::{Code, Object, Revision};
+use crate::base::types::api::{Action, Answer, Filter, QueryKind, WatchItem, WatchRequest};
+use crate::base::types::{Code, Object, Revision};
 
 /// `skep watch`.
 pub fn watch(context: &mut CommandContext, args: &WatchArgs) -> Ended {

@@ -15,8 +15,8 @@ use super::error::{ApiError, Result};
 use super::exchange::Reply;
 use super::server::{SERVER_PREFIX, send_error};
 use super::version::ApiVersion;
-use crate::client::connect_unix;
-use crate::http::{Body, Request, Response};
+use crate::base::http::{Body, Request, Response};
+use crate::transport::client::connect_unix;
 
 /// For the requests whose answers are merged with the swarm's. An engine that hangs delays those by this much.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -263,7 +263,7 @@ fn download(engine: &UnixStream, mut client: &UnixStream) -> io::Result<()> {
         response.headers.set("Connection", "close");
     }
     if let Err(error) = response.write(&mut client).and_then(|()| io::copy(&mut reader, &mut client)) {
-        log::debug!("a response of the container engine was cut off: {error}");
+        debug!("a response of the container engine was cut off: {error}");
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! A failed request, as a Docker client sees it.
 
-use crate::client::ClientError;
-use crate::types::Code;
+use crate::base::types::Code;
+use crate::transport::client::ClientError;
 
 pub type Result<T> = std::result::Result<T, ApiError>;
 

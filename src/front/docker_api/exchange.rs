@@ -14,11 +14,11 @@ use super::error::{ApiError, Result};
 use super::filters::Filters;
 use super::json::{self, FromJson};
 use super::version::ApiVersion;
-use crate::client::Client;
-use crate::docker::ExecutorView;
-use crate::http::{ChunkedWriter, Headers, Query};
-use crate::types::api::{Answer, Filter, QueryKind, StatusReport};
-use crate::types::{Kind, Object, Revision};
+use crate::base::http::{ChunkedWriter, Headers, Query};
+use crate::base::types::api::{Answer, Filter, QueryKind, StatusReport};
+use crate::base::types::{Kind, Object, Revision};
+use crate::transport::client::Client;
+use crate::worker::docker::ExecutorView;
 
 /// How long a call to the managers may take. Docker waits as long.
 pub const TIMEOUT: Duration = Duration::from_secs(20);

@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::error::{ApiError, Result};
 use super::json::{self, FromJson, Words};
-use crate::http::Query;
-use crate::types::api::Filter;
+use crate::base::http::Query;
+use crate::base::types::api::Filter;
 
 /// An object must match every key, and any value of a key. Labels are the exception: it must have them all.
 #[derive(Clone, Debug, Default)]

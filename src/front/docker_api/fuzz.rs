@@ -8,8 +8,8 @@ use super::model::network::NetworkCreate;
 use super::model::service::ServiceSpec;
 use super::version::ApiVersion;
 use super::{json, routes};
-use crate::http::{self, Body, Frame, Request, Response};
-use crate::types::{ObjectId, object};
+use crate::base::http::{self, Body, Frame, Request, Response};
+use crate::base::types::{ObjectId, object};
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 

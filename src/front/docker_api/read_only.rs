@@ -7,7 +7,7 @@ use super::error::{ApiError, Result};
 use super::model::container::ContainerSpec;
 use super::model::service::ServiceSpec;
 use super::model::task::{NetworkConfig, TaskSpec};
-use crate::types::workload::docker_socket::{LABEL, READ_ONLY};
+use crate::base::types::workload::docker_socket::{LABEL, READ_ONLY};
 
 /// `path` is decoded and has no version.
 pub fn check_route(method: &str, path: &str) -> Result<()> {
@@ -71,8 +71,8 @@ mod tests {
     use super::super::model::service::Service;
     use super::super::model::task::Task;
     use super::*;
-    use crate::types::ObjectId;
-    use crate::types::object::{self as stored, UpdateState};
+    use crate::base::types::ObjectId;
+    use crate::base::types::object::{self as stored, UpdateState};
 
     #[test]
     fn only_the_listed_routes_are_allowed() {

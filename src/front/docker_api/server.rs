@@ -14,13 +14,13 @@ use super::error::{ApiError, Result};
 use super::exchange::{Call, Reply, Sink};
 use super::version::ApiVersion;
 use super::{read_only, routes};
-use crate::client::Client;
-use crate::docker::Discovery;
-use crate::http::{self, Body, Framing, Request, Response};
-use crate::sys::limits::{allow_open_files, is_kept_back};
-use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::workload::docker_socket::READ_ONLY_MARK;
+use crate::base::http::{self, Body, Framing, Request, Response};
+use crate::base::sys::limits::{allow_open_files, is_kept_back};
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::docker_socket::READ_ONLY_MARK;
+use crate::transport::client::Client;
+use crate::worker::docker::Discovery;
 
 /// Each takes a thread, and up to two connections to the control socket.
 const MAX_CONNECTIONS: u64 = 512;
@@ -65,7 +65,7 @@ pub(crate) fn serve(listener: UnixListener, options: Options) -> io::Result<()> 
     let accept = move || {
         loop {
             if let Err(error) = listener.accept().and_then(|(socket, _)| admit(socket, &options)) {
-                log::warn!("cannot accept a connection to the Docker API: {error}");
+                warn!("cannot accept a connection to the Docker API: {error}");
                 // The process is out of descriptors or threads, and would fail again at once.
                 std::thread::sleep(Duration::from_secs(1));
             }
@@ -89,7 +89,7 @@ fn admit(socket: UnixStream, options: &Arc<Options>) -> io::Result<()> {
     let connection = Connection { options: options.clone(), reader, client: None };
     let run = move || {
         if let Err(error) = connection.run() {
-            log::debug!("a connection to the Docker API ended: {error}");
+            debug!("a connection to the Docker API ended: {error}");
         }
     };
     thread::spawn("docker-api-conn", run).map(drop)
@@ -146,7 +146,7 @@ impl Connection {
 
     fn check_peer(&self) -> Result<()> {
         let owner = rustix::process::geteuid();
-        let peer = crate::sys::credentials::of_peer(self.socket());
+        let peer = crate::base::sys::credentials::of_peer(self.socket());
         if self.options.admits_group || peer.is_ok_and(|peer| peer.uid.is_root() || peer.uid == owner) {
             return Ok(());
         }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::node::Warnings;
 use super::plan::{Existing, Operation, Plan, Step, StoredData};
 use super::{DataSpec, NAMESPACE_LABEL, Stack};
-use crate::client::{Client, ClientError, Written};
-use crate::types::api::{Filter, Write};
-use crate::types::object::{ConfigSpec, SecretSpec};
-use crate::types::workload::wire::WorkloadWrite;
-use crate::types::{Code, Kind, Object, ObjectId};
+use crate::base::types::api::{Filter, Write};
+use crate::base::types::object::{ConfigSpec, SecretSpec};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, Kind, Object, ObjectId};
+use crate::transport::client::{Client, ClientError, Written};
 
 /// A connection to the swarm. Reads are linearizable.
 pub struct Swarm<'a> {

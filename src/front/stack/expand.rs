@@ -12,11 +12,11 @@ use super::node::{Map, Node, Value, Warnings};
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
 use super::{Files, check_service_count, fields};
-use crate::settings::limits::MAX_PORTS;
-use crate::syntax::mounts::PROPAGATIONS;
-use crate::syntax::ports;
-use crate::types::Status;
-use crate::types::object::PortConfig;
+use crate::base::types::Status;
+use crate::base::types::object::PortConfig;
+use crate::front::syntax::mounts::PROPAGATIONS;
+use crate::front::syntax::ports;
+use crate::manager::settings::limits::MAX_PORTS;
 
 pub struct Expander<'a> {
     /// Relative paths begin here.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::node::{Integer, Node, Value, Warnings};
-use crate::syntax::values;
-use crate::types::Status;
+use crate::base::types::Status;
+use crate::front::syntax::values;
 
 pub struct Fields<'a> {
     node: &'a Node,

@@ -36,8 +36,8 @@ use node::{Location, Node, Value};
 pub use plan::{Action, Plan, Step};
 use variables::Variables;
 
-use crate::types::object::{Annotations, Driver, NetworkSpec, Sensitive, ServiceSpec};
-use crate::types::{Code, Kind, Status};
+use crate::base::types::object::{Annotations, Driver, NetworkSpec, Sensitive, ServiceSpec};
+use crate::base::types::{Code, Kind, Status};
 
 /// The label that names an object's stack.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::rc::Rc;
 
-use crate::types::{Code, Status};
+use crate::base::types::{Code, Status};
 
 /// A YAML value and where it was written.
 #[derive(Clone, Debug)]

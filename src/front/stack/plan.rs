@@ -15,10 +15,10 @@ use super::node::Warnings;
 use super::{
     DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
 };
-use crate::allocator::networks::check_isolation;
-use crate::settings::TaskTemplate;
-use crate::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
-use crate::types::{Code, Kind, ObjectId, Status};
+use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
+use crate::base::types::{Code, Kind, ObjectId, Status};
+use crate::manager::allocator::networks::check_isolation;
+use crate::manager::settings::TaskTemplate;
 
 /// What the swarm has, of all stacks and none.
 #[derive(Default)]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ServiceDefinition;
-use crate::allocator::{choose_ports, rival_modes};
-use crate::settings;
-use crate::types::Status;
-use crate::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
+use crate::base::types::Status;
+use crate::base::types::object::{Endpoint, PortConfig, Protocol, PublishMode, Service};
+use crate::manager::allocator::{choose_ports, rival_modes};
+use crate::manager::settings;
 
 /// The indices of `services` in the order of their writes. `existing` are the swarm's services that are not pruned.
 ///

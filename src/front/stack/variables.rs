@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::Source;
 use super::node::{Location, Node, Value, Warnings};
 use super::yaml::MAX_EXPANDED_BYTES;
-use crate::types::Status;
+use crate::base::types::Status;
 
 /// The variables of the caller's environment and of `.env` files. The environment wins.
 pub struct Variables {

@@ -7,7 +7,7 @@ use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use serde_json::json;
 
 use super::node::{Location, Map, Node, Number, Value, Warnings};
-use crate::types::Status;
+use crate::base::types::Status;
 
 /// Reads the one document of a file.
 pub fn parse(file: &str, text: &str, warnings: &mut Warnings) -> Result<Node, Status> {

@@ -1,7 +1,7 @@
 //! `--mount`.
 
 use super::values::{bytes, choice, fields, label};
-use crate::types::object::{
+use crate::base::types::object::{
     BindOptions, Mount, MountConsistency, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
 };
 

@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub use crate::settings::duration::any_duration;
-use crate::sys::time::wall_ms;
-use crate::types::object::{
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::{
     CredentialSpec, FailureAction, FileTarget, GenericResource, Isolation, ResolutionMode, RestartCondition,
     ServiceMode, Ulimit, UpdateOrder,
 };
-use crate::types::size::{self, SizeError};
-use crate::types::workload::MAX_DESIRED_TASKS;
+use crate::base::types::size::{self, SizeError};
+use crate::base::types::workload::MAX_DESIRED_TASKS;
+pub use crate::manager::settings::duration::any_duration;
 
 /// A duration as Go writes it (`0`, `1.5s`, `1m30s`) or in days, in milliseconds, rounded up.
 pub fn duration_ms(text: &str) -> Result<u64, String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::sys::time::{Instant, monotonic};
+use crate::base::sys::time::{Instant, monotonic};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Document {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::client::{Client, ClientError};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, MemberReport, QueryKind, RaftState};
-use crate::types::workload::overview::{MessageCounts, RaftSample};
-use crate::types::{Index, MemberRole, NodeId, Term};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState};
+use crate::base::types::workload::overview::{MessageCounts, RaftSample};
+use crate::base::types::{Index, MemberRole, NodeId, Term};
+use crate::transport::client::{Client, ClientError};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Ring {

@@ -11,14 +11,14 @@ use serde::Serialize;
 
 use super::cache::{Cache, Document};
 use super::ring::Sampler;
-use crate::client::{Client, ClientError};
-use crate::http::Response;
-use crate::net::{PageRequest, Pages};
-use crate::sys::limits::is_kept_back;
-use crate::sys::metrics::Gauge;
-use crate::sys::queue::bounded;
-use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
+use crate::base::http::Response;
+use crate::base::sys::limits::is_kept_back;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::bounded;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::transport::client::{Client, ClientError};
+use crate::transport::net::{PageRequest, Pages};
 
 /// Starts the `web` thread for the node with this control socket. It ends when the result and its clones are dropped.
 pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
@@ -39,7 +39,7 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
             }
             let site = site.clone();
             if let Err(error) = thread::spawn("web-answer", move || site.answer(request)) {
-                log::debug!("cannot start a thread for the status page: {error}");
+                debug!("cannot start a thread for the status page: {error}");
             }
         }
     })?;
@@ -67,7 +67,7 @@ impl Site {
             write_by(deadline, &mut socket, &bytes)
         };
         if let Err(error) = send() {
-            log::debug!("a browser did not take {path:.80}: {error}");
+            debug!("a browser did not take {path:.80}: {error}");
         }
     }
 }

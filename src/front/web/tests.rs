@@ -4,8 +4,8 @@ use std::time::Duration;
 use super::cache::{Cache, Document};
 use super::ring::with_names;
 use super::server::FILES;
-use crate::types::api::MemberReport;
-use crate::types::{MemberRole, NodeId, RaftId};
+use crate::base::types::api::MemberReport;
+use crate::base::types::{MemberRole, NodeId, RaftId};
 
 fn document(number: u8) -> Document {
     Document { status: 200, body: vec![number].into() }

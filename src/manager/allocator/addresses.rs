@@ -8,11 +8,11 @@ use super::networks::{
     virtual_ips_of,
 };
 use super::pool::Pool;
-use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::store::State;
-use crate::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
-use crate::types::workload::change::TaskEdit;
-use crate::types::{Kind, NodeId, ObjectId, Operation, Selector, Timestamp};
+use crate::base::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::{Kind, NodeId, ObjectId, Operation, Selector, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 
 #[derive(Debug, Default)]
 pub struct Allocator {

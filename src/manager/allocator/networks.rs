@@ -8,14 +8,14 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use crate::store::State;
-use crate::types::object::{
+use crate::base::types::object::{
     Annotations, Driver, Meta, Network, NetworkAttachment, NetworkSpec, ResolutionMode, Service, Task, TaskSpec,
     VirtualIp,
 };
-use crate::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
-use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::types::{Code, Expect, Kind, ObjectId, Operation, Status};
+use crate::base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::base::types::{Code, Expect, Kind, ObjectId, Operation, Status};
+use crate::consensus::store::State;
 
 pub const INGRESS_ID: ObjectId = ObjectId(0x3f1c_52a7_9be0_4d68_a1d3_7c05_e894_26bb);
 /// The entry of a task's attachment that holds the address of its node on that network.

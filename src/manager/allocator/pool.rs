@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use super::networks::{parse_address, subnet};
-use crate::types::NodeId;
-use crate::types::object::Network;
+use crate::base::types::NodeId;
+use crate::base::types::object::Network;
 
 /// What is held, counted: all tasks of a node hold that node's address.
 #[derive(Debug, Default)]

@@ -10,11 +10,11 @@ use ipnet::Ipv4Net;
 
 use super::links;
 use super::networks::{self, INGRESS_ID, subnet, vxlan_id};
-use crate::store::State;
-use crate::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
-use crate::types::workload::addresses::is_relative;
-use crate::types::workload::network::{OVERLAY_DRIVER, VXLAN_ID_OPTION};
-use crate::types::{Code, Expect, Kind, Operation, Selector, Status};
+use crate::base::types::object::{AddressFamily, Cluster, Driver, Ipam, IpamConfig, Network};
+use crate::base::types::workload::addresses::is_relative;
+use crate::base::types::workload::network::{OVERLAY_DRIVER, VXLAN_ID_OPTION};
+use crate::base::types::{Code, Expect, Kind, Operation, Selector, Status};
+use crate::consensus::store::State;
 
 /// Fills in `ipam` and `driver_state` of a network with a valid spec. Returns the demands that must precede its creation.
 pub fn allocate_subnet(state: &State, network: &mut Network) -> Result<Vec<Operation>, Status> {

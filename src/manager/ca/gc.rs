@@ -6,16 +6,13 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use super::rate_limiter::{MAX_MANAGERS_UNDER_WAY as MAX_MANAGERS_COMING, MAX_UNDER_WAY as MAX_COMING, under_way};
 use super::{is_complete, renewed, sign, signer};
-use crate::codec::digest128;
-use crate::pki;
-use crate::store::State;
-use crate::sys::entropy::Entropy;
-use crate::term::{Effect, Ended, Event, Service};
-use crate::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Token};
-use crate::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Role, Timestamp};
-
-/// The released log target of this module.
-const LOG_TARGET: &str = "skep::ca::janitor";
+use crate::base::codec::digest128;
+use crate::base::pki;
+use crate::base::sys::entropy::Entropy;
+use crate::base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Token};
+use crate::base::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Role, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::term::{Effect, Ended, Event, Service};
 
 /// The leader's service beside the three calls. What it does, each time it looks:
 ///
@@ -164,7 +161,7 @@ impl Janitor {
         let since_ms = self.wait_began_ms((Kind::Node, id), since, now);
         let at_ms = since_ms.saturating_add(patience_ms).max(self.begun_ms.saturating_add(RETURN_MS));
         self.remove_at(at_ms, now_ms, || {
-            log::info!(target: LOG_TARGET, "removing node {}: it requested a certificate and never connected", node.id);
+            info!("removing node {}: it requested a certificate and never connected", node.id);
             // Its certificate is somewhere, and a manager's would be taken for one that is not known here yet.
             let revoke = node.revoked_until().map(|until| Operation::Revoke { node: node.id, until });
             let remove = Operation::Remove { kind: Kind::Node, id, version: Some(node.meta.version) };
@@ -183,7 +180,7 @@ impl Janitor {
         match sign(cluster, node.id, node.role, &asked.csr, signing_ms, &mut *self.entropy) {
             Ok(signed) => Some(Certificate { reported_issuer: asked.reported_issuer.clone(), ..signed }),
             Err(why) => {
-                log::debug!(target: LOG_TARGET, "the request of node {} waits: {why}", node.id);
+                debug!("the request of node {} waits: {why}", node.id);
                 None
             }
         }
@@ -250,7 +247,7 @@ impl Service for Janitor {
             Event::Outcome { token, result } => {
                 let about = self.under_way.remove(&token);
                 if !matches!(result, Ended::Committed(_)) {
-                    log::debug!(target: LOG_TARGET, "a clean-up of {about:?} ended with {result:?}");
+                    debug!("a clean-up of {about:?} ended with {result:?}");
                     self.look_by(now_ms.saturating_add(RETRY_MS));
                 }
                 Vec::new()

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::{
     awaits_approval, check_description, new_node, node_of, node_of_change, not_issued, renewed, sign, signer, starting,
 };
-use crate::pki::{self, JoinToken, same_secret};
-use crate::store::State;
-use crate::sys::entropy::Entropy;
-use crate::types::api::IssueRequest;
-use crate::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
-use crate::types::{
+use crate::base::pki::{self, JoinToken, same_secret};
+use crate::base::sys::entropy::Entropy;
+use crate::base::types::api::IssueRequest;
+use crate::base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
+use crate::base::types::{
     Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Standing, Status, Timestamp,
 };
+use crate::consensus::store::State;
 
 /// What [`issue`] decided.
 #[derive(Clone, Debug, PartialEq)]

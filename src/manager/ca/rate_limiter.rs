@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::is_complete;
-use crate::store::State;
-use crate::types::{Code, Kind, NodeId, Object, Role, Status};
+use crate::base::types::{Code, Kind, NodeId, Object, Role, Status};
+use crate::consensus::store::State;
 
 /// The leader's own count of the newcomers that it lets in. A bucket of permits that fills up slowly bounds the rate, and a
 /// look at the store bounds how many nodes there are that asked for a certificate and never came: without the two, whoever

@@ -14,12 +14,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::codec::digest128;
-use crate::pki;
-use crate::store::State;
-use crate::term::{Effect, Event, Service};
-use crate::types::object::{Cluster, IssuanceState, Node, RootRotation, RotationProgress, Standing};
-use crate::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Operation, Timestamp};
+use crate::base::codec::digest128;
+use crate::base::pki;
+use crate::base::types::object::{Cluster, IssuanceState, Node, RootRotation, RotationProgress, Standing};
+use crate::base::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Operation, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::term::{Effect, Event, Service};
 
 /// The service. It keeps nothing that the store does not say, but when it last did what.
 #[derive(Debug, Default)]

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::codec::envelope;
-use crate::net::routes;
-use crate::store::tests::swarm::Swarm;
-use crate::sys::entropy::SeededEntropy;
-use crate::types::api::{Call, IssueRequest};
-use crate::types::object::{AcceptancePolicy, Annotations, CaSettings, Profile};
-use crate::types::{Caller, Change, Index, Lineage, ObjectId, Operation, Outcome, Position, Refusal, Revision, Term};
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::api::{Call, IssueRequest};
+use crate::base::types::object::{AcceptancePolicy, Annotations, CaSettings, Profile};
+use crate::base::types::{
+    Caller, Change, Index, Lineage, ObjectId, Operation, Outcome, Position, Refusal, Revision, Term,
+};
+use crate::consensus::store::tests::swarm::Swarm;
+use crate::transport::net::routes;
 
 /// 2026-01-01T00:00:00Z.
 const NOW_MS: u64 = 1_767_225_600_000;
@@ -216,7 +218,7 @@ fn met_by(manager: &NodeIdentity, identity: Option<&NodeIdentity>, root_pem: &st
 
 #[test]
 fn a_worker_token_makes_a_worker_that_connects_and_may_not_write() {
-    let now_ms = crate::sys::time::wall_ms();
+    let now_ms = crate::base::sys::time::wall_ms();
     let (mut swarm, manager) = Swarm::founded_at(now_ms);
     let root_pem = swarm.root_pem();
     let stranger = met_by(&manager, None, &root_pem, now_ms);

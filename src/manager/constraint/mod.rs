@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::types::object::{Node, Platform, TaskSpec};
+use crate::base::types::object::{Node, Platform, TaskSpec};
 
 /// One condition on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ fn network(text: &str) -> Option<IpNet> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{NodeId, Role};
+    use crate::base::types::{NodeId, Role};
 
     fn check(text: &str) -> Result<bool, String> {
         let mut node = Node::new(NodeId(1), Role::Worker);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Context;
-use crate::codec::envelope;
-use crate::net::requests::Pull;
-use crate::store::{SnapshotEncoder, State};
-use crate::sys::heavy::Heavy;
-use crate::types::Timestamp;
-use crate::types::api::{BackupInfo, FEATURE_LEVEL};
-use crate::types::error::{Code, Status};
+use crate::base::codec::envelope;
+use crate::base::sys::heavy::Heavy;
+use crate::base::types::Timestamp;
+use crate::base::types::api::{BackupInfo, FEATURE_LEVEL};
+use crate::base::types::error::{Code, Status};
+use crate::consensus::store::{SnapshotEncoder, State};
+use crate::transport::net::requests::Pull;
 
 /// A part has at most so many bytes: well below the window of a stream, so that a reader that takes its time still sees
 /// progress.
@@ -68,7 +68,7 @@ impl Backup {
             match self.encoder.0.next() {
                 Some(Ok(chunk)) => self.pending = chunk.into(),
                 Some(Err(error)) => {
-                    log::error!("a backup was aborted: {error}");
+                    error!("a backup was aborted: {error}");
                     let status = Status::new(Code::Internal, format!("the backup was aborted: {error}"));
                     return Pull::End(
                         status.with_hint("take the backup from another manager, and check this manager's log"),

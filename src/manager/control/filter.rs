@@ -1,8 +1,8 @@
 //! Which objects a list or a watch means.
 
-use crate::types::api::Filter;
-use crate::types::error::{Code, Status};
-use crate::types::{Kind, Object, Selector};
+use crate::base::types::api::Filter;
+use crate::base::types::error::{Code, Status};
+use crate::base::types::{Kind, Object, Selector};
 
 /// Values of all fields of one filter. Each object that is looked at is compared with all of them.
 const MAX_VALUES: usize = 1000;
@@ -90,8 +90,8 @@ fn kinds(filter: &Filter, object: &Object) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ObjectId;
-    use crate::types::object::{Annotations, Config, ConfigSpec, Network, Resource};
+    use crate::base::types::ObjectId;
+    use crate::base::types::object::{Annotations, Config, ConfigSpec, Network, Resource};
 
     fn annotations(name: &str, label: &str) -> Annotations {
         let labels = [(label.to_owned(), "1".to_owned())].into();

@@ -1,10 +1,10 @@
 //! The `--http` listener's three pages: for load balancers and for Prometheus.
 
-use crate::store::Store;
-use crate::sys::metrics::Metrics;
-use crate::sys::metrics_text::{CONTENT_TYPE, write_gauges};
-use crate::types::Kind;
-use crate::types::api::{LinkReport, RaftState};
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::metrics_text::{CONTENT_TYPE, write_gauges};
+use crate::base::types::Kind;
+use crate::base::types::api::{LinkReport, RaftState};
+use crate::consensus::store::Store;
 
 use super::{Context, report};
 

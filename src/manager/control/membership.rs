@@ -3,12 +3,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::net::handler::Incoming;
-use crate::net::requests::{Order, Step};
-use crate::store::State;
-use crate::types::api::{Admin, Answer, JoinRequest, LeaveRequest, ResolveAddress, SetAddressRequest};
-use crate::types::error::{Code, Status};
-use crate::types::{Caller, Kind, MemberRole, NodeId, Role};
+use crate::base::types::api::{Admin, Answer, JoinRequest, LeaveRequest, ResolveAddress, SetAddressRequest};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::{Caller, Kind, MemberRole, NodeId, Role};
+use crate::consensus::store::State;
+use crate::transport::net::handler::Incoming;
+use crate::transport::net::requests::{Order, Step};
 
 use super::Feed;
 use super::{Context, encode, refusal};
@@ -71,7 +71,11 @@ pub(super) fn join(state: &State, request: &Incoming, join: JoinRequest) -> Step
         return Step::RefuseIfConfirmed(Status::new(Code::PermissionDenied, message).with_hint(hint));
     }
     // Raft knows only the level of this build. A swarm that is still at a lower one admits managers of that level.
-    Step::Raft(Order::Join { node_id, addr, feature_level: join.feature_level.max(crate::types::api::FEATURE_LEVEL) })
+    Step::Raft(Order::Join {
+        node_id,
+        addr,
+        feature_level: join.feature_level.max(crate::base::types::api::FEATURE_LEVEL),
+    })
 }
 
 pub(super) fn leave(request: &Incoming, leave: LeaveRequest) -> Step<Feed> {

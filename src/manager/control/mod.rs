@@ -6,7 +6,7 @@
 //!
 //! # Guarantees
 //!
-//! - A write becomes one [`Change`](crate::types::Change), whose ids derive only from the caller's change id. A
+//! - A write becomes one [`Change`](crate::base::types::Change), whose ids derive only from the caller's change id. A
 //!   repeated request, here or at another leader, therefore makes the same attempts and gets the same answer. After a
 //!   conflict on a version that the caller did not name, the change is rebuilt under the next derived id. A conflict on
 //!   a version that the caller named is returned to the caller.
@@ -14,7 +14,7 @@
 //!   of the change. They are checked here too only so that the error can name the obstacle.
 //! - A refusal based on the store is marked, so that the request machine first confirms it with the leader.
 //! - All output passes through [`redact`]. No list, inspection or watch contains a secret, private key, unlock key,
-//!   bootstrap key or join token. Only dedicated queries ([`QueryKind`](crate::types::api::QueryKind)) return the
+//!   bootstrap key or join token. Only dedicated queries ([`QueryKind`](crate::base::types::api::QueryKind)) return the
 //!   swarm's two join tokens and the unlock key; managers can request the unlock key too. The swarm stores only a
 //!   digest of a token with conditions. A backup contains everything.
 //! - A node that is not in the store is not served, whatever its certificate says. It is told that it was removed only
@@ -31,15 +31,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::net::handler::Incoming;
-use crate::net::requests::{Pull, Step};
-use crate::store::{News, Store};
-use crate::sys::time::Instant;
-use crate::types::api::{Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState};
-use crate::types::error::{Code, Status};
-use crate::types::limits::MAX_CHANGE_BYTES;
-use crate::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
+use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Answer, BackupRequest, Call, CertificateReport, LinkReport, RaftReport, RaftState};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::limits::MAX_CHANGE_BYTES;
+use crate::base::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
+use crate::consensus::store::{News, Store};
+use crate::transport::net::handler::Incoming;
+use crate::transport::net::requests::{Pull, Step};
 
 mod backup;
 mod filter;
@@ -178,7 +178,7 @@ impl Control {
         &self.store
     }
 
-    /// Decides what to do with a request, as [`Service::decide`](crate::net::requests::Service::decide) wants it.
+    /// Decides what to do with a request, as [`Service::decide`](crate::transport::net::requests::Service::decide) wants it.
     /// `now_ms` is the wall clock, for the times of objects. Calls of the CA are not known here.
     pub fn decide(&self, request: &Incoming, attempt: u32, confirmed: bool, now_ms: u64) -> Step<Feed> {
         if let Some(step) = self.stranger(request, confirmed) {
@@ -280,7 +280,7 @@ impl Control {
     }
 
     /// Turns the outcome of a proposed change into the caller's answer, as
-    /// [`Service::ended`](crate::net::requests::Service::ended) wants it.
+    /// [`Service::ended`](crate::transport::net::requests::Service::ended) wants it.
     pub fn ended(&self, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<Feed> {
         if let (Outcome::Committed(revision), Some(id)) = (outcome, object) {
             // Every client of every write waits for this one: it takes no more memory than it is long.
@@ -306,7 +306,7 @@ impl Control {
         Some(news)
     }
 
-    /// The next part of a stream, as [`Service::pull`](crate::net::requests::Service::pull) wants it.
+    /// The next part of a stream, as [`Service::pull`](crate::transport::net::requests::Service::pull) wants it.
     pub fn pull(&self, now: Instant, feed: &mut Feed, room: usize) -> Pull {
         match feed {
             Feed::Watch(watch) => watch.pull(&self.store, now, room),

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::store::{State, Stored};
-use crate::types::error::{Code, Status};
-use crate::types::object::{Availability, MembershipState, Node, NodeState};
-use crate::types::{Expect, Kind, Member, MemberRole, NodeId, Object, Operation, Role};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::object::{Availability, MembershipState, Node, NodeState};
+use crate::base::types::{Expect, Kind, Member, MemberRole, NodeId, Object, Operation, Role};
+use crate::consensus::store::{State, Stored};
 
 use super::write::Reject;
 use super::{refusal, validate};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::net::requests::Step;
-use crate::store::{State, Store, Stored};
-use crate::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
-use crate::types::error::{Code, Status};
-use crate::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
+use crate::base::codec::envelope;
+use crate::base::types::api::{Answer, ChangeReport, Filter, ObjectAnswer, PAGE_BYTES, PAGE_OBJECTS, Query, QueryKind};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::{ChangeId, Kind, ObjectId, Outcome, Refusal, Revision, Role};
+use crate::consensus::store::{State, Store, Stored};
+use crate::transport::net::requests::Step;
 
 use super::Feed;
 use super::write::attempt_id;
@@ -137,7 +137,7 @@ fn token(state: &State, role: Role) -> Result<Answer, Status> {
         Role::Worker => &tokens.worker,
         Role::Manager => &tokens.manager,
     };
-    Ok(Answer::Token(crate::types::object::Sensitive(token.clone().into_bytes())))
+    Ok(Answer::Token(crate::base::types::object::Sensitive(token.clone().into_bytes())))
 }
 
 /// What managers seal their keys under, with the version of the settings that say so.
@@ -151,7 +151,8 @@ pub(super) fn unlock_key(state: &State) -> Result<Answer, Status> {
 
 /// What became of a write: the last of its attempts that was judged tells.
 fn change(state: &State, id: ChangeId, after: Revision) -> ChangeReport {
-    let attempts = (0..=crate::net::requests::MAX_REBUILDS).map_while(|n| state.remembered(attempt_id(id, n)));
+    let attempts =
+        (0..=crate::transport::net::requests::MAX_REBUILDS).map_while(|n| state.remembered(attempt_id(id, n)));
     match attempts.last() {
         Some(Outcome::Committed(revision)) => ChangeReport::Committed(revision),
         Some(Outcome::Refused(Refusal::OutOfSequence { .. })) => {
@@ -166,9 +167,9 @@ fn change(state: &State, id: ChangeId, after: Revision) -> ChangeReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::envelope::encode;
-    use crate::types::Object;
-    use crate::types::object::Config;
+    use crate::base::codec::envelope::encode;
+    use crate::base::types::Object;
+    use crate::base::types::object::Config;
 
     #[test]
     fn the_first_bytes_of_a_query_tell_reports_and_lists_from_the_rest() {

@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use crate::types::Object;
-use crate::types::object::{
+use crate::base::types::Object;
+use crate::base::types::object::{
     CaSettings, Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation, Runtime, Secret, SecretSpec, Sensitive,
     TaskSpec, Token,
 };

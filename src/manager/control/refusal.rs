@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use crate::store::{MAX_CANDIDATES, ResolveError, State};
-use crate::types::api::FORGOTTEN;
-use crate::types::change::Refusal;
-use crate::types::error::{Code, Status};
-use crate::types::{Kind, ObjectId, Revision};
+use crate::base::types::api::FORGOTTEN;
+use crate::base::types::change::Refusal;
+use crate::base::types::error::{Code, Status};
+use crate::base::types::{Kind, ObjectId, Revision};
+use crate::consensus::store::{MAX_CANDIDATES, ResolveError, State};
 
 /// How many objects a message names before it says "and more".
 const NAMED: usize = 10;

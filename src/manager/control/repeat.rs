@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::pki::JoinToken;
-use crate::store::watch::{Event, EventBatch};
-use crate::store::{State, Store};
-use crate::types::api::{Action, Write, WriteRequest};
-use crate::types::error::{Code, Status};
-use crate::types::object::MembershipState;
-use crate::types::{Kind, Object, ObjectId, Revision, Role};
+use crate::base::pki::JoinToken;
+use crate::base::types::api::{Action, Write, WriteRequest};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::object::MembershipState;
+use crate::base::types::{Kind, Object, ObjectId, Revision, Role};
+use crate::consensus::store::watch::{Event, EventBatch};
+use crate::consensus::store::{State, Store};
 
 use super::write::object_id;
 

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use crate::pki;
-use crate::store::State;
-use crate::types::api::{CertificateReport, DiskLevel, DiskSpace, LinkReport, MemberReport, RaftState, StatusReport};
-use crate::types::error::{Code, Status};
-use crate::types::object::{IssuanceState, MembershipState, NodeState};
-use crate::types::{ClusterId, Index, Kind, Member, MemberRole, NodeId, Object, Revision, Selector, Term, Timestamp};
+use crate::base::pki;
+use crate::base::types::api::{
+    CertificateReport, DiskLevel, DiskSpace, LinkReport, MemberReport, RaftState, StatusReport,
+};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::object::{IssuanceState, MembershipState, NodeState};
+use crate::base::types::{
+    ClusterId, Index, Kind, Member, MemberRole, NodeId, Object, Revision, Selector, Term, Timestamp,
+};
+use crate::consensus::store::State;
 
 use super::{Context, refusal, rotate};
 
@@ -244,7 +248,7 @@ fn waiting_warnings(state: &State) -> Vec<String> {
         let (count, id) = (pending.len(), first.object.id());
         warnings.push(format!("{count} node(s) wait for approval, such as {id}: `skep node approve {id}`"));
     }
-    let waits = |stored: &&std::sync::Arc<crate::store::Stored>| match &stored.object {
+    let waits = |stored: &&std::sync::Arc<crate::consensus::store::Stored>| match &stored.object {
         Object::Node(node) => {
             matches!(node.certificate.state, IssuanceState::Pending | IssuanceState::Renew)
                 && !node.certificate.error.is_empty()

@@ -9,16 +9,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::codec::digest128;
-use crate::pki::{self, JoinToken, PkiError, RootCa, RootFacts};
-use crate::store::State;
-use crate::sys::entropy::Entropy;
-use crate::types::api::{MAX_ROTATION_NODES, NewRoot, RootCaReport, RootCertificate, RotationNode, RotationReport};
-use crate::types::error::{Code, Status};
-use crate::types::object::{
+use crate::base::codec::digest128;
+use crate::base::pki::{self, JoinToken, PkiError, RootCa, RootFacts};
+use crate::base::sys::entropy::Entropy;
+use crate::base::types::api::{
+    MAX_ROTATION_NODES, NewRoot, RootCaReport, RootCertificate, RotationNode, RotationReport,
+};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::object::{
     Cluster, JoinTokens, Node, NodeState, RootRotation, RotationProgress, Sensitive, Standing, leaves_majority,
 };
-use crate::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timestamp};
+use crate::base::types::{ChangeId, Kind, MemberRole, NodeId, Object, Role, Timestamp};
+use crate::consensus::store::State;
 
 use super::write::{Reject, resolve};
 use super::{Context, refusal, report};

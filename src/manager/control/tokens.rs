@@ -2,11 +2,11 @@
 
 use super::refusal;
 use super::write::Reject;
-use crate::pki::JoinToken;
-use crate::store::State;
-use crate::types::error::{Code, Status};
-use crate::types::object::{MembershipState, Node, Sensitive, Token};
-use crate::types::{Kind, Object, Operation, Timestamp};
+use crate::base::pki::JoinToken;
+use crate::base::types::error::{Code, Status};
+use crate::base::types::object::{MembershipState, Node, Sensitive, Token};
+use crate::base::types::{Kind, Object, Operation, Timestamp};
+use crate::consensus::store::State;
 
 /// A node that a person lets back in may come so long.
 pub(super) const APPROVED_MS: u64 = 24 * 3_600_000;
@@ -16,7 +16,7 @@ const MAX_TTL_MS: u64 = 100 * 365 * 24 * 3_600_000;
 /// The token that the caller made, if it is one for the swarm's root: another would admit nobody.
 pub(super) fn parse(state: &State, given: &Sensitive) -> Result<JoinToken, Reject> {
     let text = std::str::from_utf8(&given.0).unwrap_or_default();
-    let token: JoinToken = text.parse().map_err(|error: crate::pki::TokenError| {
+    let token: JoinToken = text.parse().map_err(|error: crate::base::pki::TokenError| {
         Status::new(Code::InvalidArgument, error.to_string()).with_hint(error.hint())
     })?;
     let Some(cluster) = state.cluster() else {

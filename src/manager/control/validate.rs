@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::pki::UnlockKey;
-use crate::types::error::{Code, Status};
-use crate::types::limits::{MAX_CONFIG_BYTES, MAX_LABEL_BYTES, MAX_SECRET_BYTES};
-use crate::types::object::Kind;
+use crate::base::pki::UnlockKey;
+use crate::base::types::error::{Code, Status};
+use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_LABEL_BYTES, MAX_SECRET_BYTES};
+use crate::base::types::object::Kind;
 
 /// Characters of a secret's or config's name (Docker Swarm's rule).
 const MAX_DATA_NAME: usize = 64;

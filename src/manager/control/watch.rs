@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::net::requests::Pull;
-use crate::store::{Cursor, Event, EventBatch, News, Search, State, Store, WatchError};
-use crate::sys::heavy::Heavy;
-use crate::sys::time::Instant;
-use crate::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
-use crate::types::error::{Code, Status};
-use crate::types::{Kind, Object, ObjectId, Revision, Selector};
+use crate::base::codec::envelope;
+use crate::base::sys::heavy::Heavy;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::{Kind, Object, ObjectId, Revision, Selector};
+use crate::consensus::store::{Cursor, Event, EventBatch, News, Search, State, Store, WatchError};
+use crate::transport::net::requests::Pull;
 
 use super::{filter, query, redact};
 

@@ -1,18 +1,18 @@
 //! Writes: from a request and the state to a change, and from its outcome to an answer.
 
-use crate::codec::digest128;
-use crate::net::requests::Step;
-use crate::store::{ResolveError, State, Store, Stored};
-use crate::types::api::{Answer, Autolock, Write, WriteRequest};
-use crate::types::error::{Code, Status};
-use crate::types::object::{
+use crate::base::codec::digest128;
+use crate::base::types::api::{Answer, Autolock, Write, WriteRequest};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::object::{
     AcceptancePolicy, Annotations, Config, ConfigSpec, Extension, Kind, Meta, PackedResource, Secret, SecretSpec,
     Sensitive, Token,
 };
-use crate::types::{
+use crate::base::types::{
     Change, ChangeId, Expect, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Role, Selector,
     Timestamp,
 };
+use crate::consensus::store::{ResolveError, State, Store, Stored};
+use crate::transport::net::requests::Step;
 
 use super::Feed;
 use super::{encode, nodes, refusal, repeat, rotate, tokens, validate};

@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 
 use super::Changed;
-use crate::store::State;
-use crate::types::object::{Meta, Node, Service, Task};
-use crate::types::{Kind, ObjectId, Timestamp};
+use crate::base::types::object::{Meta, Node, Service, Task};
+use crate::base::types::{Kind, ObjectId, Timestamp};
+use crate::consensus::store::State;
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug)]

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 
 use super::{Batch, Changed, Clock, Controller, Now};
-use crate::codec::{digest128, envelope};
-use crate::store::{Cursor, State, Store};
-use crate::term::Ended;
-use crate::types::workload::WORKLOAD_LEVEL;
-use crate::types::workload::change::TaskChange;
-use crate::types::{Change, ChangeId, Revision, Term, Timestamp};
+use crate::base::codec::{digest128, envelope};
+use crate::base::types::workload::WORKLOAD_LEVEL;
+use crate::base::types::workload::change::TaskChange;
+use crate::base::types::{Change, ChangeId, Revision, Term, Timestamp};
+use crate::consensus::store::{Cursor, State, Store};
+use crate::manager::term::Ended;
 
 /// Shows store events to the controllers and turns their batches into log entries.
 pub struct Machine {

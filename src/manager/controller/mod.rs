@@ -16,12 +16,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::codec::envelope;
-use crate::store::{Event, State};
-use crate::types::api::Action;
-use crate::types::object::{Network, Node, Service, Task};
-use crate::types::workload::change::{TaskEdit, TaskOperation};
-use crate::types::{Object, ObjectId, Operation};
+use crate::base::codec::envelope;
+use crate::base::types::api::Action;
+use crate::base::types::object::{Network, Node, Service, Task};
+use crate::base::types::workload::change::{TaskEdit, TaskOperation};
+use crate::base::types::{Object, ObjectId, Operation};
+use crate::consensus::store::{Event, State};
 
 mod clock;
 mod machine;
@@ -112,7 +112,7 @@ impl Batch {
 
     /// The id for the next object that it creates.
     pub fn new_id(&self) -> ObjectId {
-        ObjectId(crate::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))
+        ObjectId(crate::base::codec::digest128(&[&self.seed.to_le_bytes(), &(self.objects.len() as u64).to_le_bytes()]))
     }
 
     /// Adds an operation on an object. These are applied before all edits of tasks.

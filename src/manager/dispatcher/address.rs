@@ -6,10 +6,10 @@
 
 use std::net::IpAddr;
 
-use crate::constraint::host_of;
-use crate::types::Role;
-use crate::types::object::Node;
-use crate::types::workload::addresses::{AddressCheck, is_relative};
+use crate::base::types::Role;
+use crate::base::types::object::Node;
+use crate::base::types::workload::addresses::{AddressCheck, is_relative};
+use crate::manager::constraint::host_of;
 
 /// Judges the address that a node states. `source` is where it connects from, as `host:port`.
 pub fn check<'a>(role: Role, stated: &'a str, source: &str) -> AddressCheck<'a> {

@@ -13,16 +13,16 @@ use super::address::changes_routes;
 use super::overlays::Overlays;
 use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
-use crate::allocator::networks::{lacks_addresses, overlays_of};
-use crate::codec::envelope;
-use crate::controller::Changed;
-use crate::store::{Cursor, State, Store};
-use crate::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
-use crate::types::workload::Route;
-use crate::types::workload::docker_socket;
-use crate::types::workload::network::Overlay;
-use crate::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
-use crate::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
+use crate::base::codec::envelope;
+use crate::base::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
+use crate::base::types::workload::Route;
+use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
+use crate::base::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
+use crate::consensus::store::{Cursor, State, Store};
+use crate::manager::allocator::networks::{lacks_addresses, overlays_of};
+use crate::manager::controller::Changed;
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
 #[derive(Debug)]

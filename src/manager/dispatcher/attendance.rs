@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::store::Store;
-use crate::sys::time::Instant;
-use crate::types::object::{Node, NodeState};
-use crate::types::{Code, NodeId, Status};
+use crate::base::sys::time::Instant;
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::{Code, NodeId, Status};
+use crate::consensus::store::Store;
 
 /// After so long without a leader a manager keeps no sessions.
 const CUT_OFF: Duration = Duration::from_secs(5);

@@ -28,16 +28,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::control::nodes_attempt_id;
-use crate::net::handler::Incoming;
-use crate::net::requests::{Pull, Step};
-use crate::store::{State, Store};
-use crate::sys::time::Instant;
-use crate::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
-use crate::types::object::{IssuanceState, MembershipState, Node, NodeState};
-use crate::types::workload::addresses::AddressCheck;
-use crate::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
+use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Answer, ReportRequest, SessionItem, SessionRequest};
+use crate::base::types::object::{IssuanceState, MembershipState, Node, NodeState};
+use crate::base::types::workload::addresses::AddressCheck;
+use crate::base::types::{Change, Code, Kind, NodeId, Object, Operation, Outcome, Position, Status, Timestamp};
+use crate::consensus::store::{State, Store};
+use crate::manager::control::nodes_attempt_id;
+use crate::transport::net::handler::Incoming;
+use crate::transport::net::requests::{Pull, Step};
 
 mod address;
 pub(crate) mod assignments;

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::allocator::networks::{self, overlays_of, parse_address};
-use crate::constraint::host;
-use crate::controller::Changed;
-use crate::settings::Settings;
-use crate::store::State;
-use crate::template::{Context, NodeFields};
-use crate::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
-use crate::types::workload::DOCKER_EXECUTOR;
-use crate::types::workload::network::{
+use crate::base::template::{Context, NodeFields};
+use crate::base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
+use crate::base::types::workload::DOCKER_EXECUTOR;
+use crate::base::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService,
 };
-use crate::types::{Kind, Object, ObjectId, Selector};
+use crate::base::types::{Kind, Object, ObjectId, Selector};
+use crate::consensus::store::State;
+use crate::manager::allocator::networks::{self, overlays_of, parse_address};
+use crate::manager::constraint::host;
+use crate::manager::controller::Changed;
+use crate::manager::settings::Settings;
 
 /// The overlays that streams have sent. One is computed again only when a stream is about to send it.
 #[derive(Debug, Default)]
@@ -171,7 +171,7 @@ const MAX_HOSTNAME_BYTES: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::ContainerStatus;
+    use crate::base::types::object::ContainerStatus;
 
     #[test]
     fn a_container_is_known_by_its_short_id_once() {

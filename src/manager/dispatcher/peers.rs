@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::constraint::host;
-use crate::store::State;
-use crate::types::NodeId;
-use crate::types::object::{MembershipState, Node};
-use crate::types::workload::DOCKER_EXECUTOR;
-use crate::types::workload::capabilities::ExecutorState;
-use crate::types::workload::wire::Assignment;
+use crate::base::types::NodeId;
+use crate::base::types::object::{MembershipState, Node};
+use crate::base::types::workload::DOCKER_EXECUTOR;
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::wire::Assignment;
+use crate::consensus::store::State;
+use crate::manager::constraint::host;
 
 /// What one stream has yet to say of the swarm's nodes.
 #[derive(Debug, Default)]

@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use super::attendance::{Attendance, Place};
-use crate::codec::digest128;
-use crate::store::State;
-use crate::term::{Effect, Event, MAX_UNDER_WAY, Service};
-use crate::types::object::{Node, NodeState};
-use crate::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
+use crate::base::codec::digest128;
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::term::{Effect, Event, MAX_UNDER_WAY, Service};
 
 mod monotonic;
 #[cfg(test)]
@@ -136,7 +136,7 @@ impl Presence {
         }
         // Nodes that go together are logged together.
         if self.under_way.is_empty() && std::mem::take(&mut self.has_news) {
-            self.transitions.take(state).into_iter().for_each(|(level, line)| log::log!(level, "{line}"));
+            self.transitions.take(state).into_iter().for_each(|(level, line)| log!(level, "{line}"));
         }
         effects
     }

@@ -1,12 +1,12 @@
 //! Where the connections of a published port go.
 
-use crate::allocator::TaskPorts;
-use crate::constraint::host;
-use crate::settings::Settings;
-use crate::store::State;
-use crate::types::Selector;
-use crate::types::object::{Node, PortConfig, PublishMode, Service, Task};
-use crate::types::workload::{Backend, Route};
+use crate::base::types::Selector;
+use crate::base::types::object::{Node, PortConfig, PublishMode, Service, Task};
+use crate::base::types::workload::{Backend, Route};
+use crate::consensus::store::State;
+use crate::manager::allocator::TaskPorts;
+use crate::manager::constraint::host;
+use crate::manager::settings::Settings;
 
 /// A route for each ingress port. Its backends are the tasks that run, are healthy, and are meant to go on.
 pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {

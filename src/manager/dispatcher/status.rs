@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::controller::{Batch, Changed, Clock, Controller};
-use crate::store::State;
-use crate::sys::metrics::Gauge;
-use crate::types::object::{TaskState, TaskStatus};
-use crate::types::workload::change::TaskEdit;
-use crate::types::workload::wire::StatusBatch;
-use crate::types::{Code, NodeId, ObjectId, Status};
+use crate::base::sys::metrics::Gauge;
+use crate::base::types::object::{TaskState, TaskStatus};
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::wire::StatusBatch;
+use crate::base::types::{Code, NodeId, ObjectId, Status};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller};
 
 /// Statuses that wait to be written: one for each task at most, so the store bounds it. Clones share it.
 #[derive(Clone, Debug, Default)]

@@ -1,12 +1,12 @@
 //! Sessions and reports over a store to which the test applies changes.
 
 use super::*;
-use crate::net::handler::{ConnectionId, StreamId};
-use crate::store::samples;
-use crate::store::tests::swarm;
-use crate::types::api::Call;
-use crate::types::object::NodeDescription;
-use crate::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, RaftId, Revision, Role, Term};
+use crate::base::types::api::Call;
+use crate::base::types::object::NodeDescription;
+use crate::base::types::{Caller, ChangeId, ClusterId, Lineage, MemberChange, RaftId, Revision, Role, Term};
+use crate::consensus::store::samples;
+use crate::consensus::store::tests::swarm;
+use crate::transport::net::handler::{ConnectionId, StreamId};
 
 const WORKER: NodeId = NodeId(7);
 const NOW_MS: u64 = 1_800_000_000_000;

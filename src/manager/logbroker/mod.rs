@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::sys::time::Instant;
-use crate::types::workload::LogPosition;
-use crate::types::workload::wire::{Assignment, LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
-use crate::types::{Code, NodeId, ObjectId, Status};
+use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
+use crate::base::types::workload::LogPosition;
+use crate::base::types::workload::wire::{Assignment, LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
+use crate::base::types::{Code, NodeId, ObjectId, Status};
 
 /// The reads that wait for an answer. `C` names the caller of one.
 #[derive(Debug)]

@@ -3,13 +3,13 @@
 //! Tasks that no longer fit are stopped, newest first. Tasks that nobody will ever report on are marked as orphaned, so that
 //! they can be reaped. Constraints are the orchestrator's: it sees them beside the service.
 
-use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::scheduler::{NodeLoad, holds_resources};
-use crate::store::State;
-use crate::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
-use crate::types::workload::capabilities::ExecutorState;
-use crate::types::workload::change::TaskEdit;
-use crate::types::{NodeId, Selector, Timestamp};
+use crate::base::types::object::{Node, NodeState, Task, TaskState, TaskStatus};
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::{NodeId, Selector, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::scheduler::{NodeLoad, holds_resources};
 
 #[derive(Debug, Default)]
 pub(super) struct Enforcer {

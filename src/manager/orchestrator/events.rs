@@ -10,11 +10,11 @@ use log::Level;
 use super::jobs::{self, Phase};
 use super::restart::Exhausted;
 use super::view::{Slot, View};
-use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::scheduler::holds_resources;
-use crate::store::State;
-use crate::types::object::{Availability, Node, NodeState, Service, Task, TaskState, UpdateState};
-use crate::types::{NodeId, ObjectId, Selector, Timestamp};
+use crate::base::types::object::{Availability, Node, NodeState, Service, Task, TaskState, UpdateState};
+use crate::base::types::{NodeId, ObjectId, Selector, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::scheduler::holds_resources;
 
 /// Takes the lines.
 pub type Sink = Box<dyn FnMut(Level, String) + Send>;
@@ -67,7 +67,7 @@ impl EventLog {
 
     /// One that writes to the daemon's log.
     pub fn to_log() -> Self {
-        Self::new(Box::new(|level, line| log::log!(level, "{line}")))
+        Self::new(Box::new(|level, line| log!(level, "{line}")))
     }
 
     fn write(&mut self, level: Level, line: String) {

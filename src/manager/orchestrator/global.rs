@@ -3,7 +3,7 @@
 use super::plan::Plan;
 use super::update;
 use super::view::{Slot, SlotKey, View};
-use crate::types::object::{FailureAction, Task, TaskState};
+use crate::base::types::object::{FailureAction, Task, TaskState};
 
 pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
     let slots = plan.view.slots();

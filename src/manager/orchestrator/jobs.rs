@@ -7,8 +7,8 @@ use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
 use super::{global, restart, schedule};
-use crate::types::Timestamp;
-use crate::types::object::{JobStatus, ServiceMode, TaskState};
+use crate::base::types::Timestamp;
+use crate::base::types::object::{JobStatus, ServiceMode, TaskState};
 
 /// How far a slot is in the present iteration.
 #[derive(Clone, Copy, Debug)]

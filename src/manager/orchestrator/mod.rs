@@ -25,13 +25,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::allocator::Allocator;
-use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::scheduler::Scheduler;
-use crate::store::State;
-use crate::types::object::{Node, ServiceMode, Task, TaskState};
-use crate::types::workload::change::TaskEdit;
-use crate::types::{ObjectId, Selector};
+use crate::base::types::object::{Node, ServiceMode, Task, TaskState};
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::{ObjectId, Selector};
+use crate::consensus::store::State;
+use crate::manager::allocator::Allocator;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::scheduler::Scheduler;
 
 mod enforcer;
 mod events;

@@ -3,14 +3,14 @@
 use super::record::Record;
 use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
-use crate::controller::Batch;
-use crate::types::object::{
+use crate::base::types::object::{
     Annotations, Endpoint, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState, TaskStatus,
     UpdateState, UpdateStatus,
 };
-use crate::types::workload::change::TaskEdit;
-use crate::types::workload::docker_socket;
-use crate::types::{Expect, Kind, Operation, Timestamp};
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::docker_socket;
+use crate::base::types::{Expect, Kind, Operation, Timestamp};
+use crate::manager::controller::Batch;
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
 pub(super) struct Plan<'p, 'a> {

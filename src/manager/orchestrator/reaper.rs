@@ -3,12 +3,12 @@
 //! A task that may still run is never deleted, and neither is the newest task of a slot, which holds the slot's records.
 
 use super::record::Record;
-use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::scheduler::slot_tasks;
-use crate::store::State;
-use crate::types::ObjectId;
-use crate::types::object::{Task, TaskState};
-use crate::types::workload::change::TaskEdit;
+use crate::base::types::ObjectId;
+use crate::base::types::object::{Task, TaskState};
+use crate::base::types::workload::change::TaskEdit;
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::scheduler::slot_tasks;
 
 #[derive(Debug, Default)]
 pub(super) struct Reaper {

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::Revision;
-use crate::types::object::Task;
-use crate::types::workload::GLOBAL_JOB_LABEL;
+use crate::base::types::Revision;
+use crate::base::types::object::Task;
+use crate::base::types::workload::GLOBAL_JOB_LABEL;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {

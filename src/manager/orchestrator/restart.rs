@@ -2,8 +2,8 @@
 
 use super::record::{Cause, Record, Restarts};
 use super::view::{Entry, View};
-use crate::settings;
-use crate::types::object::{RestartCondition, ServiceMode, TaskState};
+use crate::base::types::object::{RestartCondition, ServiceMode, TaskState};
+use crate::manager::settings;
 
 /// Why a slot gets no other task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

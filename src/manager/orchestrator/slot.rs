@@ -4,10 +4,10 @@ use super::plan::Plan;
 use super::record::{Cause, Record};
 use super::view::{Entry, Slot, View};
 use super::{global, restart, update};
-use crate::allocator::networks;
-use crate::scheduler::NEEDS_STOP_FIRST;
-use crate::types::object::{Task, TaskState};
-use crate::types::{Kind, Object};
+use crate::base::types::object::{Task, TaskState};
+use crate::base::types::{Kind, Object};
+use crate::manager::allocator::networks;
+use crate::manager::scheduler::NEEDS_STOP_FIRST;
 
 /// What was done in a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

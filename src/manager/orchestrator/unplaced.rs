@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::slot::Deadline;
 use super::view::{Entry, Slot, SlotKey, View};
-use crate::scheduler::{Needs, NodeLoad, holds_resources, is_due};
-use crate::types::object::Task;
-use crate::types::{NodeId, Selector};
+use crate::base::types::object::Task;
+use crate::base::types::{NodeId, Selector};
+use crate::manager::scheduler::{Needs, NodeLoad, holds_resources, is_due};
 
 /// The excused slots of one pass.
 pub(super) struct Excused<'s, 'a> {

@@ -5,16 +5,16 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use super::record::Record;
-use crate::constraint::{Constraint, has_platform};
-use crate::controller::Clock;
-use crate::scheduler::{holds_resources, slot_tasks};
-use crate::settings::{self, Settings, TaskTemplate};
-use crate::store::State;
-use crate::types::object::{
+use crate::base::types::object::{
     Availability, MembershipState, Node, NodeState, Service, Task, TaskSpec, TaskState, UpdateConfig, UpdateState,
 };
-use crate::types::workload::capabilities::ExecutorState;
-use crate::types::{NodeId, Revision, Selector};
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::{NodeId, Revision, Selector};
+use crate::consensus::store::State;
+use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::controller::Clock;
+use crate::manager::scheduler::{holds_resources, slot_tasks};
+use crate::manager::settings::{self, Settings, TaskTemplate};
 
 pub(super) struct View<'a> {
     /// The wall clock, for times that are stored or shown. Waits are measured on `clock`.

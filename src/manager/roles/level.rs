@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::codec::digest128;
-use crate::store::State;
-use crate::term::{Effect, Event, Service};
-use crate::types::api::FEATURE_LEVEL;
-use crate::types::object::Cluster;
-use crate::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
+use crate::base::codec::digest128;
+use crate::base::types::api::FEATURE_LEVEL;
+use crate::base::types::object::Cluster;
+use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::term::{Effect, Event, Service};
 
 /// The level that each manager showed in its last hello to this one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +93,7 @@ impl Service for LevelRaiser {
         let Some(level) = higher.find(|level| self.peers.below(state, here, *level).is_empty()) else {
             return Vec::new();
         };
-        log::info!("every manager understands feature level {level}: raising the swarm to it");
+        info!("every manager understands feature level {level}: raising the swarm to it");
         self.is_under_way = true;
         self.attempts += 1;
         let raised = Cluster { feature_level: level, ..cluster.clone() };
@@ -117,8 +117,8 @@ const LOOK_MS: u64 = 250;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::{Profile, RootCa};
-    use crate::types::{ClusterId, Lineage, MemberChange, RaftId, Revision, Term};
+    use crate::base::types::object::{Profile, RootCa};
+    use crate::base::types::{ClusterId, Lineage, MemberChange, RaftId, Revision, Term};
 
     #[test]
     fn the_level_rises_when_the_last_member_has_shown_it_and_then_an_older_one_is_turned_away() {

@@ -1,7 +1,7 @@
 //! Brings each node's role to the desired one: promotion, demotion and removal.
 //!
 //! The node's spec holds the desired role. Its `role` field and the member list hold the actual one. [`Roles`] is a
-//! loop of the leader ([`crate::term`]) that closes the gap one step at a time. Each step is complete in itself, so a
+//! loop of the leader ([`crate::manager::term`]) that closes the gap one step at a time. Each step is complete in itself, so a
 //! new leader continues from the stored state alone.
 //!
 //! | desired | actual | step |
@@ -26,12 +26,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::codec::digest128;
-use crate::store::State;
-use crate::sys::faults::{Fault, planted};
-use crate::term::{Effect, Ended, Event, Service};
-use crate::types::object::{IssuanceState, MembershipState, Node};
-use crate::types::{Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp};
+use crate::base::codec::digest128;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::object::{IssuanceState, MembershipState, Node};
+use crate::base::types::{
+    Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp,
+};
+use crate::consensus::store::State;
+use crate::manager::term::{Effect, Ended, Event, Service};
 
 pub(crate) mod level;
 mod phase;
@@ -187,7 +189,7 @@ impl Roles {
 
     fn hold(&mut self, now_ms: u64, node: NodeId, why: String) {
         if self.held.get(&node).is_none_or(|held| held.why != why) {
-            log::info!("the role of node {node} cannot be changed yet: {why}");
+            info!("the role of node {node} cannot be changed yet: {why}");
         }
         self.held.insert(node, Held { until_ms: now_ms.saturating_add(RETRY_MS), why });
     }
@@ -202,9 +204,9 @@ impl Roles {
             Ended::Committed(_) | Ended::Done => {
                 self.held.remove(&node);
                 match step {
-                    Step::SetRole(role) => log::info!("node {node} is a {} now", role.name()),
-                    Step::TakeOut => log::info!("node {node} is no longer a member of the Raft group"),
-                    Step::Forget => log::info!("node {node} is removed"),
+                    Step::SetRole(role) => info!("node {node} is a {} now", role.name()),
+                    Step::TakeOut => info!("node {node} is no longer a member of the Raft group"),
+                    Step::Forget => info!("node {node} is removed"),
                     Step::HandOver => {}
                 }
             }

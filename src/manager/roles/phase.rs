@@ -1,7 +1,7 @@
 //! Where a node stands on its way from one role to another, in words.
 
-use crate::types::object::{MembershipState, Node, NodeState};
-use crate::types::{MemberRole, Role};
+use crate::base::types::object::{MembershipState, Node, NodeState};
+use crate::base::types::{MemberRole, Role};
 
 /// What the change of a node's role waits for, such as `promoting: catching up`; empty when it is what it should be.
 /// `member`: whether it votes and whether it leads, if it is a member of the Raft group.

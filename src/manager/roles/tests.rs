@@ -3,10 +3,10 @@
 use std::ops::{Deref, DerefMut};
 
 use super::*;
-use crate::store::State;
-use crate::store::tests::swarm::Swarm;
-use crate::types::object::{IssuanceState, NodeState};
-use crate::types::{Code, Lineage, MemberChange, Outcome, RaftId, Refusal, Revision, Standing, Status};
+use crate::base::types::object::{IssuanceState, NodeState};
+use crate::base::types::{Code, Lineage, MemberChange, Outcome, RaftId, Refusal, Revision, Standing, Status};
+use crate::consensus::store::State;
+use crate::consensus::store::tests::swarm::Swarm;
 
 const HERE: NodeId = NodeId(1);
 
@@ -131,7 +131,7 @@ impl Harness {
 }
 
 fn cluster() -> Object {
-    crate::store::samples::cluster()
+    crate::consensus::store::samples::cluster()
 }
 
 fn shown(change: &Change) -> String {

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::store::State;
-use crate::types::object::{
+use crate::base::types::object::{
     GenericResource, Node, PortConfig, Protocol, PublishMode, ResourceReservations, Task, TaskState,
 };
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::{NodeId, ObjectId};
+use crate::consensus::store::State;
 
 /// The loads of all nodes that have tasks.
 #[derive(Debug, Default)]

@@ -9,11 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::controller::{Batch, Changed, Clock, Controller, Dirty};
-use crate::store::State;
-use crate::types::object::{GenericResource, Task, TaskState, TaskStatus};
-use crate::types::workload::change::TaskEdit;
-use crate::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
+use crate::base::types::object::{GenericResource, Task, TaskState, TaskStatus};
+use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 
 mod filter;
 mod load;

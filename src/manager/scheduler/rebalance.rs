@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::load::{Loads, holds_resources};
 use super::spread::Placer;
-use crate::store::State;
-use crate::types::object::{Availability, NodeState, Service, Task};
-use crate::types::{NodeId, Selector};
+use crate::base::types::object::{Availability, NodeState, Service, Task};
+use crate::base::types::{NodeId, Selector};
+use crate::consensus::store::State;
 
 /// The tasks to replace, each with the node that its replacement would get now.
 pub fn plan<'a>(state: &'a State, service: &Service, now_ms: u64) -> Vec<(&'a Task, NodeId)> {

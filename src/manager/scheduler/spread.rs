@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::filter::Needs;
 use super::load::Loads;
-use crate::constraint::Key;
-use crate::store::State;
-use crate::types::NodeId;
-use crate::types::object::{GenericResource, Node, Task};
+use crate::base::types::NodeId;
+use crate::base::types::object::{GenericResource, Node, Task};
+use crate::consensus::store::State;
+use crate::manager::constraint::Key;
 
 /// Places tasks that have one spec, each in logarithmic time.
 pub(super) struct Placer<'a> {

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use schedule::Schedule;
 
-use crate::types::object::{
+use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, Task, TaskSpec,
     UpdateConfig,
 };
-use crate::types::workload::docker_socket;
-use crate::types::{Code, Status};
+use crate::base::types::workload::docker_socket;
+use crate::base::types::{Code, Status};
 
 /// The settings that the stored spec has no field for.
 #[derive(Clone, Debug)]
@@ -262,7 +262,7 @@ const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::ResourceRequirements;
+    use crate::base::types::object::ResourceRequirements;
 
     fn parse(key: &str, value: &str) -> Result<Settings, String> {
         Settings::parse(&[(key.to_owned(), value.to_owned())].into())

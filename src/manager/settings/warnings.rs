@@ -4,13 +4,13 @@
 //! and never shows the value of a variable.
 
 use super::{DEADLINE_LABEL, SCHEDULE_LABEL, Settings, duration, is_duration_label, own_labels, ports};
-use crate::constraint::Key;
-use crate::types::object::{
+use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
     PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
-use crate::types::workload::docker_socket;
-use crate::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
+use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
+use crate::manager::constraint::Key;
 
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Warnings::default();

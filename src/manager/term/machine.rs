@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Effect, Ended, Event, Service};
-use crate::codec::digest128;
-use crate::store::State;
-use crate::types::{Change, ChangeId, Code, Kind, NodeId, Status, Term};
+use crate::base::codec::digest128;
+use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Status, Term};
+use crate::consensus::store::State;
 
 /// Requests of one service that are under way at once; beyond that they are declined.
 pub const MAX_UNDER_WAY: usize = 64;
@@ -160,7 +160,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::types::{ChangeId, Lineage, Revision, Timestamp};
+    use crate::base::types::{ChangeId, Lineage, Revision, Timestamp};
 
     /// Writes down what it hears, and asks for as many changes at each look as it was told.
     struct Recorder {

@@ -27,8 +27,8 @@ mod machine;
 
 pub use machine::{MAX_UNDER_WAY, Machine, News, Request, View, Work};
 
-use crate::store::State;
-use crate::types::{Change, Kind, NodeId, Refusal, Revision, Status};
+use crate::base::types::{Change, Kind, NodeId, Refusal, Revision, Status};
+use crate::consensus::store::State;
 
 /// One thing that a leader sees to. A function of its events: no clock, no I/O, no randomness.
 pub trait Service: Send {

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::pki::UnlockKey;
-use crate::types::object::{Profile, Sensitive};
+use crate::base::pki::UnlockKey;
+use crate::base::types::object::{Profile, Sensitive};
 
 /// How to start a node.
 #[derive(Clone, Debug)]

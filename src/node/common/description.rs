@@ -1,9 +1,9 @@
 //! What a node tells others about itself.
 
-use crate::pki;
-use crate::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
-use crate::types::object::NodeDescription;
-use crate::types::{Lineage, Position, Revision};
+use crate::base::pki;
+use crate::base::types::api::{FEATURE_LEVEL, Hello, PROTOCOL};
+use crate::base::types::object::NodeDescription;
+use crate::base::types::{Lineage, Position, Revision};
 
 /// Describes this machine as it is now. `name` replaces the host name.
 pub fn describe(name: Option<&str>) -> NodeDescription {
@@ -14,7 +14,7 @@ pub fn describe(name: Option<&str>) -> NodeDescription {
 pub fn with_links(mut description: NodeDescription) -> NodeDescription {
     match super::links::addresses() {
         Ok(addresses) => description.add_link_addresses(&addresses),
-        Err(error) => log::debug!("cannot list the addresses of this machine: {error}"),
+        Err(error) => debug!("cannot list the addresses of this machine: {error}"),
     }
     description
 }

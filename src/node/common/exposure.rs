@@ -11,9 +11,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Options};
-use crate::constraint::host_of;
-use crate::executor::{Exposure, without_covered};
-use crate::types::NodeId;
+use crate::base::types::NodeId;
+use crate::manager::constraint::host_of;
+use crate::worker::executor::{Exposure, without_covered};
 
 /// The mark of a directory that has the current defaults.
 pub const DEFAULTS_FILE: &str = "defaults";

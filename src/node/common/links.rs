@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use socket2::{Domain, Socket, Type};
 
-use crate::types::workload::addresses::is_relative;
+use crate::base::types::workload::addresses::is_relative;
 
 /// Each with the length of its prefix, without loopback and link-local ones. IPv4 comes first, and each family in the order of
 /// the links, which has network cards before the bridges of containers.

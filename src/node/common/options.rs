@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::exposure::TaskPortClients;
-use crate::executor::Executor;
-use crate::net::Pages;
-use crate::types::object::GenericResource;
+use crate::base::types::object::GenericResource;
+use crate::transport::net::Pages;
+use crate::worker::executor::Executor;
 
 /// How a node runs tasks. The default runs none.
 #[derive(Clone, Default)]

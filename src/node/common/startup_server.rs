@@ -12,18 +12,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::codec::request::Ping;
-use crate::control;
-use crate::net::handler::{Handler, Incoming, Outbox, Reply, StreamId};
-use crate::net::{self, NetHandle, routes};
-use crate::sys::metrics::Metrics;
-use crate::sys::thread::Thread;
-use crate::sys::time::Instant;
-use crate::types::api::{Answer, Call, FEATURE_LEVEL, Hello, PROTOCOL, Query, QueryKind};
-use crate::types::{Caller, ClusterId, Code, Lineage, NodeId, Position, Revision, Standing, Status};
-
-const LOG_TARGET: &str = "skep::node::lobby";
+use crate::base::codec::envelope;
+use crate::base::codec::request::Ping;
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::thread::Thread;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, PROTOCOL, Query, QueryKind};
+use crate::base::types::{Caller, ClusterId, Code, Lineage, NodeId, Position, Revision, Standing, Status};
+use crate::manager::control;
+use crate::transport::net::handler::{Handler, Incoming, Outbox, Reply, StreamId};
+use crate::transport::net::{self, NetHandle, routes};
 
 /// What a join waits for, in words; shared with whoever answers meanwhile.
 #[derive(Clone, Debug, Default)]
@@ -170,7 +168,7 @@ impl Drop for StartupServer {
         if let Some(thread) = self.thread.take()
             && !thread.join(PARTING)
         {
-            log::warn!(target: LOG_TARGET, "the control socket of the waiting node was not closed in time");
+            warn!("the control socket of the waiting node was not closed in time");
         }
     }
 }

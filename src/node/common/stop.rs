@@ -4,9 +4,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-use crate::raft::Stop;
-
-const LOG_TARGET: &str = "skep::node::stop";
+use crate::consensus::raft::Stop;
 
 /// Why a node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +59,7 @@ impl<R: Clone + fmt::Debug> StopCell<R> {
     pub fn stop(&self, reason: R) {
         let mut slot = self.lock();
         if slot.is_none() {
-            log::debug!(target: LOG_TARGET, "stopping: {reason:?}");
+            debug!("stopping: {reason:?}");
             *slot = Some(reason);
             self.changed.notify_all();
         }

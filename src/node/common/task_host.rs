@@ -8,17 +8,17 @@ use std::time::Duration;
 use super::description::{describe_machine, hello_without_place, with_links};
 use super::exposure::Addresses;
 use super::{Config, Options};
-use crate::agent::{Link, Own};
-use crate::client::{Client, ClientError};
-use crate::executor::{Detach, NodeInfo};
-use crate::sys::metrics::Metrics;
-use crate::sys::time::wall_ms;
-use crate::tasks::{Connector, TaskManager};
-use crate::template::NodeFields;
-use crate::types::api::Hello;
-use crate::types::object::NodeDescription;
-use crate::types::workload::wire::ShutdownState;
-use crate::types::{Code, NodeId, Status};
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::time::wall_ms;
+use crate::base::template::NodeFields;
+use crate::base::types::api::Hello;
+use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::wire::ShutdownState;
+use crate::base::types::{Code, NodeId, Status};
+use crate::transport::client::{Client, ClientError};
+use crate::worker::agent::{Link, Own};
+use crate::worker::executor::{Detach, NodeInfo};
+use crate::worker::tasks::{Connector, TaskManager};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -69,9 +69,7 @@ impl TaskHost {
             description.add_daemon_port(port, flag);
         }
         for ip in notes.absent_ips() {
-            log::warn!(
-                "this machine does not have the address {ip} of --publish-addr; ports answer there once it does"
-            );
+            warn!("this machine does not have the address {ip} of --publish-addr; ports answer there once it does");
         }
         notes.write(&config.data_dir);
         let uplink = Uplink { own: own.clone(), source: Arc::default(), fallback: Arc::default() };

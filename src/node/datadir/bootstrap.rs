@@ -5,20 +5,20 @@ use std::sync::Arc;
 use super::keys::Keys;
 use super::open::ring_bytes;
 use super::{DataDir, NodeFile, Phase};
-use crate::ca;
-use crate::node::common::{StartError, StartFailure};
-use crate::pki::KeyFile;
-use crate::pki::seal::DataKey;
-use crate::raft::recover::{self, Recovery, Snapshots};
-use crate::store::State;
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::files::RealDisk;
-use crate::sys::time::wall_ms;
-use crate::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
-use crate::types::{
+use crate::base::pki::KeyFile;
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::files::RealDisk;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::{CaSettings, Cluster, NodeDescription, NodeState};
+use crate::base::types::{
     Change, ChangeId, ClusterId, Lineage, NodeId, Object, Operation, Outcome, RaftId, Revision, Term, Timestamp,
 };
-use crate::wal::{self, Wal};
+use crate::consensus::raft::recover::{self, Recovery, Snapshots};
+use crate::consensus::store::State;
+use crate::consensus::wal::{self, Wal};
+use crate::manager::ca;
+use crate::node::common::{StartError, StartFailure};
 
 /// 2026-01-01: no clock that was ever set shows a time before this program was written.
 const OLDEST_MS: u64 = 1_767_225_600_000;

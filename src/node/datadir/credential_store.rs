@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::DataDir;
 use super::keys::KeyStore;
-use crate::agent::reserve;
-use crate::agent::run::Keep;
+use crate::base::pki::NodeIdentity;
 use crate::node::common::StartError;
-use crate::pki::NodeIdentity;
+use crate::worker::agent::reserve;
+use crate::worker::agent::run::Keep;
 
 /// The directory, as far as the agent may write to it. It stays locked as long as the agent runs.
 #[derive(Debug)]

@@ -13,16 +13,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::DataDir;
+use crate::base::pki::keyfile::{self, KeyFileError, Lock, Locked, Read};
+use crate::base::pki::seal::DataKey;
+use crate::base::pki::{KeyFile, Keyring, NodeIdentity, PrivateKey, UnlockKey};
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::files::{self, Disk};
+use crate::base::types::object::Cluster;
+use crate::consensus::wal;
 use crate::node::common::{StartError, StartFailure};
-use crate::pki::keyfile::{self, KeyFileError, Lock, Locked, Read};
-use crate::pki::seal::DataKey;
-use crate::pki::{KeyFile, Keyring, NodeIdentity, PrivateKey, UnlockKey};
-use crate::sys::entropy::OsEntropy;
-use crate::sys::files::{self, Disk};
-use crate::types::object::Cluster;
-use crate::wal;
-
-const LOG_TARGET: &str = "skep::node::keys";
 
 /// The key file, in the data directory.
 pub const KEY_FILE: &str = "pki/node.key";
@@ -102,7 +100,7 @@ impl KeyStore {
             }
         })?;
         if forget {
-            log::info!(target: LOG_TARGET,
+            info!(
                 "this node's keys are stored unencrypted again, and its logs from when it was a manager can no \
                  longer be opened"
             );

@@ -5,12 +5,10 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::DataDir;
-use crate::agent::outside::LEFT_OUT;
-use crate::store::Store;
-use crate::sys::time::wall_ms;
-use crate::types::{Lineage, NodeId};
-
-const LOG_TARGET: &str = "skep::node::worker";
+use crate::base::sys::time::wall_ms;
+use crate::base::types::{Lineage, NodeId};
+use crate::consensus::store::Store;
+use crate::worker::agent::outside::LEFT_OUT;
 
 const MANAGERS_FILE: &str = "managers.json";
 /// The format of `managers.json`.
@@ -36,7 +34,7 @@ pub fn remember(dir: &DataDir, managers: &[(NodeId, String)], lineage: Option<Li
     let file = ManagersFile { format: FORMAT, min_reader: FORMAT, time_ms, managers, lineage };
     let bytes = serde_json::to_vec_pretty(&file).expect("plain data");
     if let Err(error) = dir.replace(MANAGERS_FILE, &bytes) {
-        log::warn!(target: LOG_TARGET, "{error}");
+        warn!("{error}");
     }
 }
 
@@ -61,7 +59,7 @@ pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
         Ok(_) => Vec::new(),
         Err(error) => {
             if error.kind() != io::ErrorKind::NotFound {
-                log::warn!(target: LOG_TARGET, "{MANAGERS_FILE} cannot be read: {error}");
+                warn!("{MANAGERS_FILE} cannot be read: {error}");
             }
             Vec::new()
         }

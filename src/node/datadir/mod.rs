@@ -38,20 +38,18 @@ use serde::{Deserialize, Serialize};
 
 use self::keys::{KEY_FILE, KeyStore};
 use self::replace::NEXT_LOG;
-use crate::agent;
+use crate::base::pki::{self, KeyFile, NodeIdentity, UnlockKey};
+use crate::base::sys::files::{self, Disk, RealDisk};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::Profile;
+use crate::base::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision};
+use crate::consensus::wal;
 use crate::node::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
 use crate::node::common::{StartError, StartFailure};
-use crate::pki::{self, KeyFile, NodeIdentity, UnlockKey};
-use crate::sys::files::{self, Disk, RealDisk};
-use crate::sys::time::wall_ms;
-use crate::types::object::Profile;
-use crate::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision};
-use crate::wal;
+use crate::worker::agent;
 
 pub(in crate::node) use retired::RETIRED_WITHIN;
 pub use retired::retired_logs;
-
-const LOG_TARGET: &str = "skep::node::dir";
 
 /// Who this node is and how far its start has come.
 pub const NODE_FILE: &str = "node.json";
@@ -223,7 +221,7 @@ impl DataDir {
                      restore FILE`";
                 let file =
                     dir.member_by_its_log().ok_or_else(|| StartError { hint: hint.to_owned(), ..error.clone() })?;
-                log::warn!(target: LOG_TARGET, "{}: {}; taking this manager's identity from its certificate and log", error.what, error.why);
+                warn!("{}: {}; taking this manager's identity from its certificate and log", error.what, error.why);
                 Ok((dir, Some(file)))
             }
             Err(error) => Err(error),
@@ -325,11 +323,11 @@ impl DataDir {
             StartError::new(StartFailure::Internal, what, error, MEND)
         })?;
         if finished.is_some() {
-            log::warn!(target: LOG_TARGET, "finished an interrupted recovery of {}", self.path.display());
+            warn!("finished an interrupted recovery of {}", self.path.display());
         }
         // One that was interrupted before it was decided on leaves the log that it had begun.
-        if let Err(error) = crate::sys::tree::remove(&self.path.join(NEXT_LOG)) {
-            log::warn!(target: LOG_TARGET, "{NEXT_LOG} cannot be removed: {error}");
+        if let Err(error) = crate::base::sys::tree::remove(&self.path.join(NEXT_LOG)) {
+            warn!("{NEXT_LOG} cannot be removed: {error}");
         }
         Ok(())
     }
@@ -401,7 +399,7 @@ impl DataDir {
     /// Removes what a start that never finished left behind.
     pub fn wipe_unfinished(&self) -> Result<(), StartError> {
         for name in ["raft", "pki"] {
-            crate::sys::tree::remove(&self.path.join(name)).map_err(|error| {
+            crate::base::sys::tree::remove(&self.path.join(name)).map_err(|error| {
                 let what = format!("cannot remove {}/{name} of a start that did not finish", self.path.display());
                 StartError::new(StartFailure::Internal, what, error, MEND)
             })?;
@@ -463,7 +461,7 @@ impl DataDir {
         };
         match agent::files::recover(self.disk.as_ref(), &self.path.join("pki"), belongs) {
             Ok(true) => {
-                log::info!(target: LOG_TARGET, "finished installing a new certificate, which the last stop had interrupted")
+                info!("finished installing a new certificate, which the last stop had interrupted")
             }
             Ok(false) => {}
             Err(Unfinished::Key(error)) => return Err(error),
@@ -583,11 +581,11 @@ fn create(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::pki::generate_key;
-    use crate::pki::seal::DataKey;
-    use crate::pki::testing::{self, CLUSTER, NODE, NOW_MS};
-    use crate::sys::entropy::SeededEntropy;
-    use crate::wal::tests::faults::{FAULTS, FaultyDisk};
+    use crate::base::pki::generate_key;
+    use crate::base::pki::seal::DataKey;
+    use crate::base::pki::testing::{self, CLUSTER, NODE, NOW_MS};
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::consensus::wal::tests::faults::{FAULTS, FaultyDisk};
 
     #[test]
     fn a_count_of_starts_that_could_not_be_raised_is_damage() {

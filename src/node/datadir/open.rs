@@ -6,18 +6,16 @@ use std::sync::Arc;
 
 use super::keys::Keys;
 use super::{DataDir, NODE_FILE, NodeFile, Phase};
+use crate::base::pki::{self, NodeIdentity, UnlockKey};
+use crate::base::sys::files::RealDisk;
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::Lineage;
+use crate::base::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
+use crate::base::types::object::Profile;
+use crate::consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
+use crate::consensus::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
 use crate::node::common::error::internal;
 use crate::node::common::{StartError, StartFailure};
-use crate::pki::{self, NodeIdentity, UnlockKey};
-use crate::raft::recover::{self, RecoverError, Recovery, Snapshots};
-use crate::sys::files::RealDisk;
-use crate::sys::time::{monotonic, wall_ms};
-use crate::types::Lineage;
-use crate::types::limits::{WATCH_RING_BYTES, WATCH_RING_BYTES_SDCARD};
-use crate::types::object::Profile;
-use crate::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalError};
-
-const LOG_TARGET: &str = "skep::node::open";
 
 /// What a manager or worker begins with.
 pub(in crate::node) struct Opened {
@@ -134,7 +132,7 @@ pub(in crate::node) fn make_room(dir: &DataDir) {
     if has_log(dir)
         && let Err(error) = wal::remove_unfinished_snapshots(&RealDisk, &dir.raft())
     {
-        log::warn!(target: LOG_TARGET, "cannot remove an unfinished snapshot: {error}");
+        warn!("cannot remove an unfinished snapshot: {error}");
     }
 }
 
@@ -175,7 +173,7 @@ pub(in crate::node) fn open_log(
     let snapshots = Snapshots { disk: Arc::new(RealDisk), dir: dir.raft(), keys: keys.store.keyring(), lineage };
     let (wal, recovery) = recover::open(&snapshots, segment_bytes(profile), ring_bytes(profile))
         .map_err(|error| recover_error(dir, &error))?;
-    log::info!(target: LOG_TARGET, "replayed the log up to index {} in {:?}", recovery.applied, monotonic().since(begin));
+    info!("replayed the log up to index {} in {:?}", recovery.applied, monotonic().since(begin));
     Ok((wal, recovery))
 }
 

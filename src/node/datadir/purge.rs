@@ -6,7 +6,7 @@ use std::path::Path;
 use super::replace::NEXT_LOG;
 use super::retired::RETIRED;
 use super::{HARMLESS, NODE_FILE, OURS};
-use crate::sys::tree;
+use crate::base::sys::tree;
 
 /// Returns a warning for each entry that stays. The directory goes too, if it is empty and no mount point.
 pub fn purge(dir: &Path) -> Vec<String> {

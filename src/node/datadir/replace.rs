@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 
 use super::{NODE_FILE, NodeFile, encode};
-use crate::sys::files::{self, Disk};
-use crate::wal;
+use crate::base::sys::files::{self, Disk};
+use crate::consensus::wal;
 
 /// Where a log is built that will take the place of `raft`.
 pub const NEXT_LOG: &str = "raft.next";

@@ -5,9 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::DataDir;
-use crate::wal;
-
-const LOG_TARGET: &str = "skep::node::dir::retired";
+use crate::consensus::wal;
 
 /// What the log of a node that is no longer a member is called from then on.
 pub(super) const RETIRED: &str = "raft.removed-";
@@ -99,8 +97,8 @@ impl DataDir {
     }
 
     fn forget(&self, old: &Path) {
-        if let Err(error) = crate::sys::tree::remove(old) {
-            log::warn!(target: LOG_TARGET, "{} cannot be removed: {error}", old.display());
+        if let Err(error) = crate::base::sys::tree::remove(old) {
+            warn!("{} cannot be removed: {error}", old.display());
         }
     }
 
@@ -114,8 +112,8 @@ impl DataDir {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::base::types::object::Profile;
     use crate::node::datadir::{NodeFile, Phase};
-    use crate::types::object::Profile;
 
     #[test]
     fn of_the_logs_that_are_moved_aside_the_first_and_the_last_are_kept() {

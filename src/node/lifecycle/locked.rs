@@ -11,21 +11,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::codec::envelope;
-use crate::control;
-use crate::net::handler::Incoming;
+use crate::base::codec::envelope;
+use crate::base::pki::UnlockKey;
+use crate::base::pki::keyfile::{KeyFileError, Locked, Read};
+use crate::base::types::api::{Answer, Call, Query, QueryKind, UnlockRequest};
+use crate::base::types::{ClusterId, Code, NodeId, Status};
+use crate::manager::control;
 use crate::node::common::description::describe;
 use crate::node::common::sockets::Sockets;
 use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::{Config, StartError, StartFailure};
 use crate::node::datadir::keys::{self, WRONG_KEY_HINT};
 use crate::node::datadir::{DataDir, NodeFile};
-use crate::pki::UnlockKey;
-use crate::pki::keyfile::{KeyFileError, Locked, Read};
-use crate::types::api::{Answer, Call, Query, QueryKind, UnlockRequest};
-use crate::types::{ClusterId, Code, NodeId, Status};
-
-const LOG_TARGET: &str = "skep::node::locked";
+use crate::transport::net::handler::Incoming;
 
 /// Between two calls of whoever wants to know that the manager is still locked.
 const TELL: Duration = Duration::from_secs(1);
@@ -50,7 +48,7 @@ pub(super) fn unlock(
         match locked.unlock(key) {
             // It was stored before the unlock key was replaced, perhaps on all managers, and a service that does not start
             // could not be given the other one.
-            Err(KeyFileError::WrongKey) if while_waiting.is_some() => log::warn!(target: LOG_TARGET,
+            Err(KeyFileError::WrongKey) if while_waiting.is_some() => warn!(
                 "the unlock key given at the start does not open this manager's keys: correct the stored key, and \
                  run `skep unlock` with the right one"
             ),
@@ -80,13 +78,10 @@ pub(super) fn unlock(
         StartError::new(StartFailure::Internal, what, error, "")
     };
     let startup_server = StartupServer::open(&unix, of_group, http.as_ref(), waiting.clone()).map_err(internal)?;
-    log::warn!(target: LOG_TARGET,
-        "the keys of this manager are locked: it waits for `skep unlock`; its control socket is {}",
-        path.display()
-    );
+    warn!("the keys of this manager are locked: it waits for `skep unlock`; its control socket is {}", path.display());
     let key = waiting.wait(while_waiting);
     drop(startup_server);
-    log::info!(target: LOG_TARGET, "unlocked");
+    info!("unlocked");
     let listen = addr.map(|addr| addr.and_then(TcpListener::bind)).transpose().map_err(|error| {
         let what = format!("cannot listen on {} again", config.listen);
         StartError::new(StartFailure::Internal, what, error, "another process listens there now: see `ss -ltnp`")
@@ -189,11 +184,11 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::client::Client;
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::base::types::api::{Autolock, Write};
+    use crate::base::types::object::Sensitive;
     use crate::node::Node;
-    use crate::sys::entropy::SeededEntropy;
-    use crate::types::api::{Autolock, Write};
-    use crate::types::object::Sensitive;
+    use crate::transport::client::Client;
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -230,7 +225,7 @@ mod tests {
     }
 
     /// The data keys in a directory.
-    fn data_keys(dir: &Path, unlock: Option<&UnlockKey>) -> Vec<crate::pki::seal::DataKey> {
+    fn data_keys(dir: &Path, unlock: Option<&UnlockKey>) -> Vec<crate::base::pki::seal::DataKey> {
         keys::open(dir, unlock).unwrap().unwrap().data_keys
     }
 
@@ -283,7 +278,8 @@ mod tests {
         assert_eq!(give(Sensitive(vec![1; 31])).unwrap_err().into_status().code, Code::InvalidArgument);
         assert_eq!(give(sensitive(&key(1))).unwrap(), Answer::Done);
         let node = waiting.join().unwrap();
-        let configs = node.client().unwrap().list(crate::types::Kind::Config, &Default::default(), false, PATIENCE);
+        let configs =
+            node.client().unwrap().list(crate::base::types::Kind::Config, &Default::default(), false, PATIENCE);
         assert_eq!(configs.unwrap().len(), 1);
 
         // Off again: in the clear, and the data key stays.

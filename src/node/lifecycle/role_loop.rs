@@ -8,7 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::worker::{Worker, WorkerEnd};
-use crate::executor::Detach;
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::NodeId;
 use crate::node::common::StartError;
 use crate::node::common::error::internal;
 use crate::node::common::sockets;
@@ -22,12 +25,7 @@ use crate::node::datadir::open::Opened;
 use crate::node::datadir::{NodeFile, Phase};
 use crate::node::manager::Manager;
 use crate::node::manager::assemble::Starter;
-use crate::sys::metrics::Metrics;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::NodeId;
-
-const LOG_TARGET: &str = "skep::node::supervisor";
+use crate::worker::executor::Detach;
 
 /// What a node does now. Clones are the same.
 #[derive(Clone, Debug)]
@@ -183,7 +181,7 @@ impl RoleLoop {
                     }
                 }
                 Err(error) => {
-                    log::error!(target: LOG_TARGET, "{}: {}", error.what, error.why);
+                    error!("{}: {}", error.what, error.why);
                     self.put_off(LONGEST_PAUSE);
                     self.rest();
                 }
@@ -207,7 +205,7 @@ impl RoleLoop {
             // At once: the next start must know, whatever ends this one.
             self.file.fenced = Some(why.clone());
             if let Err(error) = self.context.dir.write(&self.file) {
-                log::error!(target: LOG_TARGET, "{error}");
+                error!("{error}");
             }
         }
         let departed = matches!(reason, Stopped::Removed | Stopped::Demoted);
@@ -219,7 +217,7 @@ impl RoleLoop {
                 managers::remember(
                     &self.context.dir,
                     &managers,
-                    Some(manager.store.view(crate::store::State::lineage)),
+                    Some(manager.store.view(crate::consensus::store::State::lineage)),
                 );
                 // This log has the state, so that no earlier one is needed.
                 self.context.dir.forget_retired();
@@ -235,13 +233,13 @@ impl RoleLoop {
         if left {
             self.file.left = true;
             if let Err(error) = self.context.dir.write(&self.file) {
-                log::error!(target: LOG_TARGET, "{error}");
+                error!("{error}");
             }
         }
         match self.context.dir.retire(wall_ms()) {
-            Ok(aside) => log::info!(target: LOG_TARGET, "the log was moved to {}", aside.display()),
+            Ok(aside) => info!("the log was moved to {}", aside.display()),
             Err(error) => {
-                log::error!(target: LOG_TARGET, "the log could not be moved aside: {error}");
+                error!("the log could not be moved aside: {error}");
                 self.unretired = true;
             }
         }
@@ -260,11 +258,11 @@ impl RoleLoop {
 
     /// Joins the Raft group with the certificate that the worker was given.
     fn become_manager(&mut self) -> Result<ActiveRole, StartError> {
-        log::info!(target: LOG_TARGET, "this node is a manager now: joining the others");
+        info!("this node is a manager now: joining the others");
         let managers = managers::remembered(&self.context.dir);
         let begun = self.join(managers.into_iter().map(|(_, addr)| addr).collect());
         if let Err(error) = &begun {
-            log::error!(target: LOG_TARGET, "{}: {}; {}", error.what, error.why, error.hint);
+            error!("{}: {}; {}", error.what, error.why, error.hint);
             self.set_blocked_reason(format!(
                 "this node was promoted but cannot join the managers: {}; {}",
                 error.why, error.hint
@@ -323,9 +321,9 @@ impl RoleLoop {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::base::types::Role;
+    use crate::base::types::api::{Answer, QueryKind, Write};
     use crate::node::{Config, Node};
-    use crate::types::Role;
-    use crate::types::api::{Answer, QueryKind, Write};
 
     const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -5,7 +5,11 @@ use std::sync::Arc;
 use super::locked;
 use super::role_loop::{self, ActiveRole, Shared};
 use super::worker::{Worker, reachable_host};
-use crate::agent::Own;
+use crate::base::pki::{self, UnlockKey};
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::thread::Thread;
+use crate::base::sys::time::{distrust_before, set_floor, wall_ms};
+use crate::base::types::{ClusterId, NodeId, Role, Timestamp};
 use crate::node::common::description::describe;
 use crate::node::common::error::internal;
 use crate::node::common::exposure;
@@ -21,13 +25,7 @@ use crate::node::datadir::open::{Opened, has_log, make_room, node_keys, read_key
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 use crate::node::join;
 use crate::node::manager::assemble::Starter;
-use crate::pki::{self, UnlockKey};
-use crate::sys::metrics::Metrics;
-use crate::sys::thread::Thread;
-use crate::sys::time::{distrust_before, set_floor, wall_ms};
-use crate::types::{ClusterId, NodeId, Role, Timestamp};
-
-const LOG_TARGET: &str = "skep::node::start";
+use crate::worker::agent::Own;
 
 /// Starts a node as `config` says. While its keys are locked and nobody has given the unlock key, or nobody has let it in yet,
 /// `while_waiting` is called with what is waited for, at once and then every few seconds; without it a locked directory is
@@ -77,7 +75,7 @@ pub fn start(
         }
     };
     let is_worker = known.as_ref().is_some_and(|file| file.phase == Phase::Worker);
-    crate::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
+    crate::worker::shim::reclaim_ports(&config.data_dir, &exposure::daemon_listeners(&config));
     let sockets = sockets::bind(&config, is_worker)?;
     let (mut sockets, unlock) = match &known {
         Some(file) => locked::unlock(&config, &dir, file, sockets, waits.then_some(&mut waiting))?,
@@ -88,7 +86,7 @@ pub fn start(
         None => begin(&config, &dir)?,
     };
     if matches!(file.phase, Phase::Member | Phase::Worker) && config.join.is_some() {
-        log::info!(target: LOG_TARGET, "{} already belongs to a member of a swarm: --join and --token are ignored", dir.path().display());
+        info!("{} already belongs to a member of a swarm: --join and --token are ignored", dir.path().display());
     }
     if file.phase == Phase::Founding && config.join.is_some() {
         // A first start that was cut off left nothing worth keeping, and the operator has decided otherwise since.
@@ -107,7 +105,7 @@ pub fn start(
             let (keys, wal, recovery) =
                 bootstrap::create_swarm(&dir, &mut file, description, &sockets.advertise, bytes)?;
             dir.write(&file)?;
-            log::info!(target: LOG_TARGET, "made a new swarm");
+            info!("made a new swarm");
             Opened { keys, log: Some((wal, recovery)) }
         }
         Phase::Restoring => {
@@ -128,7 +126,7 @@ pub fn start(
         Phase::Worker => {
             // Only a manager's starts must be counted. A worker on a full disk is needed to stop the task that fills it.
             if let Err(error) = dir.write(&file) {
-                log::warn!(target: LOG_TARGET, "{}: {}; starting all the same", error.what, error.why);
+                warn!("{}: {}; starting all the same", error.what, error.why);
             }
             let keys = node_keys(&dir, &file, unlock.as_ref())?;
             unseal(&keys.store, &dir, true)?;
@@ -140,7 +138,7 @@ pub fn start(
         // The token was a worker's.
         file.phase = Phase::Worker;
         dir.write(&file)?;
-        log::info!(target: LOG_TARGET, "joined the swarm as a worker");
+        info!("joined the swarm as a worker");
     }
     let own = Own::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
     let clock_unset = mind_the_clock(&own, managers::remembered_ms(&dir));
@@ -223,11 +221,15 @@ fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
     }
     let signed_ms = (identity.not_before_ms + pki::BACKDATED_MS).min(identity.not_after_ms);
     let floor_ms = known_ms.max(signed_ms);
-    log::warn!(target: LOG_TARGET,
+    warn!(
         "this machine's clock says {}, which cannot be right: counting from {} until the clock is set{}",
         Timestamp(now_ms),
         Timestamp(floor_ms),
-        if is_young { "; if the clock is right, restart skep once the machine has been up for ten minutes" } else { "" }
+        if is_young {
+            "; if the clock is right, restart skep once the machine has been up for ten minutes"
+        } else {
+            ""
+        }
     );
     distrust_before(possible_ms);
     set_floor(floor_ms);
@@ -241,8 +243,8 @@ const UNSET_S: std::ffi::c_long = 600;
 fn sweep(dir: &DataDir, file: &NodeFile) {
     if file.phase == Phase::Worker && has_log(dir) {
         match dir.retire(wall_ms()) {
-            Ok(aside) => log::info!(target: LOG_TARGET, "the log was moved to {}", aside.display()),
-            Err(error) => log::error!(target: LOG_TARGET, "the log could not be moved aside: {error}"),
+            Ok(aside) => info!("the log was moved to {}", aside.display()),
+            Err(error) => error!("the log could not be moved aside: {error}"),
         }
     }
 }

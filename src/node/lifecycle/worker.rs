@@ -9,15 +9,19 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::relay::AttachmentRelay;
-use crate::agent::outside::{Outside, Parts};
-use crate::agent::run::{Agent, Follow};
-use crate::agent::{Link, Own, run};
-use crate::client::ClientError;
-use crate::codec::envelope;
-use crate::control;
-use crate::net::Pages;
-use crate::net::handler::Incoming;
-use crate::net::routes;
+use crate::base::codec::envelope;
+use crate::base::pki::Identity;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::metrics::{Gauge, Metrics};
+use crate::base::sys::metrics_text::CONTENT_TYPE;
+use crate::base::sys::queue::{Sender, bounded};
+use crate::base::sys::thread::Thread;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
+use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::wire::{NodeCall, NodeReport};
+use crate::base::types::{ClusterId, Code, NodeId, Role, Status};
+use crate::manager::control;
 use crate::node::common::StartError;
 use crate::node::common::description::hello_without_place;
 use crate::node::common::error::internal;
@@ -29,20 +33,15 @@ use crate::node::datadir::credential_store::CredentialStore;
 use crate::node::datadir::keys::{KeyStore, unseal};
 use crate::node::datadir::managers::{all_remembered, remember, remembered_lineage};
 use crate::node::datadir::{DataDir, NodeFile, Phase};
-use crate::pki::Identity;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::{Gauge, Metrics};
-use crate::sys::metrics_text::CONTENT_TYPE;
-use crate::sys::queue::{Sender, bounded};
-use crate::sys::thread::Thread;
-use crate::sys::time::wall_ms;
-use crate::tasks::METRIC_PREFIXES;
-use crate::types::api::{Admin, Answer, Call, Query, QueryKind, RaftState, SessionItem, StatusReport};
-use crate::types::object::NodeDescription;
-use crate::types::workload::wire::{NodeCall, NodeReport};
-use crate::types::{ClusterId, Code, NodeId, Role, Status};
+use crate::transport::client::ClientError;
+use crate::transport::net::Pages;
+use crate::transport::net::handler::Incoming;
+use crate::transport::net::routes;
+use crate::worker::agent::outside::{Outside, Parts};
+use crate::worker::agent::run::{Agent, Follow};
+use crate::worker::agent::{Link, Own, run};
+use crate::worker::tasks::METRIC_PREFIXES;
 
-const LOG_TARGET: &str = "skep::node::worker";
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a worker is one no longer.
@@ -144,7 +143,7 @@ impl Worker {
         if let Some(Running { startup_server, stop, agent }) = running {
             drop(stop);
             if !agent.join(deadline) {
-                log::warn!(target: LOG_TARGET, "thread agent did not stop in time");
+                warn!("thread agent did not stop in time");
             }
             drop(startup_server);
         }
@@ -175,7 +174,7 @@ impl Follow for Follower {
             // One that was promoted again before it heard of its demotion joins anew as well.
             if self.settle() {
                 *self.in_doubt.lock().expect("no code panics while it holds this lock") = false;
-                log::info!(target: LOG_TARGET, "this node is a worker now");
+                info!("this node is a worker now");
             }
         }
         if is_to_manage && identity.role == Role::Manager {
@@ -184,7 +183,7 @@ impl Follow for Follower {
     }
 
     fn removed(&mut self, why: &Status) {
-        log::error!(target: LOG_TARGET, "{why}");
+        error!("{why}");
         self.end.stop(WorkerEnd::Removed);
     }
 
@@ -216,7 +215,7 @@ impl Follower {
                 true
             }
             Err(error) => {
-                log::error!(target: LOG_TARGET, "{error}");
+                error!("{error}");
                 false
             }
         }
@@ -352,7 +351,7 @@ impl WorkerHandler {
         // The managers may still take the node for one of theirs.
         let mark = |file: NodeFile| self.dir.write(&NodeFile { left: true, ..file });
         if let Err(error) = self.dir.read().and_then(|file| file.map_or(Ok(()), mark)) {
-            log::error!(target: LOG_TARGET, "{error}");
+            error!("{error}");
         }
         self.end.stop(WorkerEnd::Removed);
         Ok(())

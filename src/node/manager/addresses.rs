@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::sys::time::Instant;
-use crate::types::NodeId;
+use crate::base::sys::time::Instant;
+use crate::base::types::NodeId;
 
 /// A member may restart in this time: its address is asked for after it.
 const FIRST: Duration = Duration::from_secs(3);

@@ -15,13 +15,31 @@ use super::pace::{Pace, Writing};
 use super::workloads::Workloads;
 use super::{Manager, Running};
 use super::{controllers, key_manager, leader, queries, snapshots, space};
-use crate::agent::run::{self as agent_run, Agent, Follow};
-use crate::ca::rotation::Rotation;
-use crate::ca::{Janitor, Skew};
-use crate::dispatcher::attendance::VouchSchedule;
-use crate::dispatcher::presence::{Attendance, MonotonicPresence, Presence};
-use crate::dispatcher::status::StatusInbox;
-use crate::net::{self, NetHandle, NetInbox};
+use crate::base::pki;
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::files::RealDisk;
+use crate::base::sys::metrics::{Gauge, Metrics};
+use crate::base::sys::queue::{Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{monotonic, set_floor};
+use crate::base::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, RaftReport, RaftState, SessionItem};
+use crate::base::types::object::NodeDescription;
+use crate::base::types::{Code, Index, Lineage, RaftId, Role, Status, Term};
+use crate::consensus::raft::machine::{Machine as RaftMachine, Options};
+use crate::consensus::raft::recover::{Recovery, Snapshots};
+use crate::consensus::raft::run::{self as raft_run, Inbox, Outlet, Workers};
+use crate::consensus::raft::{self, Timing, run};
+use crate::consensus::store::{Store, scrub};
+use crate::consensus::wal::{self, Reserve, Wal};
+use crate::manager::ca::rotation::Rotation;
+use crate::manager::ca::{Janitor, Skew};
+use crate::manager::dispatcher::attendance::VouchSchedule;
+use crate::manager::dispatcher::presence::{Attendance, MonotonicPresence, Presence};
+use crate::manager::dispatcher::status::StatusInbox;
+use crate::manager::roles::Roles;
+use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
+use crate::manager::term::Service;
 use crate::node::common::description::{describe, hello_without_place};
 use crate::node::common::error::internal;
 use crate::node::common::sockets::{SocketAnchor, Sockets};
@@ -34,28 +52,8 @@ use crate::node::datadir::open::{Opened, lineage, open_log, segment_bytes};
 use crate::node::datadir::{NodeFile, Phase};
 use crate::node::datadir::{keys, managers};
 use crate::node::join;
-use crate::pki;
-use crate::pki::seal::DataKey;
-use crate::raft::machine::{Machine as RaftMachine, Options};
-use crate::raft::recover::{Recovery, Snapshots};
-use crate::raft::run::{self as raft_run, Inbox, Outlet, Workers};
-use crate::raft::{self, Timing, run};
-use crate::roles::Roles;
-use crate::roles::level::{self, LevelRaiser, PeerLevels};
-use crate::store::{Store, scrub};
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::files::RealDisk;
-use crate::sys::metrics::{Gauge, Metrics};
-use crate::sys::queue::{Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{monotonic, set_floor};
-use crate::term::Service;
-use crate::types::api::{DiskSpace, FEATURE_LEVEL, Hello, JoinAnswer, RaftReport, RaftState, SessionItem};
-use crate::types::object::NodeDescription;
-use crate::types::{Code, Index, Lineage, RaftId, Role, Status, Term};
-use crate::wal::{self, Reserve, Wal};
-
-const LOG_TARGET: &str = "skep::node::assemble";
+use crate::transport::net::{self, NetHandle, NetInbox};
+use crate::worker::agent::run::{self as agent_run, Agent, Follow};
 
 /// Batches that wait for the log or for apply; their bytes are bounded by raft.
 const WORK_QUEUE: usize = 1024;
@@ -278,7 +276,7 @@ impl<'a> Starter<'a> {
         let wal_thread = wal::run::spawn(wal, wal_inbox, &self.metrics, on_durable).map_err(internal)?;
         let on_applied = raft_run::on_applied(self.raft.clone(), outlet.clone(), store.clone());
         let (apply, apply_thread) =
-            crate::apply::spawn(applier, WORK_QUEUE, &self.metrics, on_applied).map_err(internal)?;
+            crate::consensus::apply::spawn(applier, WORK_QUEUE, &self.metrics, on_applied).map_err(internal)?;
         let machine = RaftMachine::new(
             monotonic(),
             Options {
@@ -435,7 +433,7 @@ impl<'a> Starter<'a> {
         let disk = self.context.dir.disk();
         let needed =
             key_manager::needed_in(disk.as_ref(), self.context.dir.path(), &keys.store).unwrap_or_else(|error| {
-                log::warn!(target: LOG_TARGET, "all former data keys are kept: {error}");
+                warn!("all former data keys are kept: {error}");
                 Needed { unknown: true, ..Needed::default() }
             });
         let locked = keys.store.change(|file| {
@@ -497,7 +495,7 @@ impl<'a> Starter<'a> {
                 }
             }
             if let Err(error) = join::find_peers(addrs, &own, &hello, found, failed, || stop.is_stopped()) {
-                log::warn!(target: LOG_TARGET, "cannot look for --peer addresses: {error}");
+                warn!("cannot look for --peer addresses: {error}");
             }
         })
         .map_err(internal)?;
@@ -523,7 +521,7 @@ impl<'a> Starter<'a> {
         let (keys, progress) = (&self.opened.keys, &self.context.progress);
         let answer = join::place(managers, keys, &hello, advertise, is_first, history, progress)?;
         let JoinAnswer { raft_id, advertise, lineage, profile, .. } = answer;
-        log::info!(target: LOG_TARGET, "joined the swarm as member {raft_id} at {advertise}");
+        info!("joined the swarm as member {raft_id} at {advertise}");
         self.identity.advertise = advertise;
         self.file.profile = profile;
         self.file.lineage = Some(lineage);

@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use super::leader::{self, CONTROLLER_TOKENS, LeaderHandle, Mailbox};
 use super::monitor::SchedulingObserver;
-use crate::controller::{Machine, Now, Proposal};
-use crate::dispatcher::status::{StatusInbox, StatusWriter};
-use crate::orchestrator::{self, EventLog};
-use crate::raft::run::Handle;
-use crate::raft::{self, Leadership};
-use crate::store::Store;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::{Gauge, Histogram, Metrics};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::{NodeId, Term};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::{NodeId, Term};
+use crate::consensus::raft::run::Handle;
+use crate::consensus::raft::{self, Leadership};
+use crate::consensus::store::Store;
+use crate::manager::controller::{Machine, Now, Proposal};
+use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
+use crate::manager::orchestrator::{self, EventLog};
 
 /// After two steps within this time that found nothing to do, the store may not wake the thread for as long. Writes that have
 /// nothing to do with tasks then cost it a look now and then, not one each.

@@ -9,17 +9,17 @@ use super::greeting::is_demoted;
 use super::handler::Active;
 use super::leader::LeaderHandle;
 use super::snapshots::Job;
-use crate::net::handler::StreamId;
-use crate::net::run::NetHandle;
+use crate::base::sys::queue::Sender;
+use crate::base::sys::thread;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::Call;
+use crate::base::types::{Member, NodeId, Outcome, Position, Status};
+use crate::consensus::raft::run::Outlet;
+use crate::consensus::raft::{FetchSnapshot, Leadership, Reply, Stop};
+use crate::consensus::store::Store;
 use crate::node::common::stop::{StopCell, Stopped};
-use crate::raft::run::Outlet;
-use crate::raft::{FetchSnapshot, Leadership, Reply, Stop};
-use crate::store::Store;
-use crate::sys::queue::Sender;
-use crate::sys::thread;
-use crate::sys::time::Instant;
-use crate::types::api::Call;
-use crate::types::{Member, NodeId, Outcome, Position, Status};
+use crate::transport::net::handler::StreamId;
+use crate::transport::net::run::NetHandle;
 
 /// A request of this node's own, asked of its own services.
 #[derive(Debug)]

@@ -21,18 +21,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::net::handler::{Demotion, Shown};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::files::{self, RealDisk};
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Hello, PROTOCOL};
+use crate::base::types::object::MembershipState;
+use crate::base::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
+use crate::consensus::store::{ERA, State};
 use crate::node::common::StartError;
 use crate::node::common::stop::Stopped;
-use crate::store::{ERA, State};
-use crate::sys::faults::{Fault, planted};
-use crate::sys::files::{self, RealDisk};
-use crate::sys::time::Instant;
-use crate::types::api::{Hello, PROTOCOL};
-use crate::types::object::MembershipState;
-use crate::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Revision, Role, Status};
-
-const LOG_TARGET: &str = "skep::node::greeting";
+use crate::transport::net::handler::{Demotion, Shown};
 
 /// The newest start seen of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,13 +135,13 @@ impl Greetings {
                     return Err(StartError::refused(what, why, "install the newer skep again"));
                 }
                 Err(Unreadable::Damaged(error)) => {
-                    log::warn!(target: LOG_TARGET, "{} cannot be read ({error}): {forgotten}", path.display());
+                    warn!("{} cannot be read ({error}): {forgotten}", path.display());
                     BTreeMap::new()
                 }
             },
             Err(error) => {
                 if error.kind() != std::io::ErrorKind::NotFound {
-                    log::warn!(target: LOG_TARGET, "{}: {error}: {forgotten}", path.display());
+                    warn!("{}: {error}: {forgotten}", path.display());
                 }
                 BTreeMap::new()
             }
@@ -360,8 +358,8 @@ fn refused(code: Code, message: String, hint: &str) -> Verdict {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::types::api::FEATURE_LEVEL;
-    use crate::types::{ClusterId, Position, RaftId, Role, Term};
+    use crate::base::types::api::FEATURE_LEVEL;
+    use crate::base::types::{ClusterId, Position, RaftId, Role, Term};
 
     const HERE: NodeId = NodeId(1);
     const PEER: NodeId = NodeId(2);
@@ -435,8 +433,8 @@ mod tests {
 
     #[test]
     fn who_was_demoted_is_told_by_its_certificate_and_not_by_what_it_says_of_itself() {
-        use crate::types::object::Node;
-        use crate::types::{Change, ChangeId, Operation, Outcome, Timestamp};
+        use crate::base::types::object::Node;
+        use crate::base::types::{Change, ChangeId, Operation, Outcome, Timestamp};
         let state = |role, manager_until| {
             let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
             state.advance(Position { term: Term(1), index: Index(2) });
@@ -485,8 +483,11 @@ mod tests {
         let before = {
             let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
             state.advance(Position { term: Term(1), index: Index(2) });
-            let change =
-                crate::types::MemberChange::AddLearner { raft_id: RaftId(2), node_id: PEER, addr: "b:1".to_owned() };
+            let change = crate::base::types::MemberChange::AddLearner {
+                raft_id: RaftId(2),
+                node_id: PEER,
+                addr: "b:1".to_owned(),
+            };
             assert!(state.apply_member_change(&change));
             state
         };
@@ -542,7 +543,8 @@ mod tests {
     fn what_was_seen_of_nodes_that_are_gone_is_forgotten() {
         let mut state = State::bootstrap(Lineage(1), HERE, "a:1");
         for (raft_id, node) in [(RaftId(2), PEER), (RaftId(3), NodeId(8))] {
-            let change = crate::types::MemberChange::AddLearner { raft_id, node_id: node, addr: format!("{node}:1") };
+            let change =
+                crate::base::types::MemberChange::AddLearner { raft_id, node_id: node, addr: format!("{node}:1") };
             assert!(state.apply_member_change(&change));
         }
         let mut greetings = Greetings::default();
@@ -557,9 +559,12 @@ mod tests {
         let mut both = vec![PEER, NodeId(8)];
         both.sort();
         assert_eq!(greet(&state, NodeId(8), 3), both);
-        assert!(state.apply_member_change(&crate::types::MemberChange::Remove { raft_id: RaftId(2) }));
-        let add =
-            crate::types::MemberChange::AddLearner { raft_id: RaftId(4), node_id: NodeId(9), addr: "c:1".to_owned() };
+        assert!(state.apply_member_change(&crate::base::types::MemberChange::Remove { raft_id: RaftId(2) }));
+        let add = crate::base::types::MemberChange::AddLearner {
+            raft_id: RaftId(4),
+            node_id: NodeId(9),
+            addr: "c:1".to_owned(),
+        };
         assert!(state.apply_member_change(&add));
         assert_eq!(greet(&state, NodeId(9), 4), [NodeId(8), NodeId(9)]);
     }

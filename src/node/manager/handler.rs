@@ -18,30 +18,32 @@ use super::router::Router;
 use super::snapshots::{Job, Transfer};
 use super::stale_lineage::{Reaction, StaleLineage};
 use super::workloads::Workloads;
-use crate::agent::Own;
-use crate::ca::{self, Skew};
-use crate::codec::raft_message;
-use crate::codec::request::Ping;
-use crate::control::{self, Context, Control};
-use crate::dispatcher::presence::Attendance;
-use crate::logbroker::LogBroker;
-use crate::net::handler::{Command, ConnectionId, Demotion, Handler, Incoming, Outbox, Reply, Shown, StreamId, Target};
-use crate::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
-use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
-use crate::node::common::stop::{StopCell, Stopped};
-use crate::raft::run::Handle;
-use crate::raft::{self, FetchSnapshot, Order, OrderResult};
-use crate::store::{State, Store};
-use crate::sys::metrics::{Histogram, Metrics};
-use crate::sys::queue::Sender;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{
+use crate::base::codec::raft_message;
+use crate::base::codec::request::Ping;
+use crate::base::sys::metrics::{Histogram, Metrics};
+use crate::base::sys::queue::Sender;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{
     Admin, Answer, Call, DiskLevel, FEATURE_LEVEL, Hello, LinkReport, PROTOCOL, Query, ResolveAddress,
     SetAddressRequest, SnapshotRequest,
 };
-use crate::types::{
+use crate::base::types::{
     Caller, ClusterId, Code, Index, Lineage, Member, NodeId, Position, RaftId, Revision, Role, Standing, Status,
 };
+use crate::consensus::raft::run::Handle;
+use crate::consensus::raft::{self, FetchSnapshot, Order, OrderResult};
+use crate::consensus::store::{State, Store};
+use crate::manager::ca::{self, Skew};
+use crate::manager::control::{self, Context, Control};
+use crate::manager::dispatcher::presence::Attendance;
+use crate::manager::logbroker::LogBroker;
+use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
+use crate::node::common::stop::{StopCell, Stopped};
+use crate::transport::net::handler::{
+    Command, ConnectionId, Demotion, Handler, Incoming, Outbox, Reply, Shown, StreamId, Target,
+};
+use crate::transport::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
+use crate::worker::agent::Own;
 
 mod completions;
 mod diagnose;
@@ -57,8 +59,6 @@ mod workloads;
 
 use members::log_leadership;
 use snapshots::Fetching;
-
-const LOG_TARGET: &str = "skep::node::handler";
 
 /// A manager that has just started, or has a new certificate after the former one had ended, has had no time to reach the
 /// others: that it sees no majority is no news before this.
@@ -353,7 +353,7 @@ impl NodeHandler {
     }
 
     /// Raft's report is a tick old at most; who is reachable is known here better than there.
-    fn report(&self) -> crate::types::api::RaftReport {
+    fn report(&self) -> crate::base::types::api::RaftReport {
         let mut report = self.raft.report();
         let up = self.links.values().filter(|link| link.alive).map(|link| link.node_id);
         report.reachable = up.chain([self.identity.node_id]).collect();
@@ -455,7 +455,7 @@ impl Handler for NodeHandler {
         } else if self.moving == Some(token) {
             self.moving = None;
             if let Reply::Refused(status) = reply {
-                log::warn!(target: LOG_TARGET, "the swarm did not accept this manager's new address: {status}");
+                warn!("the swarm did not accept this manager's new address: {status}");
             }
         }
     }
@@ -473,7 +473,7 @@ impl Handler for NodeHandler {
                 self.raft_waits = true;
             }
             Err(error) => {
-                log::warn!(target: LOG_TARGET, "node {from} sent raft messages that cannot be read: {error}");
+                warn!("node {from} sent raft messages that cannot be read: {error}");
                 out.commands.push(Command::Disconnect(from));
             }
         }

@@ -26,24 +26,22 @@ use std::time::Duration;
 use std::{fs, io};
 
 use super::snapshots::Job;
+use crate::base::pki::KeyFile;
+use crate::base::pki::keyfile::{Lock, Word};
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::files::Disk;
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::queue::{Received, Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::{Index, Revision};
+use crate::consensus::raft::Event;
+use crate::consensus::raft::run::{Handle, Input};
+use crate::consensus::store::Store;
+use crate::consensus::wal::{self, LogReader};
 use crate::node::datadir::RETIRED_WITHIN;
 use crate::node::datadir::keys::{KeyStore, word};
-use crate::pki::KeyFile;
-use crate::pki::keyfile::{Lock, Word};
-use crate::pki::seal::DataKey;
-use crate::raft::Event;
-use crate::raft::run::{Handle, Input};
-use crate::store::Store;
-use crate::sys::entropy::OsEntropy;
-use crate::sys::files::Disk;
-use crate::sys::metrics::Metrics;
-use crate::sys::queue::{Received, Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::{Index, Revision};
-use crate::wal::{self, LogReader};
-
-const LOG_TARGET: &str = "skep::node::locksmith";
 
 /// Between two looks at the store, and at the files while a key is being replaced.
 const LOOK: Duration = Duration::from_millis(500);
@@ -177,7 +175,7 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
                     // Once for each reason: the next look is soon.
                     let error = error.to_string();
                     if told.as_ref() != Some(&error) {
-                        log::error!(target: LOG_TARGET, "cannot update the key file: {error}; trying again");
+                        error!("cannot update the key file: {error}; trying again");
                         told = Some(error);
                     }
                 }
@@ -185,7 +183,7 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
             match inbox.recv_until(monotonic() + LOOK) {
                 Received::Item(Order::RotateDataKey) => {
                     if let Err(error) = environment.keys.change(|file| file.rotate = true) {
-                        log::error!(target: LOG_TARGET, "the data key cannot be replaced: the key file cannot be written: {error}");
+                        error!("the data key cannot be replaced: the key file cannot be written: {error}");
                     }
                 }
                 Received::TimedOut => {}
@@ -213,12 +211,12 @@ impl Environment {
                     self.keys.change(|file| file.follow(word.clone()))?;
                     match word.key {
                         Some(_) => {
-                            log::info!(target: LOG_TARGET, "the keys of this manager are locked from its next start")
+                            info!("the keys of this manager are locked from its next start")
                         }
-                        None => log::info!(target: LOG_TARGET, "the keys of this manager are not locked any more"),
+                        None => info!("the keys of this manager are not locked any more"),
                     }
                 }
-                Step::Contradiction(version) => log::error!(target: LOG_TARGET,
+                Step::Contradiction(version) => error!(
                     "ignoring the swarm's settings of version {version}: they name a different unlock key than the \
                      same version did before"
                 ),
@@ -229,7 +227,7 @@ impl Environment {
                         file.data_keys.insert(0, key);
                         file.rotate = false;
                     })?;
-                    log::info!(target: LOG_TARGET,
+                    info!(
                         "new data is encrypted with data key {id:016x}; the previous key is deleted when no file \
                          needs it"
                     );
@@ -249,7 +247,7 @@ impl Environment {
                     // A file that was removed must not come back after its key is gone.
                     self.disk.sync_dir(&self.dir.join("raft"))?;
                     self.keys.change(|file| forget(file, &kept))?;
-                    log::info!(target: LOG_TARGET, "deleted the previous data keys: no file is encrypted with them any more");
+                    info!("deleted the previous data keys: no file is encrypted with them any more");
                 }
             }
         }
@@ -329,14 +327,14 @@ pub enum Failed {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::pki::UnlockKey;
-    use crate::pki::generate_key;
-    use crate::sys::entropy::SeededEntropy;
-    use crate::types::Lineage;
-    use crate::types::log::Configuration;
-    use crate::types::{Position, RaftId, Term};
-    use crate::wal::tests::disk::TestDisk;
-    use crate::wal::{HardState, Options, Persist, SnapshotMark, SnapshotWriter, Wal};
+    use crate::base::pki::UnlockKey;
+    use crate::base::pki::generate_key;
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::base::types::Lineage;
+    use crate::base::types::log::Configuration;
+    use crate::base::types::{Position, RaftId, Term};
+    use crate::consensus::wal::tests::disk::TestDisk;
+    use crate::consensus::wal::{HardState, Options, Persist, SnapshotMark, SnapshotWriter, Wal};
 
     fn key(byte: u8) -> DataKey {
         DataKey::from_bytes([byte; 32])
@@ -425,8 +423,8 @@ mod tests {
 
     /// The key file on a disk, as the next start reads it.
     fn stored(disk: &TestDisk, unlock: &UnlockKey) -> KeyFile {
-        use crate::pki::keyfile::{Read, read};
-        let text = crate::sys::files::read(disk, &dir().join(crate::node::datadir::keys::KEY_FILE)).unwrap();
+        use crate::base::pki::keyfile::{Read, read};
+        let text = crate::base::sys::files::read(disk, &dir().join(crate::node::datadir::keys::KEY_FILE)).unwrap();
         match read(std::str::from_utf8(&text).unwrap()).unwrap() {
             Read::Open(file) => file,
             Read::Locked(locked) => locked.unlock(unlock).unwrap(),

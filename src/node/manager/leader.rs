@@ -15,21 +15,19 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::codec::envelope;
-use crate::raft::run::Handle;
-use crate::raft::{self, Leadership, Order, OrderResult, Reply};
-use crate::store::{Cursor, State, Store};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::{Gauge, Metrics};
-use crate::sys::queue::{self, Bell, Latest, Receiver, Sender, Waiter};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms, wound_ms};
-use crate::term::{Ended, Machine, News, Request, Service, View, Work};
-use crate::types::limits::MAX_CHANGE_BYTES;
-use crate::types::log::Command;
-use crate::types::{Change, Code, Member, NodeId, Outcome, Status, Term};
-
-const LOG_TARGET: &str = "skep::node::leader";
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::metrics::{Gauge, Metrics};
+use crate::base::sys::queue::{self, Bell, Latest, Receiver, Sender, Waiter};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic, wall_ms, wound_ms};
+use crate::base::types::limits::MAX_CHANGE_BYTES;
+use crate::base::types::log::Command;
+use crate::base::types::{Change, Code, Member, NodeId, Outcome, Status, Term};
+use crate::consensus::raft::run::Handle;
+use crate::consensus::raft::{self, Leadership, Order, OrderResult, Reply};
+use crate::consensus::store::{Cursor, State, Store};
+use crate::manager::term::{Ended, Machine, News, Request, Service, View, Work};
 
 /// Tokens of this thread's requests. Those of the requests machine are below.
 const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;
@@ -322,12 +320,12 @@ impl Leader {
         if let Some(ended) = self.current.take() {
             self.armed.store(false, SeqCst);
             self.next_token = ended.machine.next_token();
-            log::debug!(target: LOG_TARGET, "the leader's services of term {} have stopped", ended.term);
+            debug!("the leader's services of term {} have stopped", ended.term);
         }
         if leads {
             let services = (self.services)(leadership.term);
             let machine = Machine::new(leadership.term, self.next_token, OsEntropy.next_u128(), services);
-            log::debug!(target: LOG_TARGET, "term {} begins: {machine:?}", leadership.term);
+            debug!("term {} begins: {machine:?}", leadership.term);
             let (_, cursor) = self.store.view_and_watch();
             let (term, members, clocks) = (leadership.term, Vec::new(), clocks());
             self.current = Some(LeaderTerm { term, machine, cursor, members, looked: None, clocks, was_set: false });

@@ -8,31 +8,29 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::event_sink::{Ask, Completion};
-use crate::agent::Own;
-use crate::agent::outside::{Remember, is_final, roots_in};
-use crate::agent::remotes::Remotes;
-use crate::agent::run::{News, Swarm};
-use crate::client::{Client, ClientError};
-use crate::codec::envelope;
-use crate::dispatcher;
-use crate::dispatcher::attendance::VouchSchedule;
-use crate::dispatcher::presence::{Attendance, heartbeat};
-use crate::net::NetHandle;
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, Receiver, bounded};
+use crate::base::sys::time::{Instant, monotonic, set_floor, wall_ms};
+use crate::base::types::Kind;
+use crate::base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{Code, NodeId, Position, RaftId, Revision, Status};
+use crate::consensus::raft::run::Handle;
+use crate::consensus::store::{State, Store};
+use crate::manager::dispatcher;
+use crate::manager::dispatcher::attendance::VouchSchedule;
+use crate::manager::dispatcher::presence::{Attendance, heartbeat};
 use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::keys::KeyStore;
 use crate::node::datadir::managers::managers_of;
-use crate::raft::run::Handle;
-use crate::store::{State, Store};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::Gauge;
-use crate::sys::queue::{Received, Receiver, bounded};
-use crate::sys::time::{Instant, monotonic, set_floor, wall_ms};
-use crate::types::Kind;
-use crate::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{Code, NodeId, Position, RaftId, Revision, Status};
-
-const LOG_TARGET: &str = "skep::node::inside";
+use crate::transport::client::{Client, ClientError};
+use crate::transport::net::NetHandle;
+use crate::worker::agent::Own;
+use crate::worker::agent::outside::{Remember, is_final, roots_in};
+use crate::worker::agent::remotes::Remotes;
+use crate::worker::agent::run::{News, Swarm};
 
 /// The store is looked at so often.
 const LOOK: Duration = Duration::from_secs(1);
@@ -155,7 +153,7 @@ impl LocalSwarm {
         if let Some(here) = self.vouching.check(now, period, here)
             && let Err(status) = self.ask(Call::Vouch, &envelope::encode(&here).into())
         {
-            log::debug!(target: LOG_TARGET, "the leader did not hear who keeps a session here: {status}");
+            debug!("the leader did not hear who keeps a session here: {status}");
         }
         self.vouching.next_check(period)
     }

@@ -41,22 +41,22 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use self::event_sink::Completion;
-use crate::net::NetHandle;
+use crate::base::sys::metrics::{Counter, Gauge};
+use crate::base::sys::queue::Sender;
+use crate::base::sys::thread::Thread;
+use crate::base::sys::time::monotonic;
+#[cfg(debug_assertions)]
+use crate::base::types::{Change, Kind, Object};
+use crate::base::types::{MemberRole, RaftId};
+use crate::consensus::raft::run::Handle;
+use crate::consensus::raft::{Event, Timing};
+use crate::consensus::store::Store;
+#[cfg(debug_assertions)]
+use crate::consensus::store::scrub::Pass;
+use crate::consensus::store::scrub::Scrub;
+use crate::consensus::wal;
 use crate::node::common::stop::{StopCell, Stopped};
-use crate::raft::run::Handle;
-use crate::raft::{Event, Timing};
-use crate::store::Store;
-#[cfg(debug_assertions)]
-use crate::store::scrub::Pass;
-use crate::store::scrub::Scrub;
-use crate::sys::metrics::{Counter, Gauge};
-use crate::sys::queue::Sender;
-use crate::sys::thread::Thread;
-use crate::sys::time::monotonic;
-#[cfg(debug_assertions)]
-use crate::types::{Change, Kind, Object};
-use crate::types::{MemberRole, RaftId};
-use crate::wal;
+use crate::transport::net::NetHandle;
 
 /// What of a node is a manager: from when it takes part in the Raft group until it does no more.
 #[derive(Debug)]
@@ -107,17 +107,17 @@ impl Manager {
                 let report = self.raft.report();
                 let heir = report.members.iter().find(|member| Some(member.raft_id) == report.leader);
                 if let Some(heir) = heir.filter(|heir| heir.raft_id != report.raft_id) {
-                    log::info!("handed over: manager {} leads in term {}", heir.node_id, report.term);
+                    info!("handed over: manager {} leads in term {}", heir.node_id, report.term);
                     break;
                 }
                 let voters = || report.members.iter().filter(|member| member.role == MemberRole::Voter);
                 let there = voters().filter(|member| report.reachable.contains(&member.node_id)).count();
                 if there <= voters().count() / 2 {
-                    log::info!("not handing over leadership: too few managers are reachable to elect another leader");
+                    info!("not handing over leadership: too few managers are reachable to elect another leader");
                     break;
                 }
                 if monotonic() >= patience {
-                    log::warn!("no other manager took over within {} ms: stopping anyway", HAND_OVER.as_millis());
+                    warn!("no other manager took over within {} ms: stopping anyway", HAND_OVER.as_millis());
                     break;
                 }
                 std::thread::sleep(Duration::from_millis(self.timing.tick_ms / 10));
@@ -150,7 +150,7 @@ impl Manager {
         for thread in threads {
             let name = thread.name().to_owned();
             if !thread.join(until.since(monotonic())) {
-                log::warn!("thread {name} did not stop in time");
+                warn!("thread {name} did not stop in time");
             }
         }
         // One that never ran for anybody still has a thread that looks for peers until then.

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::control::workload;
-use crate::controller::{Batch, Changed, Clock, Controller};
-use crate::store::{State, Store};
-use crate::sys::metrics::{Gauge, Histogram, Metrics};
-use crate::sys::queue::{Received, Sender, bounded};
-use crate::sys::thread;
-use crate::sys::time::{monotonic, wall_ms};
+use crate::base::sys::metrics::{Gauge, Histogram, Metrics};
+use crate::base::sys::queue::{Received, Sender, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::consensus::store::{State, Store};
+use crate::manager::control::workload;
+use crate::manager::controller::{Batch, Changed, Clock, Controller};
 
 /// The gauges that take a look at every task. The `net` thread only copies their text. The default has none.
 #[derive(Debug, Default)]

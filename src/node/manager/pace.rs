@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use crate::sys::time::Instant;
-use crate::types::api::RaftReport;
-use crate::types::object::Profile;
-use crate::types::{Index, MemberRole};
+use crate::base::sys::time::Instant;
+use crate::base::types::api::RaftReport;
+use crate::base::types::object::Profile;
+use crate::base::types::{Index, MemberRole};
 
 const MIB: u64 = 1 << 20;
 /// What may be sent at once after a pause, as a part of a second.
@@ -126,8 +126,8 @@ fn has_newcomer(report: &RaftReport) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::api::Progress;
-    use crate::types::{Member, NodeId, RaftId};
+    use crate::base::types::api::Progress;
+    use crate::base::types::{Member, NodeId, RaftId};
 
     #[test]
     fn a_snapshot_is_hurried_only_for_a_newcomer_and_while_nobody_writes() {

@@ -4,17 +4,17 @@ use std::io;
 use std::sync::Arc;
 
 use super::event_sink::Completion;
-use crate::codec::envelope;
-use crate::control::workload;
-use crate::net::NetHandle;
-use crate::net::handler::StreamId;
-use crate::store::Store;
-use crate::sys::metrics::Metrics;
-use crate::sys::queue::{Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::workload::wire::WorkloadRead;
-use crate::types::{Code, Status};
+use crate::base::codec::envelope;
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::queue::{Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::workload::wire::WorkloadRead;
+use crate::base::types::{Code, Status};
+use crate::consensus::store::Store;
+use crate::manager::control::workload;
+use crate::transport::net::NetHandle;
+use crate::transport::net::handler::StreamId;
 
 /// Reads that wait; more are refused. Their answers, of a megabyte each at most, wait in the queue of the `net` thread.
 const QUEUE: usize = 256;

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::workloads::{AssignmentFeed, Workloads};
-use crate::ca::{self, Decision, Gate, Wish};
-use crate::codec::envelope;
-use crate::control::{self, Control};
-use crate::dispatcher;
-use crate::dispatcher::presence::Attendance;
-use crate::net::handler::Incoming;
-use crate::net::requests::{Pull, Service, Step};
-use crate::store::{News, State, Store};
-use crate::sys::entropy::OsEntropy;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, Call, IssueRequest, Query};
-use crate::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status};
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{Answer, Call, IssueRequest, Query};
+use crate::base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status};
+use crate::consensus::store::{News, State, Store};
+use crate::manager::ca::{self, Decision, Gate, Wish};
+use crate::manager::control::{self, Control};
+use crate::manager::dispatcher;
+use crate::manager::dispatcher::presence::Attendance;
+use crate::transport::net::handler::Incoming;
+use crate::transport::net::requests::{Pull, Service, Step};
 
 /// Every service of a manager.
 #[derive(Debug)]

@@ -15,25 +15,23 @@ use bytes::Bytes;
 
 use super::event_sink::Completion;
 use super::pace::{Pace, Writing};
-use crate::net::handler::StreamId;
-use crate::net::run::NetHandle;
-use crate::raft::recover::Snapshots;
-use crate::raft::run::{Handle, Input};
-use crate::raft::{Event, SnapshotMark};
-use crate::store::{SnapshotDecoder, State, Store};
-use crate::sys::entropy::OsEntropy;
-use crate::sys::files::{self, RealDisk};
-use crate::sys::metrics::{Gauge, Metrics};
-use crate::sys::queue::{Latest, Received, Receiver, Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::api::DiskLevel;
-use crate::types::{Code, Position, Status};
-use crate::wal::{
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::files::{self, RealDisk};
+use crate::base::sys::metrics::{Gauge, Metrics};
+use crate::base::sys::queue::{Latest, Received, Receiver, Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::DiskLevel;
+use crate::base::types::{Code, Position, Status};
+use crate::consensus::raft::recover::Snapshots;
+use crate::consensus::raft::run::{Handle, Input};
+use crate::consensus::raft::{Event, SnapshotMark};
+use crate::consensus::store::{SnapshotDecoder, State, Store};
+use crate::consensus::wal::{
     self, LogReader, SnapshotReader, SnapshotWriter, WalError, list_snapshots, named_keys, remove_snapshots_before,
 };
-
-const LOG_TARGET: &str = "skep::node::snapshots";
+use crate::transport::net::handler::StreamId;
+use crate::transport::net::run::NetHandle;
 
 /// Snapshots kept: the newest, and the one before it, which may be on its way to a peer.
 const KEPT: usize = 2;
@@ -118,7 +116,7 @@ pub fn spawn_writer(
             };
             if let Job::Remember(bytes) = job {
                 if let Err(error) = files::replace(&RealDisk, &peers_file, &bytes) {
-                    log::warn!(target: LOG_TARGET, "cannot write {}: {error}", peers_file.display());
+                    warn!("cannot write {}: {error}", peers_file.display());
                 }
                 continue;
             }
@@ -151,11 +149,7 @@ pub fn spawn_writer(
                 Ok(mark) => {
                     let took = monotonic().since(begin);
                     seconds.record(took);
-                    log::info!(target: LOG_TARGET,
-                        "wrote a snapshot at log index {} ({} bytes) in {took:?}",
-                        mark.position.index,
-                        mark.bytes
-                    );
+                    info!("wrote a snapshot at log index {} ({} bytes) in {took:?}", mark.position.index, mark.bytes);
                     remove_old(&snapshots, &recorded);
                     tidy_at = Some(monotonic() + RECORDED);
                     Event::SnapshotCreated { mark }
@@ -163,7 +157,7 @@ pub fn spawn_writer(
                 Err(_) if inbox.is_closed() => return,
                 Err(error) if error.is_rot() => Event::Rotten { what: error.to_string() },
                 Err(error) => {
-                    log::error!(target: LOG_TARGET, "cannot write a snapshot: {error}; the log grows until one succeeds");
+                    error!("cannot write a snapshot: {error}; the log grows until one succeeds");
                     Event::SnapshotFailed
                 }
             };
@@ -186,7 +180,7 @@ fn remove_old(snapshots: &Snapshots, recorded: &LogReader) {
         }
     });
     if let Err(error) = result {
-        log::warn!(target: LOG_TARGET, "cannot remove old snapshots: {error}");
+        warn!("cannot remove old snapshots: {error}");
     }
 }
 
@@ -202,7 +196,7 @@ fn remove_old_keys(snapshots: &Snapshots, recorded: &LogReader) {
         }
     });
     if let Err(error) = result {
-        log::warn!(target: LOG_TARGET, "cannot remove old snapshots: {error}");
+        warn!("cannot remove old snapshots: {error}");
     }
 }
 
@@ -344,7 +338,7 @@ impl Mover {
         });
         match opened {
             Ok(reader) if reader.meta().position == position => {
-                let credit = i64::from(crate::codec::frame::INITIAL_CREDIT);
+                let credit = i64::from(crate::base::codec::frame::INITIAL_CREDIT);
                 self.serving.insert(stream, Serving { reader, credit, sent: 0, next: None });
                 self.send_on();
             }
@@ -389,7 +383,7 @@ impl Mover {
                 self.serving.remove(&stream);
             }
             Err(error) => {
-                log::error!(target: LOG_TARGET, "a snapshot that was to be sent cannot be read: {error}");
+                error!("a snapshot that was to be sent cannot be read: {error}");
                 let position = serving.reader.meta().position;
                 self.raft.internal(Input::Event(Event::SnapshotUnreadable { position }));
                 let status = Status::new(Code::Internal, "the snapshot cannot be read; the sender's log says why");
@@ -407,7 +401,7 @@ impl Mover {
         let position = mark.position;
         if monotonic() < self.no_room_until {
             // Its part file would take the last room from everybody on this disk again.
-            log::warn!(target: LOG_TARGET, "there was no room for the leader's snapshot in {}: waiting before the next attempt", dir.display());
+            warn!("there was no room for the leader's snapshot in {}: waiting before the next attempt", dir.display());
             self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
             return self.report(Completion::FetchEnded(position));
         }
@@ -420,7 +414,7 @@ impl Mover {
         match begun {
             Ok(taking) => self.taking = Some(taking),
             Err(error) => {
-                log::error!(target: LOG_TARGET, "cannot begin to write a snapshot: {error}");
+                error!("cannot begin to write a snapshot: {error}");
                 self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
                 self.report(Completion::FetchEnded(position));
             }
@@ -507,12 +501,12 @@ impl Mover {
         });
         match finished {
             Ok((state, meta)) => {
-                log::info!(target: LOG_TARGET, "fetched a snapshot at log index {} ({} bytes)", position.index, meta.bytes);
+                info!("fetched a snapshot at log index {} ({} bytes)", position.index, meta.bytes);
                 remove_old(&self.snapshots, &self.recorded);
                 self.raft.internal(Input::Fetched { position, bytes: meta.bytes, state: Box::new(state) });
             }
             Err(error) => {
-                log::error!(target: LOG_TARGET, "the snapshot that was fetched cannot be used: {error}");
+                error!("the snapshot that was fetched cannot be used: {error}");
                 self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
             }
         }
@@ -522,7 +516,7 @@ impl Mover {
     fn abort(&mut self, why: Option<String>) {
         let Some(taking) = self.taking.take() else { return };
         if let Some(why) = why {
-            log::error!(target: LOG_TARGET, "the snapshot that is being fetched cannot be used: {why}");
+            error!("the snapshot that is being fetched cannot be used: {why}");
         }
         let position = taking.mark.position;
         self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
@@ -540,7 +534,7 @@ fn in_turn(mut waiting: Vec<StreamId>, last: Option<StreamId>) -> Vec<StreamId> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::handler::ConnectionId;
+    use crate::transport::net::handler::ConnectionId;
 
     #[test]
     fn whoever_was_served_last_is_served_last_the_next_time() {

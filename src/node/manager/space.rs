@@ -5,19 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::queue::{Received, Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{DiskLevel, DiskSpace};
+use crate::base::types::object::Profile;
+use crate::consensus::raft::Event;
+use crate::consensus::raft::run::{Handle, Input};
+use crate::consensus::store::{State, Store};
+use crate::consensus::wal::{FileMonitor, LogReader, Loss, Reserve};
 use crate::node::common::sockets::SocketAnchor;
-use crate::raft::Event;
-use crate::raft::run::{Handle, Input};
-use crate::store::{State, Store};
-use crate::sys::metrics::Metrics;
-use crate::sys::queue::{Received, Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::monotonic;
-use crate::types::api::{DiskLevel, DiskSpace};
-use crate::types::object::Profile;
-use crate::wal::{FileMonitor, LogReader, Loss, Reserve};
-
-const LOG_TARGET: &str = "skep::node::space";
 
 /// Between two looks at a disk with plenty of room, and at one with little.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(200));
@@ -49,7 +47,7 @@ pub fn spawn(
     let mut has_told_of_socket = false;
     let mut look = move || -> Duration {
         if let Some(path) = (last.is_log_lost() && !has_told_of_socket).then(|| socket.substitute()).flatten() {
-            log::error!(target: LOG_TARGET, "the control socket was removed too; use `skep backup save FILE --stale --socket {path}`");
+            error!("the control socket was removed too; use `skep backup save FILE --stale --socket {path}`");
             has_told_of_socket = true;
         }
         let space = match files.check(&raft) {
@@ -73,7 +71,7 @@ pub fn spawn(
             }
             Err(error) => {
                 if !std::mem::replace(&mut failing, true) {
-                    log::warn!(target: LOG_TARGET, "cannot read the free space of the log's disk: {error}");
+                    warn!("cannot read the free space of the log's disk: {error}");
                 }
                 PAUSES.0
             }
@@ -102,12 +100,12 @@ impl Files {
         let loss = self.monitor.check();
         match &loss {
             _ if loss == self.loss => {}
-            None => log::info!(target: LOG_TARGET, "the log is complete again"),
+            None => info!("the log is complete again"),
             Some(Loss::OpenSegment(path)) => {
-                log::error!(target: LOG_TARGET, "{} is no longer the file that was opened", path.display())
+                error!("{} is no longer the file that was opened", path.display())
             }
             Some(Loss::Replaceable(path)) => {
-                log::error!(target: LOG_TARGET, "{} was removed or replaced: writing a snapshot that makes it unnecessary", path.display());
+                error!("{} was removed or replaced: writing a snapshot that makes it unnecessary", path.display());
                 raft.internal(Input::Event(Event::Retire { upto: self.log.last().index }));
             }
         }
@@ -119,7 +117,7 @@ impl Files {
 
 fn tell(before: &DiskSpace, now: &DiskSpace) {
     if let Some((message, hint)) = now.log_loss().filter(|_| !before.is_log_lost()) {
-        log::error!(target: LOG_TARGET, "{message}; {hint}");
+        error!("{message}; {hint}");
         return;
     }
     if now.level == before.level || before.is_log_lost() && now.level == DiskLevel::Ok {
@@ -128,13 +126,13 @@ fn tell(before: &DiskSpace, now: &DiskSpace) {
     let DiskSpace { free_bytes, needed_bytes, dir, .. } = now;
     match now.level {
         DiskLevel::Ok => {
-            log::info!(target: LOG_TARGET, "there is room on the disk of {dir} again: {free_bytes} bytes are free")
+            info!("there is room on the disk of {dir} again: {free_bytes} bytes are free")
         }
-        DiskLevel::Low => log::warn!(target: LOG_TARGET,
+        DiskLevel::Low => warn!(
             "the disk of {dir} is almost full, {free_bytes} bytes are free: this manager takes no changes until \
              {needed_bytes} more bytes are free"
         ),
-        DiskLevel::Full => log::error!(target: LOG_TARGET,
+        DiskLevel::Full => error!(
             "the disk of {dir} is full, {free_bytes} bytes are free: this manager appends nothing to its log until \
              {needed_bytes} more bytes are free"
         ),

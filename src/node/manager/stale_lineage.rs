@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::control::OUTLIVED;
-use crate::sys::time::Instant;
-use crate::types::NodeId;
+use crate::base::sys::time::Instant;
+use crate::base::types::NodeId;
+use crate::manager::control::OUTLIVED;
 
 /// Without a leader for so long, a member that is told that its history is over stops.
 const STOPS: Duration = Duration::from_secs(600);

@@ -8,22 +8,22 @@ use serde::de::DeserializeOwned;
 
 use super::leader::LeaderHandle;
 use super::monitor::Monitor;
-use crate::codec::envelope;
-use crate::control::workload::{attachments, leave};
-use crate::control::{self, Control};
-use crate::dispatcher::assignments::Assignments;
-use crate::dispatcher::presence::Attendance;
-use crate::dispatcher::status::StatusInbox;
-use crate::net::handler::{Incoming, StreamId};
-use crate::net::requests::{Pull, Step};
+use crate::base::codec::envelope;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::Call;
+use crate::base::types::workload::WORKLOAD_LEVEL;
+use crate::base::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
+use crate::base::types::{Code, NodeId, ObjectId, Outcome, Status};
+use crate::consensus::store::Store;
+use crate::manager::control::workload::{attachments, leave};
+use crate::manager::control::{self, Control};
+use crate::manager::dispatcher::assignments::Assignments;
+use crate::manager::dispatcher::presence::Attendance;
+use crate::manager::dispatcher::status::StatusInbox;
+use crate::manager::roles::level::PeerLevels;
 use crate::node::common::task_host::TaskHost;
-use crate::roles::level::PeerLevels;
-use crate::store::Store;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::Call;
-use crate::types::workload::WORKLOAD_LEVEL;
-use crate::types::workload::wire::{NodeCall, NodeReport, WorkloadQuery};
-use crate::types::{Code, NodeId, ObjectId, Outcome, Status};
+use crate::transport::net::handler::{Incoming, StreamId};
+use crate::transport::net::requests::{Pull, Step};
 
 /// An idle stream looks this often whether its manager has been without a leader for too long.
 const LOOK: Duration = Duration::from_secs(5);
@@ -59,7 +59,7 @@ impl Workloads {
         lock(&self.assignments)
     }
 
-    /// As [`Service::decide`](crate::net::requests::Service::decide). Reads and logs go [`Step::Elsewhere`], to the handler.
+    /// As [`Service::decide`](crate::transport::net::requests::Service::decide). Reads and logs go [`Step::Elsewhere`], to the handler.
     pub fn decide(
         &self,
         control: &Control,

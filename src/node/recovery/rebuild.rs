@@ -6,21 +6,21 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::node::datadir::replace::{LOG, exists};
-pub use crate::node::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
-use crate::pki::Keyring;
-use crate::raft::recover::{self, RecoverError, Recovery, Snapshots};
-use crate::store::State;
-use crate::sys::entropy::Entropy;
-use crate::sys::faults::{Fault, planted};
-use crate::sys::files::Disk;
-use crate::types::object::Sensitive;
-use crate::types::object::{MembershipState, Node, NodeState};
-use crate::types::{
+use crate::base::pki::Keyring;
+use crate::base::sys::entropy::Entropy;
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::files::Disk;
+use crate::base::types::object::Sensitive;
+use crate::base::types::object::{MembershipState, Node, NodeState};
+use crate::base::types::{
     Change, ChangeId, Kind, Lineage, Member, NodeId, Object, Operation, Outcome, RaftId, Revision, Role, Term,
     Timestamp,
 };
-use crate::wal::{self, LogReader, Options, Recovered, Wal, WalError};
+use crate::consensus::raft::recover::{self, RecoverError, Recovery, Snapshots};
+use crate::consensus::store::State;
+use crate::consensus::wal::{self, LogReader, Options, Recovered, Wal, WalError};
+use crate::node::datadir::replace::{LOG, exists};
+pub use crate::node::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
 
 /// The state that all of a log leads to, also what lies behind the last entry known to be committed, and the revision up
 /// to which it is known.
@@ -206,14 +206,14 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
     use super::*;
+    use crate::base::pki::seal::DataKey;
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::base::sys::files::{File, RealDisk};
+    use crate::base::types::object::{Config, Profile};
+    use crate::base::types::{Index, MemberChange, ObjectId, Position};
+    use crate::consensus::wal;
     use crate::node::datadir::replace::write;
     use crate::node::datadir::{self, NodeFile, Phase};
-    use crate::pki::seal::DataKey;
-    use crate::sys::entropy::SeededEntropy;
-    use crate::sys::files::{File, RealDisk};
-    use crate::types::object::{Config, Profile};
-    use crate::types::{Index, MemberChange, ObjectId, Position};
-    use crate::wal;
 
     const SEGMENT_BYTES: u64 = 64 << 10;
     const HERE: NodeId = NodeId(11);

@@ -20,25 +20,23 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, StatxAttributes, StatxFlags};
 
 use super::rebuild::{self, Heir, NEXT_LOG, ReplaceError};
-use crate::ca;
+use crate::base::pki::{self, UnlockKey};
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::files::{Disk, RealDisk};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::{Node, Sensitive};
+use crate::base::types::{
+    ClusterId, Index, Kind, Lineage, Member, NodeId, Object, Position, RaftId, Revision, Role, Term, Timestamp,
+};
+use crate::consensus::raft::recover::{RecoverError, Snapshots};
+use crate::consensus::store::State;
+use crate::consensus::wal::{self, WalError};
+use crate::manager::ca;
 use crate::node::common::description::describe;
 use crate::node::common::{StartError, StartFailure};
 use crate::node::datadir::keys::{Keys, word};
 use crate::node::datadir::open;
 use crate::node::datadir::{DataDir, Issued, NodeFile, Phase};
-use crate::pki::{self, UnlockKey};
-use crate::raft::recover::{RecoverError, Snapshots};
-use crate::store::State;
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::files::{Disk, RealDisk};
-use crate::sys::time::wall_ms;
-use crate::types::object::{Node, Sensitive};
-use crate::types::{
-    ClusterId, Index, Kind, Lineage, Member, NodeId, Object, Position, RaftId, Revision, Role, Term, Timestamp,
-};
-use crate::wal::{self, WalError};
-
-const LOG_TARGET: &str = "skep::node::recover";
 
 /// What a recovery begins from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,7 +231,7 @@ impl Recovery {
         let next = dir.path().join(NEXT_LOG);
         let give_up = |why: &dyn std::fmt::Display| {
             // What cannot be removed now is removed by the next attempt.
-            let _ = crate::sys::tree::remove(&next);
+            let _ = crate::base::sys::tree::remove(&next);
             failed(why)
         };
         rebuild::write_next(&disk, dir.path(), &keys.store.keyring(), &state, segment_bytes, random)
@@ -410,8 +408,10 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
         Ok(signed) => signed,
         // The data can still be read, though nobody can join.
         Err(status) if in_force => {
-            log::warn!(target: LOG_TARGET, "the recovered swarm cannot issue a certificate for this node, which \
-                 keeps its current one: {status}");
+            warn!(
+                "the recovered swarm cannot issue a certificate for this node, which \
+                 keeps its current one: {status}"
+            );
             return Ok(Renewed { rerooted, ..Renewed::default() });
         }
         Err(status) => {
@@ -420,7 +420,7 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
             return Err(StartError::refused("", why, hint));
         }
     };
-    log::warn!(target: LOG_TARGET, "issuing a new certificate for this node: the old one is not valid, or has another root");
+    warn!("issuing a new certificate for this node: the old one is not valid, or has another root");
     let certificate = Issued { chain: identity.chain_pem().to_owned(), root: root.clone() };
     Ok(Renewed { node: Some(node), certificate: Some(certificate), rerooted })
 }

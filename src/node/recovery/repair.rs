@@ -7,14 +7,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::base::pki::{Keyring, UnlockKey};
+use crate::base::sys::files::RealDisk;
+use crate::consensus::wal::Options;
+use crate::consensus::wal::repair::{self, Plan, RepairError};
 use crate::node::common::{StartError, StartFailure};
 use crate::node::datadir::keys;
 use crate::node::datadir::open::{lineage, log_error, segment_bytes};
 use crate::node::datadir::{DataDir, NodeFile, Phase};
-use crate::pki::{Keyring, UnlockKey};
-use crate::sys::files::RealDisk;
-use crate::wal::Options;
-use crate::wal::repair::{self, Plan, RepairError};
 
 /// A directory whose log is damaged, locked.
 #[derive(Debug)]

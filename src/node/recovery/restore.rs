@@ -11,20 +11,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::rebuild::{self, Heir};
-use crate::ca;
+use crate::base::pki::KeyFile;
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::files::{Disk, RealDisk};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::{NodeState, Profile};
+use crate::base::types::{ClusterId, Lineage, NodeId, RaftId, Revision, Status, Term};
+use crate::consensus::store::State;
+use crate::manager::ca;
 use crate::node::common::description::describe;
 use crate::node::common::{StartError, StartFailure};
 use crate::node::datadir;
 use crate::node::datadir::open;
 use crate::node::datadir::{DataDir, NodeFile, Phase};
-use crate::pki::KeyFile;
-use crate::pki::seal::DataKey;
-use crate::store::State;
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::files::{Disk, RealDisk};
-use crate::sys::time::wall_ms;
-use crate::types::object::{NodeState, Profile};
-use crate::types::{ClusterId, Lineage, NodeId, RaftId, Revision, Status, Term};
 
 /// The new swarm.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,7 +157,7 @@ fn newcomer(
     path: &Path,
     state: &State,
     name: Option<String>,
-) -> Result<(crate::types::object::Node, crate::pki::NodeIdentity), StartError> {
+) -> Result<(crate::base::types::object::Node, crate::base::pki::NodeIdentity), StartError> {
     let refused = |status: Status| {
         let hint = "this backup cannot start a swarm: use a backup from another time";
         StartError::refused(what(path), &status.message, hint)
@@ -173,9 +173,9 @@ fn newcomer(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::base::types::Kind;
+    use crate::consensus::wal::tests::faults::{FAULTS, FaultyDisk};
     use crate::node::{Config, Node};
-    use crate::types::Kind;
-    use crate::wal::tests::faults::{FAULTS, FaultyDisk};
 
     /// The state of a swarm with a root that can sign.
     fn state() -> State {

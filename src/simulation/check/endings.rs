@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{changed_tasks, siblings};
-use crate::orchestrator::record::Record;
-use crate::settings;
+use crate::base::types::ObjectId;
+use crate::base::types::object::{RestartCondition, Task, TaskState};
+use crate::consensus::store::State;
+use crate::manager::orchestrator::record::Record;
+use crate::manager::settings;
 use crate::simulation::node::SimNode;
-use crate::store::State;
-use crate::types::ObjectId;
-use crate::types::object::{RestartCondition, Task, TaskState};
 
 #[derive(Default)]
 pub struct Endings {

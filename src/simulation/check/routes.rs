@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::Route;
+use crate::base::types::{NodeId, ObjectId};
+use crate::consensus::store::State;
 use crate::simulation::node::SimNode;
-use crate::store::State;
-use crate::types::object::TaskState;
-use crate::types::workload::Route;
-use crate::types::{NodeId, ObjectId};
 
 #[derive(Default)]
 pub(super) struct Routes {
@@ -44,9 +44,9 @@ const DRAIN_MS: u64 = 2000;
 mod broken {
     use super::super::broken::running;
     use super::*;
+    use crate::base::types::object::PublishMode;
     use crate::simulation::spec::Spec;
     use crate::simulation::world::World;
-    use crate::types::object::PublishMode;
 
     fn published() -> World {
         running(&Spec::replicated("a", 1).publish(PublishMode::Ingress, 80)).0

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::types::object::{Runtime, Task, TaskSpec};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, Kind, ObjectId, Revision};
+use crate::consensus::store::State;
 use crate::simulation::world::World;
-use crate::store::State;
-use crate::types::object::{Runtime, Task, TaskSpec};
-use crate::types::workload::wire::WorkloadWrite;
-use crate::types::{Code, Kind, ObjectId, Revision};
 
 /// What was asked for, by service and spec version.
 #[derive(Default)]

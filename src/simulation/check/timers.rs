@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::endings::Endings;
 use super::{SlotId, changed_tasks, siblings, slot};
-use crate::orchestrator::record::Record;
-use crate::settings::{self, Settings};
-use crate::store::State;
-use crate::types::object::{Availability, NodeState, Service, Task, TaskState};
-use crate::types::{NodeId, ObjectId, Revision, Term, Timestamp};
+use crate::base::types::object::{Availability, NodeState, Service, Task, TaskState};
+use crate::base::types::{NodeId, ObjectId, Revision, Term, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::orchestrator::record::Record;
+use crate::manager::settings::{self, Settings};
 
 #[derive(Default)]
 pub struct Timers {

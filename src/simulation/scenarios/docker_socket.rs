@@ -1,6 +1,6 @@
 use super::*;
-use crate::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
-use crate::types::{Code, Operation};
+use crate::base::types::workload::docker_socket::{LABEL, READ_ONLY, guarded};
+use crate::base::types::{Code, Operation};
 
 fn mounting(kind: MountKind, source: &str) -> Spec {
     let (source, target) = (source.to_owned(), "/m".to_owned());
@@ -68,7 +68,7 @@ fn a_node_that_does_not_know_the_label_cannot_expand_the_task() {
     world.create(&read_only());
     world.settle();
     let sent = guarded(world.tasks("a").remove(0));
-    let context = crate::template::Context::new(&sent, &Default::default());
+    let context = crate::base::template::Context::new(&sent, &Default::default());
     let error = context.expand_spec(&mut sent.spec.container().unwrap().clone()).unwrap_err();
     assert!(error.contains("needs_a_newer_skep"), "{error}");
 }

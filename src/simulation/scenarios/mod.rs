@@ -3,9 +3,9 @@
 use super::check::{replaces_nothing, updates_have_ended};
 use super::spec::{GIB, Program, SERVE, Spec};
 use super::world::{DOWN_AFTER_MS, World};
-use crate::types::object::*;
-use crate::types::workload::Convergence;
-use crate::types::workload::wire::WorkloadWrite;
+use crate::base::types::object::*;
+use crate::base::types::workload::Convergence;
+use crate::base::types::workload::wire::WorkloadWrite;
 
 mod addresses;
 mod clocks;

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::*;
-use crate::allocator::networks;
-use crate::control::workload::attachments;
-use crate::net::requests::Step;
-use crate::types::workload::network::{EndpointState, HOST_NETWORK_ID};
-use crate::types::workload::wire::{
+use crate::base::types::workload::network::{EndpointState, HOST_NETWORK_ID};
+use crate::base::types::workload::wire::{
     AttachmentAction, AttachmentProgress, AttachmentRequest, WorkloadAnswer, WorkloadRead,
 };
-use crate::types::{ChangeId, Code, NodeId, ObjectId, Status};
+use crate::base::types::{ChangeId, Code, NodeId, ObjectId, Status};
+use crate::manager::allocator::networks;
+use crate::manager::control::workload::attachments;
+use crate::transport::net::requests::Step;
 
 fn listed(world: &World) -> Vec<(String, String)> {
     let read = WorkloadRead::Networks { filter: Default::default(), after: None };
@@ -42,7 +42,7 @@ fn request(world: &mut World, node: u128, network: &str, mut action: AttachmentA
             Step::Propose(change) => world.commit(change.operations),
             Step::Refuse(status) => return Err(status),
             Step::Answer(body) => {
-                if let AttachmentProgress::Done { task, .. } = crate::codec::envelope::decode_v2(&body).unwrap() {
+                if let AttachmentProgress::Done { task, .. } = crate::base::codec::envelope::decode_v2(&body).unwrap() {
                     return Ok(task);
                 }
             }
@@ -114,12 +114,12 @@ fn of_two_networks_that_are_created_at_once_one_is_decided_again() {
     let creation = |id| {
         let mut network = Network { id: ObjectId(id), ..Network::default() };
         network.spec.annotations.name = format!("n{id}");
-        let mut operations = crate::allocator::allocate_subnet(&state, &mut network).unwrap();
-        operations.push(crate::types::Operation::Create(crate::types::Object::Network(network.into())));
+        let mut operations = crate::manager::allocator::allocate_subnet(&state, &mut network).unwrap();
+        operations.push(crate::base::types::Operation::Create(crate::base::types::Object::Network(network.into())));
         operations
     };
     world.commit(creation(1));
-    assert!(matches!(world.try_commit(creation(2)), crate::types::Outcome::Refused(_)));
+    assert!(matches!(world.try_commit(creation(2)), crate::base::types::Outcome::Refused(_)));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_stopped_container_keeps_its_address_but_neither_its_names_nor_its_network()
     world.settle();
     let mut task = world.state().task(id).unwrap().clone();
     "its container is stopped".clone_into(&mut task.status.error);
-    world.commit(vec![crate::types::Operation::Update(task.into())]);
+    world.commit(vec![crate::base::types::Operation::Update(task.into())]);
     world.run(100);
     let endpoint = &world.nodes[0].overlays[0].endpoints[0];
     assert_eq!((endpoint.address, endpoint.names.len()), (wanted, 0));
@@ -255,10 +255,12 @@ fn a_process_with_only_internal_networks_is_refused() {
     world.settle();
     assert_eq!((world.serving("a").len(), world.serving("b").len()), (1, 1));
     let state = world.state();
-    let crate::types::Object::Service(old) = &state.by_name(crate::types::Kind::Service, "a").unwrap().object else {
+    let crate::base::types::Object::Service(old) =
+        &state.by_name(crate::base::types::Kind::Service, "a").unwrap().object
+    else {
         panic!()
     };
-    let update = crate::orchestrator::update::begin(&state, old, isolated.0, false, world.now_ms);
+    let update = crate::manager::orchestrator::update::begin(&state, old, isolated.0, false, world.now_ms);
     assert_eq!(update.unwrap_err().message, refusal.message);
 }
 
@@ -266,7 +268,7 @@ fn a_process_with_only_internal_networks_is_refused() {
 fn options_of_the_ipam_driver_get_a_warning() {
     let with_option = |spec: &mut NetworkSpec| {
         spec.ipam.as_mut().unwrap().driver.options = [("a".to_owned(), "b".to_owned())].into();
-        assert!(crate::settings::warnings::of_network(spec)[0].starts_with("ipam-opt a has no effect"));
+        assert!(crate::manager::settings::warnings::of_network(spec)[0].starts_with("ipam-opt a has no effect"));
     };
     World::new(1, 1).try_create_network("net", "", with_option).unwrap();
 }

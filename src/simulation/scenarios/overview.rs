@@ -1,7 +1,7 @@
 use super::*;
-use crate::control::workload::gauges;
-use crate::types::workload::overview::{Health, Overview, PhaseCounts};
-use crate::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use crate::base::types::workload::overview::{Health, Overview, PhaseCounts};
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use crate::manager::control::workload::gauges;
 
 fn overview(world: &World) -> Overview {
     let Ok(WorkloadAnswer::Overview(overview)) = world.read(&WorkloadRead::Overview) else { panic!("no overview") };

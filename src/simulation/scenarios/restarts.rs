@@ -1,5 +1,5 @@
 use super::*;
-use crate::orchestrator::record::Record;
+use crate::manager::orchestrator::record::Record;
 
 /// How many tasks the one slot has had.
 fn attempts(world: &World) -> u64 {

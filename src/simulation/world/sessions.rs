@@ -1,12 +1,12 @@
 //! The nodes' sessions with the managers, and what can happen to a node.
 
 use super::{DOWN_AFTER_MS, World};
+use crate::base::sys::time::Instant;
+use crate::base::types::NodeId;
+use crate::base::types::object::NodeState;
+use crate::base::types::workload::capabilities::SHUTTING_DOWN;
 use crate::simulation::node::EXECUTORS;
-use crate::sys::time::Instant;
-use crate::tasks::LeaseRequest;
-use crate::types::NodeId;
-use crate::types::object::NodeState;
-use crate::types::workload::capabilities::SHUTTING_DOWN;
+use crate::worker::tasks::LeaseRequest;
 
 impl World {
     pub fn cut(&mut self, number: usize) {

@@ -7,12 +7,12 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use super::{Client, ClientError, Connection};
-use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::codec::{envelope, request};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::api::Call;
-use crate::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
-use crate::types::{Code, Status};
+use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::base::codec::{envelope, request};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::Call;
+use crate::base::types::workload::wire::{Assignment, NodeCall, NodeReport, StatusBatch};
+use crate::base::types::{Code, Status};
 
 #[derive(Debug)]
 pub struct AssignmentStream {
@@ -81,7 +81,7 @@ impl AssignmentStream {
                 FrameKind::Answer if header.stream == self.stream => self.take_part(&body)?,
                 FrameKind::Error => {
                     self.reports.remove(&header.stream);
-                    log::debug!("a manager did not take a report: {}", ClientError::refusal(&body));
+                    debug!("a manager did not take a report: {}", ClientError::refusal(&body));
                 }
                 _ => drop(self.reports.remove(&header.stream)),
             }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::codec::{envelope, request};
-use crate::sys::time::monotonic;
-use crate::types::api::{BackupInfo, BackupRequest, Call};
-use crate::types::limits::MAX_FRAME_BYTES;
+use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::base::codec::{envelope, request};
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{BackupInfo, BackupRequest, Call};
+use crate::base::types::limits::MAX_FRAME_BYTES;
 
 /// The bytes of a manager's state, in the order in which a backup holds them. Nothing of it is a backup before
 /// [`Self::next_part`] has given `None`.

@@ -11,12 +11,12 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::local::connect_unix;
 use super::{ClientError, TlsTarget};
-use crate::codec::frame::{self, FrameKind, HEADER, Header};
-use crate::codec::request::Ping;
-use crate::pki;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{Code, Status};
+use crate::base::codec::frame::{self, FrameKind, HEADER, Header};
+use crate::base::codec::request::Ping;
+use crate::base::pki;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{Code, Status};
 
 /// One connection: frames in, frames out. Answers pings by itself.
 pub struct Connection {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::codec::envelope;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::types::ChangeId;
-use crate::types::api::Call;
-use crate::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::ChangeId;
+use crate::base::types::api::Call;
+use crate::base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
 
 impl Client {
     /// Has the node of this control socket stop its tasks. Returns whether they have ended; repeat it until they have.

@@ -1,9 +1,9 @@
 //! How a call failed.
 
 use super::WriteId;
-use crate::codec::{DecodeError, envelope};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{Code, Status};
+use crate::base::codec::{DecodeError, envelope};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{Code, Status};
 
 /// Why a call gave no answer. Each holds a [`Status`] to show to a person.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use super::{Client, ClientError, GRACE};
-use crate::codec::frame::FrameKind;
-use crate::codec::{envelope, request};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::api::{Call, Filter};
-use crate::types::object::TaskState;
-use crate::types::workload::wire::{LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
-use crate::types::workload::{LogLine, LogPage, LogPosition, TaskFilter, log_details};
-use crate::types::{Code, NodeId, ObjectId, Status};
+use crate::base::codec::frame::FrameKind;
+use crate::base::codec::{envelope, request};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::{Call, Filter};
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::wire::{LogPages, MAX_LOG_TASKS, WorkloadAnswer, WorkloadQuery};
+use crate::base::types::workload::{LogLine, LogPage, LogPosition, TaskFilter, log_details};
+use crate::base::types::{Code, NodeId, ObjectId, Status};
 
 /// Which lines to read.
 #[derive(Clone, Debug, Default)]
@@ -384,7 +384,7 @@ const MAX_JOINED_BYTES: usize = 32 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::workload::LogStream::{self, Stderr, Stdout};
+    use crate::base::types::workload::LogStream::{self, Stderr, Stdout};
 
     fn source() -> Source {
         Source {

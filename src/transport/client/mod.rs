@@ -10,7 +10,7 @@
 //!   attempt, so a retry fetches a lost answer and does not write again. The call ends with a definite answer, or with
 //!   [`ClientError::OutcomeUnknown`], which holds what is needed to retry later.
 //! - The after-revision of a new write is at most about a second old, however long the client has been idle.
-//! - Transient failures ([`Code::is_transient`](crate::types::Code::is_transient)) are retried until the timeout. If
+//! - Transient failures ([`Code::is_transient`](crate::base::types::Code::is_transient)) are retried until the timeout. If
 //!   the manager reports that it cannot reach a majority, the call fails at once.
 //! - [`Backup`] returns data as it arrives, and signals when the backup is complete.
 //! - [`Session`] ends with its connection, and detects a manager that has gone silent.
@@ -29,13 +29,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::codec::frame::{END, FrameKind};
-use crate::codec::{DecodeError, envelope, request};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, Call, FORGOTTEN, Filter, Hello, Query, QueryKind, WatchRequest, Write, WriteRequest};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{ChangeId, Code, Kind, NodeId, Object, ObjectId, Revision, Status};
+use crate::base::codec::frame::{END, FrameKind};
+use crate::base::codec::{DecodeError, envelope, request};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{
+    Answer, Call, FORGOTTEN, Filter, Hello, Query, QueryKind, WatchRequest, Write, WriteRequest,
+};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{ChangeId, Code, Kind, NodeId, Object, ObjectId, Revision, Status};
 
 mod assignments;
 mod backup;

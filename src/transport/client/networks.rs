@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use super::services::all_pages;
 use super::{Client, ClientError, Pauses, Written};
-use crate::codec::envelope;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::time::monotonic;
-use crate::types::api::{Call, Filter};
-use crate::types::object::{Network, NetworkSpec};
-use crate::types::workload::wire::{
+use crate::base::codec::envelope;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{Call, Filter};
+use crate::base::types::object::{Network, NetworkSpec};
+use crate::base::types::workload::wire::{
     AttachmentAction, AttachmentProgress, AttachmentRequest, NodeReport, WorkloadAnswer, WorkloadRead, WorkloadWrite,
 };
-use crate::types::{ChangeId, Code, Status};
+use crate::base::types::{ChangeId, Code, Status};
 
 impl Client {
     /// Creates an overlay network. It has its subnet when this returns.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{Client, ClientError};
-use crate::codec::envelope;
-use crate::sys::time::monotonic;
-use crate::types::NodeId;
-use crate::types::api::Call;
-use crate::types::workload::overview::{Overview, RaftSample};
-use crate::types::workload::wire::{WorkloadAnswer, WorkloadQuery, WorkloadRead};
+use crate::base::codec::envelope;
+use crate::base::sys::time::monotonic;
+use crate::base::types::NodeId;
+use crate::base::types::api::Call;
+use crate::base::types::workload::overview::{Overview, RaftSample};
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadQuery, WorkloadRead};
 
 impl Client {
     /// A summary of this manager's copy of the store.

@@ -1,10 +1,10 @@
 //! What a person who wants another root certificate sends. All that takes randomness is made here, once, so that the same
 //! request sent again asks for the same.
 
-use crate::pki::{self, JoinToken, PkiError, RootCa};
-use crate::sys::entropy::Entropy;
-use crate::types::api::NewRoot;
-use crate::types::object::{JoinTokens, Sensitive};
+use crate::base::pki::{self, JoinToken, PkiError, RootCa};
+use crate::base::sys::entropy::Entropy;
+use crate::base::types::api::NewRoot;
+use crate::base::types::object::{JoinTokens, Sensitive};
 
 /// A root made here, with join tokens for it.
 ///
@@ -42,7 +42,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::sys::entropy::SeededEntropy;
+    use crate::base::sys::entropy::SeededEntropy;
 
     #[test]
     fn what_a_person_gives_is_sent_without_the_text_around_it() {

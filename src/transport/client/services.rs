@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use super::{Client, ClientError, Pauses, WriteId, Written};
-use crate::codec::envelope;
-use crate::sys::time::monotonic;
-use crate::types::api::{Call, Filter};
-use crate::types::object::{Sensitive, ServiceSpec};
-use crate::types::workload::wire::{
+use crate::base::codec::envelope;
+use crate::base::sys::time::monotonic;
+use crate::base::types::api::{Call, Filter};
+use crate::base::types::object::{Sensitive, ServiceSpec};
+use crate::base::types::workload::wire::{
     Page, WorkloadAnswer, WorkloadQuery, WorkloadRead, WorkloadWrite, WorkloadWriteRequest,
 };
-use crate::types::workload::{Convergence, Explanation, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
-use crate::types::{ObjectId, Revision};
+use crate::base::types::workload::{Convergence, Explanation, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use crate::base::types::{ObjectId, Revision};
 
 impl Client {
     /// Creates a service. A reference to a secret or config may have the id 0: the leader then finds it by name.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::connection::offset_ms;
 use super::{Client, ClientError};
-use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::codec::request::Ping;
-use crate::codec::{envelope, request};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Call, Hello, SessionItem, SessionRequest};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{Code, Status};
+use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::base::codec::request::Ping;
+use crate::base::codec::{envelope, request};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{Call, Hello, SessionItem, SessionRequest};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{Code, Status};
 
 /// A stream of [`SessionItem`]s. It ends with its connection: whoever holds it chooses the next manager.
 #[derive(Debug)]

@@ -8,15 +8,15 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread::JoinHandle;
 
 use super::*;
-use crate::codec::frame::{self, HEADER, Header, INITIAL_CREDIT};
-use crate::codec::request::Ping;
-use crate::pki;
-use crate::sys::entropy::SeededEntropy;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Action, PROTOCOL, WatchEvent, WatchItem};
-use crate::types::log::Position;
-use crate::types::object::{Config, ConfigSpec};
-use crate::types::{ClusterId, Index, Lineage, RaftId, Role, Term};
+use crate::base::codec::frame::{self, HEADER, Header, INITIAL_CREDIT};
+use crate::base::codec::request::Ping;
+use crate::base::pki;
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Action, PROTOCOL, WatchEvent, WatchItem};
+use crate::base::types::log::Position;
+use crate::base::types::object::{Config, ConfigSpec};
+use crate::base::types::{ClusterId, Index, Lineage, RaftId, Role, Term};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SHORT: Duration = Duration::from_millis(60);

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::connection::SHORTEST_WAIT;
 use super::{Client, ClientError, Pauses};
-use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::codec::{envelope, request};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::api::{Call, WatchItem, WatchRequest};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{Code, Lineage, Revision, Status};
+use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::base::codec::{envelope, request};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::{Call, WatchItem, WatchRequest};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{Code, Lineage, Revision, Status};
 
 /// An attempt to connect again may take so long, whatever the caller's deadline.
 const ATTEMPT: Duration = Duration::from_secs(1);

@@ -15,10 +15,10 @@ use super::http::{Exchange, Parsed, Step, is_page, reason};
 use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
-use crate::sys::limits::{allow_open_files, is_kept_back};
-use crate::sys::time::Instant;
-use crate::types::error::{Code, Status};
-use crate::types::{Caller, NodeId};
+use crate::base::sys::limits::{allow_open_files, is_kept_back};
+use crate::base::sys::time::Instant;
+use crate::base::types::error::{Code, Status};
+use crate::base::types::{Caller, NodeId};
 
 /// Bytes not yet on the wire that the kernel takes of one connection.
 const UNSENT: u32 = 128 << 10;
@@ -162,7 +162,7 @@ impl<H: Handler> Net<H> {
         // One stranger more or less makes room for one connection and none for the next: no end to be told of each time.
         if self.listeners.complained.is_none_or(|at| self.now.since(at) >= COMPLAINTS) {
             self.listeners.complained = Some(self.now);
-            log::error!("cannot accept connections for now: {error} (raise the limit of open files)");
+            error!("cannot accept connections for now: {error} (raise the limit of open files)");
         }
         // One descriptor fewer in the hands of a stranger is one more for a peer.
         if let Some(oldest) = self.oldest_stranger(None, ConnectionId(u64::MAX)) {
@@ -179,7 +179,7 @@ impl<H: Handler> Net<H> {
         let tls = match ServerConnection::new(credentials.settings().server) {
             Ok(tls) => tls,
             Err(error) => {
-                log::error!("cannot accept a connection from {addr}: {error}");
+                error!("cannot accept a connection from {addr}: {error}");
                 return;
             }
         };
@@ -227,7 +227,7 @@ impl<H: Handler> Net<H> {
 
     fn evict(&mut self, id: ConnectionId) {
         self.meters.evicted.add(1);
-        log::debug!("closing a connection that has not authenticated, to make room");
+        debug!("closing a connection that has not authenticated, to make room");
         self.close(id);
     }
 
@@ -240,7 +240,7 @@ impl<H: Handler> Net<H> {
         }
         if self.listeners.complained.is_none_or(|at| self.now.since(at) >= COMPLAINTS) {
             self.listeners.complained = Some(self.now);
-            log::error!("cannot accept more workers for now (raise the limit of open files)");
+            error!("cannot accept more workers for now (raise the limit of open files)");
         }
         self.meters.evicted.add(1);
         self.close(id);
@@ -272,7 +272,7 @@ impl<H: Handler> Net<H> {
             return None;
         }
         let owner = rustix::process::geteuid();
-        match crate::sys::credentials::of_peer(socket) {
+        match crate::base::sys::credentials::of_peer(socket) {
             Ok(peer) if peer.uid.is_root() || peer.uid == owner => None,
             Ok(peer) => {
                 let message = format!(
@@ -373,7 +373,7 @@ impl<H: Handler> Net<H> {
         let connection = self.connections.get_mut(id)?;
         connection.id = id;
         if let Err(error) = connection.link.register(registry, token(id), connecting) {
-            log::error!("cannot watch a connection: {error}");
+            error!("cannot watch a connection: {error}");
             self.close(id);
             return None;
         }
@@ -397,9 +397,9 @@ impl<H: Handler> Net<H> {
         let warned = self.warned.entry(peer).or_default();
         warned.retain(|(when, _)| self.now.since(*when) < WARN_AGAIN);
         if warned.iter().any(|(_, of)| of == kind) {
-            log::debug!("manager {peer}: {message}{hint}");
+            debug!("manager {peer}: {message}{hint}");
         } else {
-            log::warn!("manager {peer}: {message}{hint}");
+            warn!("manager {peer}: {message}{hint}");
             warned.push((self.now, kind.to_owned()));
         }
     }

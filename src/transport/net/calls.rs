@@ -10,13 +10,13 @@ use super::meters::Class;
 use super::requests::LAST_WORD;
 use super::run::{Net, Timer};
 use super::wire::Serial;
-use crate::codec::frame::{END, FrameKind, INITIAL_CREDIT};
-use crate::codec::{envelope, request};
-use crate::sys::time::Instant;
-use crate::types::NodeId;
-use crate::types::api::{Call, Forwarded};
-use crate::types::error::{Code, Status};
-use crate::types::limits::MAX_FRAME_BYTES;
+use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
+use crate::base::codec::{envelope, request};
+use crate::base::sys::time::Instant;
+use crate::base::types::NodeId;
+use crate::base::types::api::{Call, Forwarded};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::limits::MAX_FRAME_BYTES;
 
 /// Bytes of answers that wait to be sent on a connection that has not authenticated.
 const STRANGERS_QUEUE_BYTES: usize = 256 << 10;
@@ -268,7 +268,7 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get(id) else { return };
         if is_over(connection) {
             self.meters.slow_readers.add(1);
-            log::debug!("closing a connection from {}: it does not read its answers", connection.addr);
+            debug!("closing a connection from {}: it does not read its answers", connection.addr);
             return self.close(id);
         }
         if end && !connection.authenticated && connection.incoming.is_empty() {

@@ -10,10 +10,10 @@ use super::handler::{ConnectionId, Shown};
 use super::http::Exchange;
 use super::link::Link;
 use super::meters::Class;
-use crate::codec::frame::INITIAL_CREDIT;
-use crate::sys::time::Instant;
-use crate::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
-use crate::types::{Caller, NodeId};
+use crate::base::codec::frame::INITIAL_CREDIT;
+use crate::base::sys::time::Instant;
+use crate::base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use crate::base::types::{Caller, NodeId};
 
 /// How far a connection is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,11 +18,11 @@ use super::link::{Link, Socket};
 use super::meters::Class;
 use super::peers::{Effect, Failure};
 use super::run::{Net, Wakeup};
-use crate::pki;
-use crate::sys::metrics::Gauge;
-use crate::sys::{queue, thread};
-use crate::types::NodeId;
-use crate::types::error::{Code, Status};
+use crate::base::pki;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::{queue, thread};
+use crate::base::types::NodeId;
+use crate::base::types::error::{Code, Status};
 
 /// Names that are looked up at a time. A lookup blocks its thread for as long as the system's resolver likes.
 const LOOKUPS: usize = 16;
@@ -94,13 +94,13 @@ impl<H: Handler> Net<H> {
             }
             Effect::Close(connection) => self.close(connection),
             Effect::Connected(peer) => {
-                log::info!("connected to manager {peer}");
+                info!("connected to manager {peer}");
                 self.handler.connected(peer, &mut self.out);
             }
             Effect::Reconnected(peer) => self.handler.reconnected(peer),
             Effect::Disconnected { peer, refused } => {
                 let how = if refused { ": its address refuses connections" } else { "" };
-                log::info!("lost manager {peer}{how}");
+                info!("lost manager {peer}{how}");
                 self.handler.disconnected(peer, refused, &mut self.out);
             }
         }
@@ -202,7 +202,7 @@ impl<H: Handler> Net<H> {
     /// A dial came to nothing.
     pub(super) fn dial_failed(&mut self, dial: &Dial, failure: Failure, message: &str, hint: &str) {
         self.meters.failed_dials.add(1);
-        log::debug!("dialling manager {}: {message}", dial.peer);
+        debug!("dialling manager {}: {message}", dial.peer);
         match dial.purpose {
             Purpose::Peer(attempt) => {
                 self.attempts.remove(&attempt);

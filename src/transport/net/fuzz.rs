@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::http::{self, Parsed};
 use super::wire::Parser;
-use crate::codec::DecodeError;
-use crate::codec::frame::Header;
+use crate::base::codec::DecodeError;
+use crate::base::codec::frame::Header;
 
 /// The path of an HTTP GET, `None` while more must arrive, or the status that refuses the request.
 pub fn http_head(head: &[u8]) -> Result<Option<String>, u16> {

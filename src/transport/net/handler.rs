@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 
-use crate::sys::time::Instant;
-use crate::types::api::{Call, Forwarded, Hello};
-use crate::types::{Caller, NodeId, RaftId, Standing, Status};
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Call, Forwarded, Hello};
+use crate::base::types::{Caller, NodeId, RaftId, Standing, Status};
 
 /// By what a node says that it is a manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -156,9 +156,9 @@ pub trait Handler: Send {
     /// within this time means that only [`Handler::reconnected`] is told.
     fn disconnected(&mut self, peer: NodeId, refused: bool, out: &mut Outbox);
     /// A pong: round trip and the peer's clock minus ours, and what the peer reports of itself.
-    fn measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: crate::codec::request::Ping);
+    fn measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: crate::base::codec::request::Ping);
     /// What this node reports of itself in its pings and pongs (`sent_ns` and `wall_ms` are filled in by the loop).
-    fn ping(&mut self) -> crate::codec::request::Ping;
+    fn ping(&mut self) -> crate::base::codec::request::Ping;
     /// Other threads sent these, in order.
     fn completed(&mut self, now: Instant, completions: Vec<Self::Completion>, out: &mut Outbox);
     /// Called after every turn of the loop, when all that arrived has been handed over: the place to act once for many.

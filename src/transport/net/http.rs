@@ -9,8 +9,8 @@ use mio::net::TcpStream;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use crate::sys::queue::Sender;
-use crate::sys::time::{Instant, wall_ms};
+use crate::base::sys::queue::Sender;
+use crate::base::sys::time::{Instant, wall_ms};
 
 /// A request head is no longer than this.
 const HEAD: usize = 8 << 10;

@@ -1,6 +1,6 @@
 //! What the socket loop counts.
 
-use crate::sys::metrics::{Counter, Gauge, Metrics};
+use crate::base::sys::metrics::{Counter, Gauge, Metrics};
 
 /// Whose a connection is, for the gauge of open connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::handler::ConnectionId;
-use crate::sys::entropy::SeededEntropy;
-use crate::sys::time::Instant;
-use crate::types::NodeId;
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::sys::time::Instant;
+use crate::base::types::NodeId;
 
 /// How long the redial after a loss may take before the loss is reported.
 const PROBE: Duration = Duration::from_millis(300);

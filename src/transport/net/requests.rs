@@ -34,13 +34,13 @@ use rustc_hash::FxHashMap;
 
 use super::handler::{Incoming, Reply, StreamId};
 use super::routes::{self, Served};
-use crate::codec::envelope;
-use crate::sys::time::Instant;
-use crate::types::api::{Call, Forwarded, LeaveRequest, WriteRequest};
-use crate::types::error::{Code, Status};
-use crate::types::limits::MAX_CHANGE_BYTES;
-use crate::types::log::Command;
-use crate::types::{Change, NodeId, ObjectId, Operation};
+use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Call, Forwarded, LeaveRequest, WriteRequest};
+use crate::base::types::error::{Code, Status};
+use crate::base::types::limits::MAX_CHANGE_BYTES;
+use crate::base::types::log::Command;
+use crate::base::types::{Change, NodeId, ObjectId, Operation};
 
 mod commands;
 mod end;
@@ -61,7 +61,7 @@ pub use interface::{Effect, Event, Leadership, Limits, Load, NotProposed, Propos
 use read_throttle::ReadThrottle;
 use streams::Streams;
 
-pub use crate::raft::Order;
+pub use crate::consensus::raft::Order;
 
 /// How often one write is built again after conflicts before its caller is told.
 pub const MAX_REBUILDS: u32 = 8;

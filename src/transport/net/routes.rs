@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use crate::types::api::Call;
-use crate::types::error::{Code, Status};
-use crate::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
-use crate::types::{Caller, Role};
+use crate::base::types::api::Call;
+use crate::base::types::error::{Code, Status};
+use crate::base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use crate::base::types::{Caller, Role};
 
 /// Where a call is carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,7 +214,7 @@ const fn bit(caller: &Caller) -> u8 {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::types::{ClusterId, NodeId};
+    use crate::base::types::{ClusterId, NodeId};
 
     fn node(role: Role, expired: bool) -> Caller {
         Caller::Node { node_id: NodeId(7), role, cluster_id: ClusterId(1), expired }
@@ -286,7 +286,7 @@ pub(super) mod tests {
         for call in Call::ALL {
             let route = route(call);
             assert!(route.served == Served::Here || route.forwardable, "{call:?}");
-            assert!(route.body_limit < crate::types::limits::MAX_FRAME_BYTES, "{call:?}");
+            assert!(route.body_limit < crate::base::types::limits::MAX_FRAME_BYTES, "{call:?}");
             if route.callers & ANONYMOUS != 0 {
                 assert!(route.body_limit < MAX_UNAUTHENTICATED_FRAME_BYTES, "{call:?}");
             }

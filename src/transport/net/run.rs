@@ -19,13 +19,13 @@ use super::handler::{Command, ConnectionId, Handler, Outbox, Reply};
 use super::link::{PLAIN, READ};
 use super::meters::{Class, Meters};
 use super::peers::{Effect, Peers};
-use crate::pki::LinkSettings;
-use crate::sys::metrics::Metrics;
-use crate::sys::queue::{self, Full, Receiver, Sender};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::{ClusterId, NodeId};
+use crate::base::pki::LinkSettings;
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::queue::{self, Full, Receiver, Sender};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::{ClusterId, NodeId};
 
 /// What the socket loop needs to begin.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::codec::DecodeError;
-use crate::codec::frame::{FrameKind, HEADER, Header};
+use crate::base::codec::DecodeError;
+use crate::base::codec::frame::{FrameKind, HEADER, Header};
 
 /// Takes frames out of a stream of bytes that arrives in pieces.
 #[derive(Debug, Default)]
@@ -194,7 +194,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::codec::frame;
+    use crate::base::codec::frame;
 
     /// Feeds `bytes` in pieces of the given sizes and gives back the frames.
     fn parse(bytes: &[u8], pieces: &[usize], limit: usize) -> Result<Vec<(Header, Bytes)>, DecodeError> {

@@ -8,7 +8,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::sys::files::{self, Disk};
+use crate::base::sys::files::{self, Disk};
 
 /// A node's certificate chain, PEM.
 pub const CHAIN: &str = "node.crt";
@@ -66,7 +66,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::wal::tests::disk::TestDisk;
+    use crate::consensus::wal::tests::disk::TestDisk;
 
     const PKI: &str = "/d/pki";
 

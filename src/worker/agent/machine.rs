@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use crate::pki::BACKDATED_MS;
-use crate::sys::entropy::SeededEntropy;
-use crate::sys::time::Instant;
-use crate::types::Role;
+use crate::base::pki::BACKDATED_MS;
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::sys::time::Instant;
+use crate::base::types::Role;
 
 /// The pause after the first attempt that failed; each further one is twice as long (swarmkit's `ca/renewer.go`).
 const FIRST_PAUSE: Duration = Duration::from_secs(5);

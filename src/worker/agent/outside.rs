@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::own::Own;
 use super::remotes::Remotes;
 use super::run::{News, Swarm};
-use crate::client::{Client, ClientError, Session};
-use crate::dispatcher::presence::{MISSED, VOUCH};
-use crate::pki;
-use crate::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
-use crate::sys::queue::{Received, Receiver};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
-use crate::types::object::NodeDescription;
-use crate::types::{Code, Lineage, NodeId, Revision, Status};
+use crate::base::pki;
+use crate::base::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
+use crate::base::sys::queue::{Received, Receiver};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
+use crate::base::types::object::NodeDescription;
+use crate::base::types::{Code, Lineage, NodeId, Revision, Status};
+use crate::manager::dispatcher::presence::{MISSED, VOUCH};
+use crate::transport::client::{Client, ClientError, Session};
 
 /// Connecting, and one call, may take so long.
 const ATTEMPT: Duration = Duration::from_secs(3);
@@ -277,9 +277,9 @@ impl Outside {
             self.last_chance = now + MISSED * self.link.heartbeat();
         }
         if was_served || self.link.state().trouble.is_empty() {
-            log::warn!("no session with a manager: {status}");
+            warn!("no session with a manager: {status}");
         } else {
-            log::debug!("no session with a manager: {status}");
+            debug!("no session with a manager: {status}");
         }
         let trouble = match status.hint.is_empty() {
             true => status.message,
@@ -301,7 +301,7 @@ impl Outside {
         let Some(current) = &mut self.session else { return News::Nothing };
         if current.not_after_ms != certificate_ms {
             // The next session shows the new certificate.
-            log::debug!("beginning the session anew with the new certificate");
+            debug!("beginning the session anew with the new certificate");
             (self.session, self.retry_at) = (None, monotonic());
             return News::Nothing;
         }
@@ -319,7 +319,7 @@ impl Outside {
             }
             Ok(item) => {
                 if self.link.state().manager.is_none() && item.is_some() {
-                    log::info!("connected to manager {manager} at {addr}");
+                    info!("connected to manager {manager} at {addr}");
                 }
                 // What it wants is heard before anything is tried again at once: a certificate for the role that it has no more
                 // would end this session too.
@@ -467,8 +467,13 @@ fn fetch_roots(addr: &str) -> Option<String> {
     let connect = |trust| {
         let config = pki::client_config(None, trust).ok()?;
         let server_name = pki::manager_name();
-        let target =
-            crate::client::TlsTarget { addr: addr.to_owned(), server_name, config, expected: None, hello: None };
+        let target = crate::transport::client::TlsTarget {
+            addr: addr.to_owned(),
+            server_name,
+            config,
+            expected: None,
+            hello: None,
+        };
         Client::tls(target, ATTEMPT).ok()
     };
     let answer = connect(pki::Trust::Anything)?.call(Call::GetRoot, &(), ATTEMPT);
@@ -487,13 +492,13 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::codec::envelope;
-    use crate::codec::frame::{self, FrameKind};
-    use crate::pki::{NodeIdentity, RootCa};
-    use crate::sys::metrics::Gauge;
-    use crate::sys::queue::{Sender, bounded};
-    use crate::types::api::{FEATURE_LEVEL, PROTOCOL};
-    use crate::types::{ClusterId, Position, Role};
+    use crate::base::codec::envelope;
+    use crate::base::codec::frame::{self, FrameKind};
+    use crate::base::pki::{NodeIdentity, RootCa};
+    use crate::base::sys::metrics::Gauge;
+    use crate::base::sys::queue::{Sender, bounded};
+    use crate::base::types::api::{FEATURE_LEVEL, PROTOCOL};
+    use crate::base::types::{ClusterId, Position, Role};
 
     const ADDR: &str = "10.0.0.1:4242";
 

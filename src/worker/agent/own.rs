@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::client::TlsTarget;
-use crate::net::Credentials;
-use crate::pki::{self, Identity, LinkSettings, NodeIdentity, PkiError, Trust};
-use crate::types::api::{CertificateReport, Hello};
-use crate::types::{Role, Timestamp};
+use crate::base::pki::{self, Identity, LinkSettings, NodeIdentity, PkiError, Trust};
+use crate::base::types::api::{CertificateReport, Hello};
+use crate::base::types::{Role, Timestamp};
+use crate::transport::client::TlsTarget;
+use crate::transport::net::Credentials;
 
 /// What a node proves its identity with, and whom it believes. Clones share it.
 #[derive(Clone, Debug)]
@@ -180,9 +180,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::pki::RootCa;
-    use crate::sys::entropy::SeededEntropy;
-    use crate::types::{ClusterId, NodeId};
+    use crate::base::pki::RootCa;
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::base::types::{ClusterId, NodeId};
 
     const DAY_MS: u64 = 86_400_000;
     const NOW_MS: u64 = 20_000 * DAY_MS;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::sys::entropy::SeededEntropy;
+use crate::base::sys::entropy::SeededEntropy;
 
 /// A manager that failed so often is no worse than one that failed oftener: it gets its chance again.
 const MOST_FAILURES: u32 = 8;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::files::Disk;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::files::Disk;
 
 /// Creates the reserve in the directory `pki` unless it is complete. If it does not fit, the next write tries again.
 pub fn fill(disk: &dyn Disk, pki: &Path) {
@@ -16,7 +16,7 @@ pub fn fill(disk: &dyn Disk, pki: &Path) {
     // Random, so that a file system that compresses keeps the space too.
     let bytes: Vec<u8> = (0..BYTES / 16).flat_map(|_| OsEntropy.next_u128().to_le_bytes()).collect();
     if let Err(error) = disk.create(&path).and_then(|file| file.write_at(0, &bytes).and_then(|()| file.sync_data())) {
-        log::debug!("cannot reserve space for the next certificate: {error}");
+        debug!("cannot reserve space for the next certificate: {error}");
     }
 }
 

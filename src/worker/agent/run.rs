@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::machine::{Effect, Event, Facts, Machine};
 use super::own::Own;
-use crate::ca;
-use crate::pki::{self, Identity, NodeIdentity};
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, IssueRequest, ReportRequest, SessionItem};
-use crate::types::object::{Availability, NodeDescription, Sensitive};
-use crate::types::{ChangeId, Code, NodeId, Revision, Status};
+use crate::base::pki::{self, Identity, NodeIdentity};
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{Answer, IssueRequest, ReportRequest, SessionItem};
+use crate::base::types::object::{Availability, NodeDescription, Sensitive};
+use crate::base::types::{ChangeId, Code, NodeId, Revision, Status};
+use crate::manager::ca;
 
 /// How the agent hears of the swarm's wishes, and reaches who can fulfil its own.
 pub trait Swarm: Send {
@@ -181,8 +181,8 @@ impl<S: Swarm> Runner<S> {
                 {
                     Ok(identity) => {
                         let role = identity.role.name();
-                        let end = crate::types::Timestamp(identity.not_after_ms);
-                        log::info!("this node has a new certificate: {role}, valid until {end}");
+                        let end = crate::base::types::Timestamp(identity.not_after_ms);
+                        info!("this node has a new certificate: {role}, valid until {end}");
                         self.agent.own.note(self.machine.renews_at_ms(), Some(String::new()));
                         self.agent.follow.holds(&identity);
                         if let Some(item) = &self.item {
@@ -193,7 +193,7 @@ impl<S: Swarm> Runner<S> {
                     Err(status) => {
                         let is_known = self.agent.own.report().trouble == status.message;
                         let level = if is_known { log::Level::Debug } else { log::Level::Warn };
-                        log::log!(level, "no new certificate yet: {status}");
+                        log!(level, "no new certificate yet: {status}");
                         self.agent.own.note(self.machine.renews_at_ms(), Some(status.message));
                         Event::NotRenewed
                     }
@@ -201,22 +201,22 @@ impl<S: Swarm> Runner<S> {
             }
             Effect::Trust(roots) => match self.trust(&roots) {
                 Ok(()) => {
-                    log::info!("this node trusts the swarm's new root certificates");
+                    info!("this node trusts the swarm's new root certificates");
                     Event::Trusted(roots)
                 }
                 Err(Untrusted::Foreign(why)) => {
-                    log::warn!("rejected the offered root certificates: {why}");
+                    warn!("rejected the offered root certificates: {why}");
                     Event::NotTrusted
                 }
                 Err(Untrusted::Unwritten(why)) => {
-                    log::warn!("cannot save the swarm's new root certificates, so the old ones stay in use: {why}");
+                    warn!("cannot save the swarm's new root certificates, so the old ones stay in use: {why}");
                     Event::NotWritten
                 }
             },
             Effect::Report => match self.report() {
                 Ok(()) => Event::Reported,
                 Err(status) => {
-                    log::debug!("this node's report did not arrive: {status}");
+                    debug!("this node's report did not arrive: {status}");
                     Event::NotReported
                 }
             },
@@ -250,7 +250,7 @@ impl<S: Swarm> Runner<S> {
                 },
                 Ok(_) => return Err(Status::new(Code::Internal, "the manager sent an unexpected answer")),
                 Err(status) if status.code.is_transient() && !status.hopeless && monotonic() < until => {
-                    log::debug!("waiting for a new certificate: {status}");
+                    debug!("waiting for a new certificate: {status}");
                 }
                 Err(status) => return Err(status),
             }
@@ -276,8 +276,8 @@ impl<S: Swarm> Runner<S> {
         match roots
             .and_then(|roots| self.trust(&roots).map_err(|(Untrusted::Foreign(why) | Untrusted::Unwritten(why))| why))
         {
-            Ok(()) => log::info!("this node trusts the swarm's new root certificates"),
-            Err(why) => log::warn!("rejected the root certificate that signed the next certificate: {why}"),
+            Ok(()) => info!("this node trusts the swarm's new root certificates"),
+            Err(why) => warn!("rejected the root certificate that signed the next certificate: {why}"),
         }
     }
 

@@ -9,8 +9,8 @@ use super::engine::EngineError;
 use super::record::Record;
 use super::start::{Obstacle, unwritable};
 use super::task::{Next, Order, Step, Task};
-use crate::http::encode_path;
-use crate::types::object::{ContainerStatus, TaskState};
+use crate::base::http::encode_path;
+use crate::base::types::object::{ContainerStatus, TaskState};
 
 impl Task {
     pub(super) fn attach(&mut self, step: &Step<'_>, container: &str) -> Result<(), Obstacle> {
@@ -62,7 +62,7 @@ impl Task {
             let body = json!({ "Container": container, "EndpointConfig": { "Aliases": network.aliases.get(1..) } });
             match step.engine.call("POST", &format!("/networks/{}/connect", encode_path(name)), Some(&body)) {
                 Err(EngineError::Refused { message, .. }) => {
-                    log::debug!("container {container} loses {name}: {message}")
+                    debug!("container {container} loses {name}: {message}")
                 }
                 result => drop(result?),
             }

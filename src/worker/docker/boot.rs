@@ -7,9 +7,9 @@ use rustix::process::{Pid, test_kill_process};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::record::Record;
-use crate::shim;
-use crate::sys::time::wall_ms;
-use crate::types::object::ContainerStatus;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::ContainerStatus;
+use crate::worker::shim;
 
 /// The present run of the machine.
 #[derive(Clone, Debug)]

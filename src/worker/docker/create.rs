@@ -7,7 +7,7 @@ use super::spec::{DATA_DIR_LABEL, TASK_ID_LABEL};
 use super::start::Obstacle;
 use super::task::Step;
 use super::warnings;
-use crate::http::Query;
+use crate::base::http::Query;
 
 pub struct Created {
     pub id: String,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::engine::{Engine, EngineError};
 use super::table::Shared;
 use super::view::ExecutorView;
-use crate::client::connect_unix;
+use crate::transport::client::connect_unix;
 
 /// Where to look for the engine. Clones share what they have found.
 #[derive(Clone, Debug)]

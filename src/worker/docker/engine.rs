@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::client::connect_unix;
-use crate::http::{Body, Query, Request, Response, encode_path};
-use crate::shim::describe;
+use crate::base::http::{Body, Query, Request, Response, encode_path};
+use crate::transport::client::connect_unix;
+use crate::worker::shim::describe;
 
 /// An engine that has answered.
 #[derive(Clone, Debug)]
@@ -142,7 +142,7 @@ impl Engine {
     pub fn kill(&self, container: &str, signal: &str) -> Result<(), EngineError> {
         let query = Query::default().with("signal", signal);
         match self.call("POST", &format!("/containers/{}/kill?{query}", encode_path(container)), None) {
-            Err(EngineError::Refused { message, .. }) => log::debug!("cannot signal container {container}: {message}"),
+            Err(EngineError::Refused { message, .. }) => debug!("cannot signal container {container}: {message}"),
             result => drop(result?),
         }
         Ok(())

@@ -12,14 +12,14 @@ use super::monitor::Monitor;
 use super::record::{Records, forget_engine_state};
 use super::table::Shared;
 use super::task::{Order, Task};
-use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
-use crate::shim::{ProcessExecutor, ShimHandle};
-use crate::sys::thread;
-use crate::sys::wake::Wake;
-use crate::types::ObjectId;
-use crate::types::object::TaskState;
-use crate::types::workload::network::Overlay;
-use crate::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
+use crate::base::sys::thread;
+use crate::base::sys::wake::Wake;
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
+use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::worker::shim::{ProcessExecutor, ShimHandle};
 
 /// Runs the tasks whose image is not `host` as containers, on the node's Docker or Podman engine.
 ///
@@ -162,7 +162,7 @@ impl Executor for DockerExecutor {
     fn detach(&self, detach: Detach) {
         if let Some(shared) = self.shared.get() {
             if detach == Detach::RemoveTasks && !Self::remove_all(shared, true, LEAVE_PATIENCE) {
-                log::warn!("some containers of this node were not removed; `docker ps` shows them");
+                warn!("some containers of this node were not removed; `docker ps` shows them");
             }
             shared.update(|table| table.is_detached = true);
             shared.networks.detach(detach);

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::engine::{Engine, text};
 use super::pool::lock;
-use crate::shim::HealthCheck;
-use crate::sys::time::wall_ms;
+use crate::base::sys::time::wall_ms;
+use crate::worker::shim::HealthCheck;
 
 /// Part of a task's record, so a new field needs a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use super::engine::{Engine, EngineError, if_found, text};
 use super::networks::NETWORK_DATA_DIR_LABEL;
 use super::record::has_records;
 use super::spec::DATA_DIR_LABEL;
-use crate::http::{Query, encode_path};
+use crate::base::http::{Query, encode_path};
 
 #[derive(Debug, Default)]
 pub struct Leftovers {

@@ -16,11 +16,11 @@ use super::spec::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
 use super::start::api_inodes;
 use super::table::{Entry, Shared};
 use super::task::{Order, Task};
-use crate::http::{Query, Request};
-use crate::shim::{self, Call};
-use crate::sys::time::monotonic;
-use crate::types::ObjectId;
-use crate::types::object::TaskState;
+use crate::base::http::{Query, Request};
+use crate::base::sys::time::monotonic;
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::worker::shim::{self, Call};
 
 pub struct Monitor {
     shared: Arc<Shared>,
@@ -131,7 +131,7 @@ impl Monitor {
             }
             if table.engine.is_none() || table.outage.is_some() {
                 let description = format!("{} at {}", engine.name, engine.socket.display());
-                log::info!("containers run on {description}");
+                info!("containers run on {description}");
                 shared.records.save_engine_state(&Ok(description));
             }
             (table.engine, table.outage) = (Some(Arc::new(engine)), None);

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::engine::{Engine, text};
 use super::spec::{Setting, drop_empty};
-use crate::executor::Launch;
-use crate::shim;
-use crate::types::object::{
+use crate::base::types::object::{
     BindOptions, ContainerSpec, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
 };
-use crate::types::workload::docker_socket::{USUAL_PATHS, is_read_only};
+use crate::base::types::workload::docker_socket::{USUAL_PATHS, is_read_only};
+use crate::worker::executor::Launch;
+use crate::worker::shim;
 
 /// Whether a mount asks for the engine's socket, and so gets the node's Docker API.
 pub fn is_docker_socket(mount: &Mount) -> bool {

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
 
 /// Callers bound the queue: a task has at most one job in each pool. Clones share the threads.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ impl Pool {
             let pool = self.clone();
             match thread::spawn(self.name, move || pool.work()) {
                 Ok(_) => state.is_spawning = true,
-                Err(error) => log::warn!("cannot start the thread {}: {error}", self.name),
+                Err(error) => warn!("cannot start the thread {}: {error}", self.name),
             }
         }
         state.queue.groups.values().any(|group| !group.waiting.is_empty())

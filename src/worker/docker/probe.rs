@@ -9,11 +9,11 @@ use super::engine::{Engine, EngineError, PING_TIMEOUT, text};
 use super::health::CheckResult;
 use super::record::Record;
 use super::task::Step;
-use crate::http::{Frame, Request};
-use crate::shim::{Call, ContainerProcess, HealthCheck, ShimHandle};
-use crate::sys::queue::Latest;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::ObjectId;
+use crate::base::http::{Frame, Request};
+use crate::base::sys::queue::Latest;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::ObjectId;
+use crate::worker::shim::{Call, ContainerProcess, HealthCheck, ShimHandle};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {

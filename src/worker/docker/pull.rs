@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::engine::{Engine, EngineError, text};
 use super::pool::{Limits, Pool, lock};
 use super::task::Step;
-use crate::http::{Query, Request};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::object::{ContainerSpec, Sensitive};
-use crate::types::{ObjectId, base64};
+use crate::base::http::{Query, Request};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::{ContainerSpec, Sensitive};
+use crate::base::types::{ObjectId, base64};
 
 pub struct Pulls {
     pub pool: Pool,

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use super::engine::{if_found, text};
 use super::start::Obstacle;
 use super::task::Step;
-use crate::http::encode_path;
-use crate::shim;
-use crate::types::object::{ContainerSpec, Mount, MountKind, Task};
-use crate::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
+use crate::base::http::encode_path;
+use crate::base::types::object::{ContainerSpec, Mount, MountKind, Task};
+use crate::base::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
+use crate::worker::shim;
 
 /// The spec, with the usual path as the source of each mount of a socket. Without the label it is unchanged.
 pub fn apply<'a>(step: &Step<'_>, task: &Task, spec: &'a ContainerSpec) -> Result<Cow<'a, ContainerSpec>, Obstacle> {

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::boot::Boot;
 use super::health::ContainerHealth;
 use super::networks::Member;
-use crate::shim::{HealthCheck, Status};
-use crate::sys::time::wall_ms;
-use crate::types::object::TaskState;
-use crate::types::{NodeId, ObjectId};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::TaskState;
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::shim::{HealthCheck, Status};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -159,14 +159,14 @@ impl Records {
     pub fn delete(&self, id: ObjectId) {
         self.delete_seccomp(id);
         match fs::remove_file(self.dir.join(id.to_string())) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => log::warn!("cannot delete task {id}: {error}"),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => warn!("cannot delete task {id}: {error}"),
             _ => {}
         }
     }
 
     pub fn save_engine_state(&self, state: &Result<String, String>) {
         if let Err(error) = self.write(ENGINE_FILE, state, false) {
-            log::debug!("cannot note the state of the engine: {error}");
+            debug!("cannot note the state of the engine: {error}");
         }
     }
 

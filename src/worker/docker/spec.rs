@@ -8,12 +8,12 @@ use serde_json::{Map, Value, json};
 use super::engine::Engine;
 use super::mounts;
 use super::networks::Plan;
-use crate::executor::{Launch, NodeInfo};
-use crate::shim::{DEFAULT_STOP_GRACE_MS, HealthCheck, Reservation, resource_variables};
-use crate::types::object::{
+use crate::base::types::object::{
     Apparmor, ContainerSpec, HealthConfig, Isolation, PortConfig, Privileges, Protocol, PublishMode, Seccomp, Task,
 };
-use crate::types::workload::network::HOST_NETWORK;
+use crate::base::types::workload::network::HOST_NETWORK;
+use crate::worker::executor::{Launch, NodeInfo};
+use crate::worker::shim::{DEFAULT_STOP_GRACE_MS, HealthCheck, Reservation, resource_variables};
 
 pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
 pub const DATA_DIR_LABEL: &str = "skep.data-dir";

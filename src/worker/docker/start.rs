@@ -14,12 +14,14 @@ use super::pull::{self, Progress};
 use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
 use super::{create, read_only_socket, volumes, warnings};
-use crate::executor::{Launch, NodeInfo};
-use crate::http::encode_path;
-use crate::shim::{self, Answer, ApiTarget, Call, DEFAULT_STOP_GRACE_MS, FileSpec, Needs, Reservation, describe};
-use crate::types::object::{ContainerSpec, FileTarget, PublishMode, Runtime, Seccomp, TaskState};
-use crate::types::workload::docker_socket;
-use crate::types::workload::network::HOST_NETWORK;
+use crate::base::http::encode_path;
+use crate::base::types::object::{ContainerSpec, FileTarget, PublishMode, Runtime, Seccomp, TaskState};
+use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::network::HOST_NETWORK;
+use crate::worker::executor::{Launch, NodeInfo};
+use crate::worker::shim::{
+    self, Answer, ApiTarget, Call, DEFAULT_STOP_GRACE_MS, FileSpec, Needs, Reservation, describe,
+};
 
 /// Why a task does not start now.
 #[derive(Debug)]
@@ -137,7 +139,7 @@ impl Task {
         let created = created?;
         self.record.container = created.id;
         warnings.extend(created.warnings);
-        warnings.iter().for_each(|warning| log::warn!("task {name}: {warning}"));
+        warnings.iter().for_each(|warning| warn!("task {name}: {warning}"));
         self.record.warnings = warnings.iter().flat_map(|warning| ["; ", warning.as_str()]).collect();
         step.shared.networks.connect(&step.engine, &self.record.member, spec, &plan, &self.record.container)
     }

@@ -14,11 +14,11 @@ use super::pool::{Limits, Pool, lock};
 use super::pull::Pulls;
 use super::record::{Record, Records};
 use super::task::{Next, Order, Step, Task};
-use crate::executor::{NodeInfo, Reporter};
-use crate::shim::ShimHandle;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::ObjectId;
-use crate::types::object::TaskState;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::worker::executor::{NodeInfo, Reporter};
+use crate::worker::shim::ShimHandle;
 
 /// What the executor's threads share.
 pub struct Shared {
@@ -164,10 +164,10 @@ impl Shared {
             match error {
                 // An outage is logged once for all tasks.
                 EngineError::Refused { message, .. } if message != task.refusal => {
-                    log::warn!("the engine refuses a request for task {id}, which is repeated: {message}");
+                    warn!("the engine refuses a request for task {id}, which is repeated: {message}");
                     task.refusal = message;
                 }
-                error => log::debug!("task {id} is tried again: {error}"),
+                error => debug!("task {id} is tried again: {error}"),
             }
             task.is_stale = true;
             Next::after(RETRY_PAUSE)

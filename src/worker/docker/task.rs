@@ -12,13 +12,15 @@ use super::pull::Pull;
 use super::record::Record;
 use super::start::api_inodes;
 use super::table::Shared;
-use crate::executor::Launch;
-use crate::shim::{Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation, WAITING_FOR_HEALTH};
-use crate::sys::queue::Latest;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::object::{ContainerStatus, TaskState};
-use crate::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
-use crate::types::{NodeId, ObjectId};
+use crate::base::sys::queue::Latest;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::object::{ContainerStatus, TaskState};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::Launch;
+use crate::worker::shim::{
+    Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation, WAITING_FOR_HEALTH,
+};
 
 pub struct Task {
     pub id: ObjectId,
@@ -209,7 +211,7 @@ impl Task {
 
     fn save(&self, shared: &Shared) {
         if let Err(error) = shared.records.save(self.id, &self.record) {
-            log::warn!("cannot write the record of task {}: {error}", self.id);
+            warn!("cannot write the record of task {}: {error}", self.id);
         }
     }
 
@@ -282,7 +284,7 @@ impl Task {
         let container = &self.record.container;
         let is_own = !self.record.is_attachment && !container.is_empty() && step.outage.is_none();
         if is_own && step.engine.inspect(container)?.is_some_and(|it| it.is_alive()) {
-            log::warn!("killing the container of task {}, which was started again after the task had ended", self.id);
+            warn!("killing the container of task {}, which was started again after the task had ended", self.id);
             step.engine.kill(container, "SIGKILL")?;
         }
         Ok(())

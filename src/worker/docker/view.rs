@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use super::health::{ContainerHealth, HealthEvent, HealthStatus};
 use super::table::Shared;
-use crate::allocator::networks::parse_address;
-use crate::types::object::TaskState;
-use crate::types::workload::network::Overlay;
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::{NodeId, ObjectId};
+use crate::manager::allocator::networks::parse_address;
 
 /// A handle to the node's executor.
 #[derive(Clone)]
@@ -111,7 +111,7 @@ impl ExecutorView {
     pub fn prepare_start(&self, container: &str) {
         let engine = self.0.table().engine.clone();
         if let Some(Err(obstacle)) = engine.map(|engine| self.0.networks.prepare_start(&engine, container)) {
-            log::debug!("the networks of container {container} stay as they are: {obstacle:?}");
+            debug!("the networks of container {container} stay as they are: {obstacle:?}");
         }
     }
 }

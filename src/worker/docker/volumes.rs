@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::engine::{Engine, EngineError, if_found, text};
 use super::spec::DATA_DIR_LABEL;
 use super::start::Obstacle;
-use crate::http::encode_path;
-use crate::types::object::{ContainerSpec, Driver, MountKind, VolumeOptions};
+use crate::base::http::encode_path;
+use crate::base::types::object::{ContainerSpec, Driver, MountKind, VolumeOptions};
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
 pub fn prepare(engine: &Engine, spec: &ContainerSpec, data_dir: &Path) -> Result<Vec<String>, Obstacle> {

@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::mounts::as_bind;
 use super::spec::{self, Setting};
-use crate::types::object::{ContainerSpec, HealthConfig, MountKind, Task};
-use crate::types::workload::network::HOST_NETWORK;
+use crate::base::types::object::{ContainerSpec, HealthConfig, MountKind, Task};
+use crate::base::types::workload::network::HOST_NETWORK;
 
 /// `has_health_check`: the spec or the image has a command for it.
 pub fn of_spec(task: &Task, spec: &ContainerSpec, setting: &Setting<'_>, has_health_check: bool) -> Vec<String> {

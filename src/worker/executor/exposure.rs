@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use crate::base::types::NodeId;
 
 /// The default is the behaviour of version 0.1.0, whose daemons and files state none of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,17 +15,17 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::sys::wake::Wake;
-use crate::types::object::{FileTarget, Sensitive, Task, TaskStatus};
-use crate::types::workload::network::Overlay;
-use crate::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
-use crate::types::{NodeId, ObjectId};
+use crate::base::sys::wake::Wake;
+use crate::base::types::object::{FileTarget, Sensitive, Task, TaskStatus};
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
+use crate::base::types::{NodeId, ObjectId};
 
 mod exposure;
 
 pub(crate) use exposure::{Exposure, without_covered};
 
-/// Runs the tasks whose [`TaskSpec::executor`](crate::types::object::TaskSpec::executor) is its name.
+/// Runs the tasks whose [`TaskSpec::executor`](crate::base::types::object::TaskSpec::executor) is its name.
 pub trait Executor: Send + Sync {
     /// `process` for the image `host`, `docker` for other images, or the kind of a generic runtime.
     fn name(&self) -> &str;

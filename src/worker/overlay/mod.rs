@@ -23,8 +23,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::types::workload::network::Overlay;
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::{NodeId, ObjectId};
 
 mod conntrack;
 mod names;
@@ -119,7 +119,7 @@ impl Kernel {
         self.applied.retain(|_, plan| intact.contains(&plan.names));
         for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
             if !intact.contains(&names) {
-                destroy(&names).unwrap_or_else(|error| log::warn!("cannot remove an overlay: {error}"));
+                destroy(&names).unwrap_or_else(|error| warn!("cannot remove an overlay: {error}"));
             }
         }
         let guard = plan::guard(self.node, plans.values());
@@ -197,7 +197,7 @@ fn update(plan: &Plan, before: Option<&Plan>) -> Result<(), String> {
 fn delete_flows(names: &Names, is_stale: impl Fn(conntrack::Flow) -> bool + Send) {
     let delete = || conntrack::delete_flows(is_stale).map_err(|error| error.to_string());
     if let Err(error) = in_namespace(&names.path(), delete) {
-        log::warn!(
+        warn!(
             "cannot delete conntrack entries, so steady UDP flows stay with tasks that are gone: {error}; \
              the kernel needs the module nf_conntrack_netlink"
         );

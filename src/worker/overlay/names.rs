@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::{NodeId, ObjectId};
 
 /// Where `ip netns` keeps namespaces.
 pub const NAMESPACE_DIR: &str = "/var/run/netns";

@@ -10,8 +10,8 @@ use super::Hosts;
 use super::conntrack::Flow;
 use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, guard_table};
 use super::system::Link;
-use crate::types::workload::network::{EndpointState, Overlay};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::workload::network::{EndpointState, Overlay};
+use crate::base::types::{NodeId, ObjectId};
 
 /// One overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use super::plan::{StaleEntries, guard};
 use super::system::{LinkAddress, explain};
 use super::*;
-use crate::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
+use crate::base::types::workload::network::{EndpointState, OverlayEndpoint, OverlayNode, OverlayService};
 
 const NODE: NodeId = NodeId(1);
 

@@ -20,10 +20,10 @@ use socket2::SockRef;
 use super::Layout;
 use super::budget::Shares;
 use super::calls::ApiTarget;
-use crate::client::connect_unix;
-use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::workload::docker_socket::READ_ONLY_MARK;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::docker_socket::READ_ONLY_MARK;
+use crate::transport::client::connect_unix;
 
 #[derive(Debug)]
 pub struct ApiSocket {
@@ -67,7 +67,7 @@ fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> {
     let _ = fs::remove_file(path);
     let listener = UnixListener::bind(path)?;
     if let Err(error) = chown(path, None, group) {
-        log::debug!("docker.sock keeps its group: {error}");
+        debug!("docker.sock keeps its group: {error}");
     }
     fs::set_permissions(path, Permissions::from_mode(0o660))?;
     Ok(listener)
@@ -79,12 +79,13 @@ fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<Stri
     loop {
         let served = listener.accept().and_then(|(mut client, _)| {
             // A container that the shim cannot see has the pid 0.
-            let pid = crate::sys::credentials::of_peer(&client).ok().and_then(|peer| peer.pid).map_or(0, i32::from);
+            let pid =
+                crate::base::sys::credentials::of_peer(&client).ok().and_then(|peer| peer.pid).map_or(0, i32::from);
             let Some(permit) = shares.take(fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default())
             else {
                 if monotonic() >= log_at {
                     log_at = monotonic() + LOG_INTERVAL;
-                    log::warn!("docker.sock refuses process {pid}: its container has its share of the connections");
+                    warn!("docker.sock refuses process {pid}: its container has its share of the connections");
                 }
                 // The reply fits into the buffer of a new socket, and the client may be gone.
                 let _ = client.write_all(REFUSAL.as_bytes());
@@ -92,7 +93,7 @@ fn accept(listener: &UnixListener, daemon: &Arc<ApiTarget>, shares: &Shares<Stri
             };
             let daemon = daemon.clone();
             let serve = move || {
-                forward(client, &daemon).unwrap_or_else(|error| log::debug!("docker.sock lost a client: {error}"));
+                forward(client, &daemon).unwrap_or_else(|error| debug!("docker.sock lost a client: {error}"));
                 drop(permit);
             };
             thread::spawn("docker-request", serve).map(drop)

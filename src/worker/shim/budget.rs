@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::sys::limits::allow_open_files;
+use crate::base::sys::limits::allow_open_files;
 
 #[derive(Clone, Debug)]
 pub struct Budget {

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::executor::ShimHandle;
 use super::spec::FileSpec;
-use crate::sys::metrics::Gauge;
-use crate::sys::queue::{Received, Sender, bounded};
-use crate::sys::time::monotonic;
-use crate::types::ObjectId;
-use crate::types::object::PortConfig;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, Sender, bounded};
+use crate::base::sys::time::monotonic;
+use crate::base::types::ObjectId;
+use crate::base::types::object::PortConfig;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -116,7 +116,7 @@ impl Calls {
         match (self.waiting.remove(&number).and_then(|waiting| waiting.caller), answer) {
             // The caller may have given up.
             (Some(caller), answer) => drop(caller.try_send(answer)),
-            (None, Err(error)) => log::warn!("the shim refused a call: {error}"),
+            (None, Err(error)) => warn!("the shim refused a call: {error}"),
             (None, Ok(_)) => {}
         }
     }

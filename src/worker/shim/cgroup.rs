@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{describe, procfs};
-use crate::types::ObjectId;
-use crate::types::object::ResourceRequirements;
+use crate::base::types::ObjectId;
+use crate::base::types::object::ResourceRequirements;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
@@ -131,7 +131,7 @@ impl Cgroup {
     pub fn remove(self) {
         for (_, dir) in self.dirs {
             if let Some(error) = fs::remove_dir(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-                log::warn!("cannot delete the cgroup {}: {error}", dir.display());
+                warn!("cannot delete the cgroup {}: {error}", dir.display());
             }
         }
     }

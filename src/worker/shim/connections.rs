@@ -14,9 +14,9 @@ use std::time::Duration;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::sys::queue::Latest;
-use crate::sys::thread;
-use crate::sys::time::Instant;
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread;
+use crate::base::sys::time::Instant;
 
 #[derive(Debug, Default)]
 pub struct ConnectionScanner {
@@ -56,7 +56,7 @@ impl ConnectionScanner {
             let (sender, namespace) = (result.clone(), self.namespace.clone());
             let scan = move || {
                 let ports = namespace.map_or_else(|| ports_in(OPEN_STATES), |namespace| served_ports(&namespace));
-                sender.put(ports.inspect_err(|error| log::debug!("cannot list connections: {error}")).ok());
+                sender.put(ports.inspect_err(|error| debug!("cannot list connections: {error}")).ok());
             };
             self.running = thread::spawn("connections", scan).ok().map(|_| result);
             (self.started, self.connected) = (Some(now), None);
@@ -127,7 +127,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::sys::time::monotonic;
+    use crate::base::sys::time::monotonic;
 
     #[test]
     fn a_port_is_open_from_the_handshake_until_the_server_closes() {

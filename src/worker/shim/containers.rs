@@ -20,8 +20,8 @@ use super::protocol::Settings;
 use super::record::Origin;
 use super::spec::FileSpec;
 use super::{Layout, describe, directories, spawn};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::ObjectId;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
 
 #[derive(Debug)]
 pub struct Containers {
@@ -68,7 +68,7 @@ impl Containers {
     /// Serves the mounted sockets again. After an upgrade their listeners are among `inherited`.
     pub fn recover_api(&mut self, inherited: &mut Vec<OwnedFd>) {
         for target in Vec::from_iter(self.reservations.values().filter_map(|reservation| reservation.api.clone())) {
-            self.serve_api(&target, inherited).unwrap_or_else(|error| log::warn!("{error}"));
+            self.serve_api(&target, inherited).unwrap_or_else(|error| warn!("{error}"));
         }
     }
 

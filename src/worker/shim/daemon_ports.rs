@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::protocol::{Connection, Request};
 use super::{Layout, proxy};
-use crate::client::connect_unix;
-use crate::sys::time::monotonic;
+use crate::base::sys::time::monotonic;
+use crate::transport::client::connect_unix;
 
 /// Returns when the daemon can bind `listeners`, as far as its shim is concerned. The caller holds the lock of the data
 /// directory. A failure shows when the daemon binds.
@@ -24,7 +24,7 @@ pub(crate) fn reclaim(data_dir: &Path, listeners: &[(String, SocketAddr)]) {
         return;
     }
     let Ok(mut connection) = connect_unix(&layout.socket(), PATIENCE).and_then(Connection::new) else { return };
-    log::info!("asking the shim to close the published ports that the daemon needs");
+    info!("asking the shim to close the published ports that the daemon needs");
     connection.queue(&Request::LeaveFree(listeners.to_vec()));
     let deadline = monotonic() + PATIENCE;
     while connection.flush().is_ok() && is_any_taken() && monotonic() < deadline {

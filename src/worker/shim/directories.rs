@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::describe;
 use super::spec::{FileSpec, ProcessSpec};
 use super::user::{Accounts, Credentials};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::tree;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::tree;
 
 /// The names are random, because other users can write to the parent directories.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ fn random_name(parent: &str) -> PathBuf {
 /// Deletes a directory, except what is mounted in it. A failure is logged.
 pub fn remove_tree(dir: &Path) {
     if let Err(error) = tree::remove(dir) {
-        log::warn!("cannot delete {}: {error}", dir.display());
+        warn!("cannot delete {}: {error}", dir.display());
     }
 }
 

@@ -22,13 +22,13 @@ use super::protocol::{Connection, Event, Peers, Request, Settings, VERSION};
 use super::record::Status;
 use super::spec::ProcessSpec;
 use super::{Layout, describe, logs, user};
-use crate::client::connect_unix;
-use crate::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::monotonic;
-use crate::sys::wake::Wake;
-use crate::types::ObjectId;
-use crate::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR, Route};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::monotonic;
+use crate::base::sys::wake::Wake;
+use crate::base::types::ObjectId;
+use crate::base::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR, Route};
+use crate::transport::client::connect_unix;
+use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 
 /// Runs the tasks whose image is `host` as processes on the node, through a shim that outlives the node.
 #[derive(Debug)]
@@ -336,7 +336,7 @@ impl Link {
             while let Some(event) = connection.receive().map_err(lost)? {
                 if liveness.on_message(monotonic()) && is_ready && !is_stopping {
                     // A new connection begins with the shim's tasks, and voids the requests that it has not read.
-                    log::info!("the shim answers again");
+                    info!("the shim answers again");
                     return Err("the shim has hung".to_owned());
                 }
                 is_stopping |= matches!(event, Event::Stopping);
@@ -448,7 +448,7 @@ impl Link {
             return;
         }
         self.readiness = readiness;
-        log::warn!("this node cannot start processes: {reason}");
+        warn!("this node cannot start processes: {reason}");
         if has_directory {
             let _ = fs::write(self.layout.unavailable(), &reason);
         }

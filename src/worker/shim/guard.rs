@@ -49,8 +49,8 @@ impl Guard {
         if !self.copy.is_empty() && is_deleted() {
             let dir = self.dir.display();
             match self.copy.iter().try_for_each(Entry::write) {
-                Ok(()) => log::warn!("{dir} was deleted and is written again; `loginctl enable-linger` prevents that"),
-                Err(error) => log::warn!("{dir} was deleted and cannot be written again: {error}"),
+                Ok(()) => warn!("{dir} was deleted and is written again; `loginctl enable-linger` prevents that"),
+                Err(error) => warn!("{dir} was deleted and cannot be written again: {error}"),
             }
             self.lock = None;
         }

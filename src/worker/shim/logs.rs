@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 
-use crate::types::workload::process::Rotation;
-use crate::types::workload::{LogLine, LogPage, LogPosition, LogStream};
+use crate::base::types::workload::process::Rotation;
+use crate::base::types::workload::{LogLine, LogPage, LogPosition, LogStream};
 
 /// Appends one record in the format of the files.
 pub fn encode(batch: &mut Vec<u8>, time: &str, stream: LogStream, text: &[u8], is_partial: bool) {

@@ -37,7 +37,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::types::ObjectId;
+use crate::base::types::ObjectId;
 
 mod api_socket;
 mod budget;

@@ -17,9 +17,9 @@ use rustix::fs::{CWD, FileType, Mode, OFlags};
 use super::describe;
 use super::logs::{self, LogWriter};
 use super::user::Credentials;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::workload::process::Rotation;
-use crate::types::workload::{LogLine, LogStream};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::process::Rotation;
+use crate::base::types::workload::{LogLine, LogStream};
 
 #[derive(Debug)]
 pub struct Output {
@@ -148,7 +148,7 @@ impl Output {
         });
         let Err(error) = written else { return true };
         if self.gap.is_none() {
-            log::warn!("output of a task is dropped: {}", describe(&error));
+            warn!("output of a task is dropped: {}", describe(&error));
             self.write_notice(&format!("output is dropped from here on: {}", describe(&error)));
         }
         let dropped_bytes = self.gap.as_ref().map_or(0, |gap| gap.dropped_bytes) + logs::output_bytes(records);
@@ -249,7 +249,7 @@ mod tests {
         std::fs::rename(&moved, &task).unwrap();
         print("789\n", 0);
         print("kept too\n", 2);
-        let page = logs::read(&task, crate::types::workload::LogPosition::Resume(0), 1000).unwrap();
+        let page = logs::read(&task, crate::base::types::workload::LogPosition::Resume(0), 1000).unwrap();
         let lines = Vec::from_iter(page.lines.iter().map(|it| (str::from_utf8(&it.text).unwrap(), it.is_partial)));
         let begun = "skep: output is dropped from here on: No such file or directory";
         let ended = "skep: 10 B of output were dropped";

@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::time::Instant;
-use crate::types::object::{PortConfig, Protocol, PublishMode};
-pub(crate) use crate::types::workload::addresses::DEFAULT_TASK_PORTS;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::Instant;
+use crate::base::types::object::{PortConfig, Protocol, PublishMode};
+pub(crate) use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
 
 /// The node's ports that tasks have, or had until recently.
 #[derive(Debug, Default)]

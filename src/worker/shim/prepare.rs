@@ -16,7 +16,7 @@ use super::record::Record;
 use super::spawn::{Environment, spawn};
 use super::spec::ProcessSpec;
 use super::user::{Accounts, Credentials};
-use crate::sys::time::monotonic;
+use crate::base::sys::time::monotonic;
 
 /// Starts the task whose directory is `dir`, and returns its pid and its output. `record` names all that was set up, also
 /// after an error, which says why the task is rejected.

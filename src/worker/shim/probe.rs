@@ -9,7 +9,7 @@ use super::health::HealthCheck;
 use super::pid_file::{self, Role, Slot};
 use super::spawn::{self, Environment};
 use super::{describe, procfs};
-use crate::sys::time::Instant;
+use crate::base::sys::time::Instant;
 
 #[derive(Debug)]
 pub struct Probe {

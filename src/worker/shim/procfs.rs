@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::spec::TASK_ID_VARIABLE;
-use crate::types::ObjectId;
+use crate::base::types::ObjectId;
 
 /// Names a process within one boot. A pid alone may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,9 +16,9 @@ use zeroize::Zeroize as _;
 use super::calls::{Answer, Call};
 use super::record::Status;
 use super::spec::ProcessSpec;
-use crate::executor::Exposure;
-use crate::types::workload::{ProxyCounts, Route};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::workload::{ProxyCounts, Route};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::Exposure;
 
 pub const VERSION: u32 = 1;
 
@@ -175,7 +175,7 @@ const MAX_MESSAGE_BYTES: usize = 1 << 30;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::types::object::Sensitive;
+    use crate::base::types::object::Sensitive;
 
     fn pair() -> (Connection, Connection) {
         let (left, right) = UnixStream::pair().unwrap();

@@ -19,11 +19,11 @@ use super::directories::Directories;
 use super::health::HealthCheck;
 use super::procfs::{self, ProcessId};
 use super::spawn::Environment;
-use crate::sys::time::wall_ms;
-use crate::types::Timestamp;
-use crate::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
-use crate::types::workload::process::{Rotation, signal_name};
-use crate::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::Timestamp;
+use crate::base::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
+use crate::base::types::workload::process::{Rotation, signal_name};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -30,9 +30,9 @@ use super::proxy::Proxy;
 use super::record::StopCause;
 use super::supervisor::Supervisor;
 use super::{Layout, procfs, spawn, user};
-use crate::sys::limits::{allow_open_files, forbid_core_dumps};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::workload::ProxyCounts;
+use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::ProxyCounts;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ServeOptions {
@@ -218,7 +218,7 @@ impl Server {
             self.supervisor.on_time();
             self.tick();
             if let Err(error) = self.exchange() {
-                log::info!("the connection to the daemon has ended: {error}");
+                info!("the connection to the daemon has ended: {error}");
                 self.daemon = None;
                 self.supervisor.set_has_daemon(false);
             }
@@ -311,7 +311,7 @@ impl Server {
 
     fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
-            log::info!("stopping all tasks");
+            info!("stopping all tasks");
             self.proxy.clear();
             self.containers.retain(&BTreeSet::new(), self.supervisor.ports());
             self.supervisor.stop_all();
@@ -321,13 +321,14 @@ impl Server {
 
     fn accept(&mut self) {
         while let Some((stream, _)) = self.listener.as_ref().and_then(|listener| listener.accept().ok()) {
-            if !crate::sys::credentials::of_peer(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid()) {
-                log::warn!("refused a connection from another user");
+            if !crate::base::sys::credentials::of_peer(&stream).is_ok_and(|peer| peer.uid == rustix::process::geteuid())
+            {
+                warn!("refused a connection from another user");
                 continue;
             }
             if !self.is_stopping && procfs::is_own_program(&self.program) == Some(false) {
                 let Err(error) = self.upgrade(&stream);
-                log::warn!("cannot execute the new {}: {error}", self.program.display());
+                warn!("cannot execute the new {}: {error}", self.program.display());
             }
             self.attach(stream);
         }
@@ -336,7 +337,7 @@ impl Server {
     /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the locks of the tasks'
     /// directories, and the FIFOs, which lose their contents when nobody has them open.
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
-        log::info!("executing the new {}", self.program.display());
+        info!("executing the new {}", self.program.display());
         self.proxy.pause();
         self.supervisor.checkpoint();
         let mut command = Command::new(&self.program);
@@ -357,7 +358,7 @@ impl Server {
         let registered = register(&self.poll, &stream, DAEMON, Interest::READABLE | Interest::WRITABLE);
         let mut connection = match registered.and_then(|()| Connection::new(stream)) {
             Ok(connection) => connection,
-            Err(error) => return log::warn!("cannot take the daemon's connection: {error}"),
+            Err(error) => return warn!("cannot take the daemon's connection: {error}"),
         };
         connection.queue(&Event::Hello { version: VERSION, unavailable: user::check_privileges().err() });
         connection.queue(&Event::Tasks(self.supervisor.take_all()));

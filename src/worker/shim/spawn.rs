@@ -21,8 +21,8 @@ use super::cgroup::Cgroup;
 use super::describe;
 use super::pid_file::Slot;
 use super::user::Credentials;
-use crate::types::object::Ulimit;
-use crate::types::workload::process::{LAST_SIGNAL, ULIMITS, check_ulimits};
+use crate::base::types::object::Ulimit;
+use crate::base::types::workload::process::{LAST_SIGNAL, ULIMITS, check_ulimits};
 
 /// What a task's main process and its probes start with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

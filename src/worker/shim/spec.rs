@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::cgroup::Limits;
 use super::health::HealthCheck;
-use crate::executor::{Launch, NodeInfo, TaskFile};
-use crate::types::ObjectId;
-use crate::types::object::{FileTarget, GenericResource, PortConfig, PublishMode, Sensitive, Task, Ulimit};
-use crate::types::workload::process::{Rotation, signal_number};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{FileTarget, GenericResource, PortConfig, PublishMode, Sensitive, Task, Ulimit};
+use crate::base::types::workload::process::{Rotation, signal_number};
+use crate::worker::executor::{Launch, NodeInfo, TaskFile};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -127,7 +127,7 @@ mod tests {
         let named = |value: &str| GenericResource::Named { kind: "gpu".to_owned(), value: value.to_owned() };
         let task = Task { slot: 3, assigned_generic_resources: vec![named("a"), named("b")], ..Task::default() };
         let node = NodeInfo {
-            id: crate::types::NodeId(1),
+            id: crate::base::types::NodeId(1),
             hostname: "n1".to_owned(),
             data_dir: "/data".into(),
             listen_ip: [127, 0, 0, 9].into(),

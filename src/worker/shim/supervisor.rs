@@ -16,8 +16,8 @@ use super::record::{Exit, Origin, Status, StopCause};
 use super::spec::ProcessSpec;
 use super::task::{Context, Task};
 use super::{Layout, directories, procfs, spawn};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::ObjectId;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
 
 /// Lower tokens belong to the server.
 const FIRST_TASK_TOKEN: usize = 8;
@@ -251,7 +251,7 @@ impl Supervisor {
         }
         self.sweep_at = None;
         if !found.is_empty() && !self.exited.is_empty() {
-            log::warn!("processes of ended tasks outlive SIGKILL: {found:?}");
+            warn!("processes of ended tasks outlive SIGKILL: {found:?}");
         }
         self.exited.clone().into_iter().for_each(|id| self.update(id, |task, _, context| task.finish(context)));
     }

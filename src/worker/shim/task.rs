@@ -23,10 +23,10 @@ use super::protocol::Settings;
 use super::record::{Exit, Origin, Record, StopCause};
 use super::spec::ProcessSpec;
 use super::{Layout, cannot_write, directories, prepare, procfs, spawn};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::ObjectId;
-use crate::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
 
 /// What all tasks share.
 #[derive(Debug)]
@@ -192,7 +192,7 @@ impl Task {
             task.save();
         }
         task.output = task.record.rotation.and_then(|rotation| {
-            Output::open(&task.dir, rotation).inspect_err(|error| log::warn!("task {id} has no output: {error}")).ok()
+            Output::open(&task.dir, rotation).inspect_err(|error| warn!("task {id} has no output: {error}")).ok()
         });
         match task.record.process.and_then(procfs::ProcessId::stat) {
             Some(stat) if stat.parent == procfs::own_pid() => drop(context.children.insert(stat.id.pid, id)),
@@ -201,7 +201,7 @@ impl Task {
                 let pidfd = Pid::from_raw(stat.id.pid)
                     .and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
                 task.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid), descendants: Vec::new() });
-                log::debug!("adopted task {id}, pid {}", stat.id.pid);
+                debug!("adopted task {id}, pid {}", stat.id.pid);
             }
             None => {
                 task.adoption = Some(Adoption { pidfd: None, session: None, descendants: Vec::new() });
@@ -226,7 +226,7 @@ impl Task {
         let pidfd = self.adoption.as_ref().and_then(|adoption| adoption.pidfd.as_ref());
         for descriptor in self.fifos().chain(pidfd.map(OwnedFd::as_fd)) {
             if let Err(error) = self.register(descriptor, context) {
-                log::error!("cannot watch task {}: {error}", self.id);
+                error!("cannot watch task {}: {error}", self.id);
             }
         }
     }
@@ -428,7 +428,7 @@ impl Task {
     pub fn save(&mut self) {
         let saved = self.record.save(&self.dir);
         match (std::mem::replace(&mut self.is_unsaved, saved.is_err()), saved) {
-            (false, Err(error)) => log::warn!("cannot write the record of task {}, and will retry: {error}", self.id),
+            (false, Err(error)) => warn!("cannot write the record of task {}, and will retry: {error}", self.id),
             // Space that stays is freed with the task's directory.
             (_, Ok(())) if self.has_ended() => drop(Record::release_space(&self.dir)),
             _ => {}

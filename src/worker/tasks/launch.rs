@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::executor::{Launch, TaskFile};
-use crate::template::{Context, NodeFields};
-use crate::types::ObjectId;
-use crate::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
-use crate::types::workload::docker_socket;
+use crate::base::template::{Context, NodeFields};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{ContainerSpec, FileTarget, Runtime, Sensitive, Task};
+use crate::base::types::workload::docker_socket;
+use crate::worker::executor::{Launch, TaskFile};
 
 /// A secret or config that the node holds.
 #[derive(Clone, Debug)]
@@ -87,7 +87,7 @@ const SECRET: &str = "secret";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::{ConfigReference, SecretReference};
+    use crate::base::types::object::{ConfigReference, SecretReference};
 
     /// The config of a task in `slot` that has the secret `t1`.
     fn config(slot: u64, template: &str) -> Result<String, String> {

@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use crate::dispatcher::presence::LEASE;
-use crate::sys::time::Instant;
+use crate::base::sys::time::Instant;
+use crate::manager::dispatcher::presence::LEASE;
 
 /// What to send. The number comes back with the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,18 +9,18 @@ use std::time::Duration;
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
 use super::shutdown::Shutdown;
-use crate::allocator::networks::overlays_of;
-use crate::codec::envelope;
-use crate::dispatcher::status::bounded;
-use crate::executor::{Launch, Reports};
-use crate::sys::time::Instant;
-use crate::template::NodeFields;
-use crate::types::object::{Task, TaskState, TaskStatus};
-use crate::types::workload::Route;
-use crate::types::workload::network::Overlay;
-use crate::types::workload::status::STOPPED_FOR_SHUTDOWN;
-use crate::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
-use crate::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
+use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
+use crate::base::template::NodeFields;
+use crate::base::types::object::{Task, TaskState, TaskStatus};
+use crate::base::types::workload::Route;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::status::STOPPED_FOR_SHUTDOWN;
+use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
+use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
+use crate::manager::allocator::networks::overlays_of;
+use crate::manager::dispatcher::status::bounded;
+use crate::worker::executor::{Launch, Reports};
 
 /// Executors are named by their place in the list that the machine was made with.
 #[derive(Debug)]

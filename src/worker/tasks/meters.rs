@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::sys::metrics::{Counter, Gauge, Metrics};
-use crate::sys::time::Instant;
-use crate::types::object::TaskState;
-use crate::types::workload::ProxyCounts;
+use crate::base::sys::metrics::{Counter, Gauge, Metrics};
+use crate::base::sys::time::Instant;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::ProxyCounts;
 
 /// The names of these metrics begin with one of these.
 pub const METRIC_PREFIXES: [&str; 2] = ["skep_node_", "skep_proxy_"];

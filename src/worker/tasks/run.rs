@@ -11,20 +11,20 @@ use rustix::time::{ClockId, clock_gettime};
 use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
 use super::meters::Meters;
-use crate::client::{AssignmentStream, Client, ClientError};
-use crate::executor::{Detach, Executor, NodeInfo, Reporter};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::metrics::Metrics;
-use crate::sys::queue::{Full, Receiver, Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::sys::wake::Wake;
-use crate::template::NodeFields;
-use crate::types::object::NodeDescription;
-use crate::types::workload::capabilities::SHUTTING_DOWN;
-use crate::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
-use crate::types::workload::{LogPage, LogPosition, log_details};
-use crate::types::{Code, ObjectId, Status};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::queue::{Full, Receiver, Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::sys::wake::Wake;
+use crate::base::template::NodeFields;
+use crate::base::types::object::NodeDescription;
+use crate::base::types::workload::capabilities::SHUTTING_DOWN;
+use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages, NodeCall, ShutdownState};
+use crate::base::types::workload::{LogPage, LogPosition, log_details};
+use crate::base::types::{Code, ObjectId, Status};
+use crate::transport::client::{AssignmentStream, Client, ClientError};
+use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
 
 /// The way to the manager that serves this node now.
 pub trait Connector: Send {
@@ -130,7 +130,7 @@ impl TaskManager {
     pub fn shutdown(&self, begins: bool) -> ShutdownState {
         let mut state = self.shared.lock();
         if begins && state.shutdown == ShutdownState::NotBegun {
-            log::info!("shutting down: telling the managers, and then stopping all tasks");
+            info!("shutting down: telling the managers, and then stopping all tasks");
             state.shutdown = ShutdownState::UnderWay;
             self.shared.wake.wake();
         }
@@ -145,7 +145,7 @@ impl TaskManager {
         // A connection attempt that is under way takes up to two seconds.
         let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 10 } else { 3 });
         if thread.is_some_and(|thread| !thread.join(patience)) {
-            log::warn!("thread tasks did not stop in time");
+            warn!("thread tasks did not stop in time");
         }
     }
 }
@@ -256,7 +256,7 @@ impl Runner {
                 // The engine stops with the machine.
                 let is_news = before.flatten().as_ref() != Some(readiness) && state.shutdown != ShutdownState::Done;
                 if let Some(why) = readiness.as_ref().err().filter(|_| is_news) {
-                    log::warn!("the {} executor cannot start tasks: {why}", executor.name());
+                    warn!("the {} executor cannot start tasks: {why}", executor.name());
                 }
                 self.shared.readiness_known.notify_all();
             }
@@ -279,7 +279,7 @@ impl Runner {
             for (id, status) in
                 reports.statuses.iter().filter(|it| reports.readiness.is_none() && it.1.was_out_of_memory())
             {
-                log::warn!("task {id} was {}", status.error);
+                warn!("task {id} was {}", status.error);
             }
             reports.proxy.take().into_iter().for_each(|counts| self.meters.set_proxy(counts));
             self.machine.reports(index, reports);
@@ -390,7 +390,7 @@ impl Runner {
 
     /// The agent's session has the same trouble, and tells people of it.
     fn disconnect(&mut self, why: &Status) {
-        log::debug!("no stream of assignments: {why}");
+        debug!("no stream of assignments: {why}");
         self.link = None;
         self.pause = (2 * self.pause).max(FIRST_PAUSE).min(self.period / 2);
         self.connect_at = monotonic() + self.pause.mul_f64(0.5 + OsEntropy.next_u64() as f64 / u64::MAX as f64 / 2.0);
@@ -419,7 +419,7 @@ fn read_pages(read: &LogRead) -> Result<LogPages, Status> {
             executor.as_ref().map_or_else(|| Ok(LogPage::default()), |executor| executor.logs(*id, *from, share));
         let page =
             page.map_err(|error| Status::new(Code::Internal, format!("the log of task {id} cannot be read: {error}")))?;
-        bytes += crate::codec::envelope::encoded_len(&page);
+        bytes += crate::base::codec::envelope::encoded_len(&page);
         pages.push((*id, LogPage { read_at_ns: (wall_ms() + 1).saturating_mul(1_000_000), ..page }));
         if bytes >= LOG_ANSWER_BYTES {
             break;

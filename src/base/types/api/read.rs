@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Diagnosis, JoinAnswer, MemberReport, RaftReport, RootCaReport, StatusReport};
-use crate::types::object::{Kind, Object, Sensitive};
-use crate::types::{ChangeId, NodeId, ObjectId, Position, Revision, Role};
+use crate::base::types::object::{Kind, Object, Sensitive};
+use crate::base::types::{ChangeId, NodeId, ObjectId, Position, Revision, Role};
 
 /// A read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

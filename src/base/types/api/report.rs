@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::object::Standing;
-use crate::types::{ClusterId, Index, Member, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
+use crate::base::types::object::Standing;
+use crate::base::types::{ClusterId, Index, Member, MemberRole, NodeId, RaftId, Revision, Role, Term, Timestamp};
 
 /// The swarm's root certificate. No secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

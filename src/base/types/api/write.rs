@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::object::{Availability, JoinTokens, Kind, Sensitive};
-use crate::types::{ChangeId, Revision, Role};
+use crate::base::types::object::{Availability, JoinTokens, Kind, Sensitive};
+use crate::base::types::{ChangeId, Revision, Role};
 
 /// What a write is told whose outcome, if it had one, nobody remembers. Nothing was done now; the first attempt of a new id that
 /// hears this was sent by way of a manager that lags.

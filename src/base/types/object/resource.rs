@@ -20,7 +20,7 @@ pub struct Resource {
     pub annotations: Annotations,
     /// The extension's name.
     pub kind: String,
-    /// The user's bytes; at most [`MAX_CONFIG_BYTES`](crate::types::limits::MAX_CONFIG_BYTES).
+    /// The user's bytes; at most [`MAX_CONFIG_BYTES`](crate::base::types::limits::MAX_CONFIG_BYTES).
     pub payload: Vec<u8>,
 }
 
@@ -322,7 +322,7 @@ mod tests {
         for (name, kind, payload) in [("soup", "dish", &b"hot\xff"[..]), ("grün", "größe", b""), ("", "", b"x")] {
             for (labels, indices) in [(one("l"), BTreeMap::new()), (one("l"), one("i")), Default::default()] {
                 let annotations = Annotations { name: name.to_owned(), labels, indices };
-                let (id, meta) = (ObjectId(7), Meta { version: crate::types::Revision(3), ..Meta::default() });
+                let (id, meta) = (ObjectId(7), Meta { version: crate::base::types::Revision(3), ..Meta::default() });
                 let form = Plain { id, meta, annotations: &annotations, kind, payload };
                 let (encoded, json) = (bincode::serialize(&form).unwrap(), serde_json::to_string(&form).unwrap());
                 let plain = Resource {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 
-use crate::types::object::NodeDescription;
+use crate::base::types::object::NodeDescription;
 
 /// The ports that tasks listen on, unless their node is given others.
 pub(crate) const DEFAULT_TASK_PORTS: RangeInclusive<u16> = 20_000..=29_999;

@@ -2,8 +2,8 @@
 //!
 //! The layout of a node is fixed, so these facts are entries of `plugins`, each with a type of its own.
 
-use crate::types::api::FEATURE_LEVEL;
-use crate::types::object::NodeDescription;
+use crate::base::types::api::FEATURE_LEVEL;
+use crate::base::types::object::NodeDescription;
 
 const FEATURE_LEVEL_ENTRY: &str = "FeatureLevel";
 const ENGINE_VERSION: &str = "EngineVersion";

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
-use crate::types::{Change, NodeId, ObjectId, Operation, Timestamp};
+use crate::base::types::object::{GenericResource, NetworkAttachment, Task, TaskState, TaskStatus};
+use crate::base::types::{Change, NodeId, ObjectId, Operation, Timestamp};
 
 /// An atomic write with task operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -153,7 +153,7 @@ mod tests {
     fn a_low_disk_takes_what_removing_a_service_needs_and_starts_nothing() {
         let is_taken = |edit| {
             let tasks = vec![TaskOperation { task: ObjectId(1), edit }];
-            let (id, after, time) = (crate::types::ChangeId(1), crate::types::Revision(0), Timestamp(0));
+            let (id, after, time) = (crate::base::types::ChangeId(1), crate::base::types::Revision(0), Timestamp(0));
             TaskChange { change: Change { id, after, time, term: None, operations: Vec::new() }, tasks }
                 .only_winds_down()
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::types::object::{Mount, MountKind, Runtime, Task};
+use crate::base::types::object::{Mount, MountKind, Runtime, Task};
 
 pub const LABEL: &str = "skep.docker-socket";
 pub const READ_ONLY: &str = "read-only";

@@ -6,7 +6,7 @@
 
 use super::wire::LogPages;
 use super::{LogLine, LogPage, LogStream};
-use crate::types::ObjectId;
+use crate::base::types::ObjectId;
 
 /// For the node that answers a read.
 pub(crate) fn attach(mut pages: LogPages) -> LogPages {

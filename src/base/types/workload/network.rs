@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::object::Network;
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::object::Network;
+use crate::base::types::{NodeId, ObjectId};
 
 /// The driver of networks that span nodes.
 pub const OVERLAY_DRIVER: &str = "overlay";

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::api::{LinkReport, RaftEvent, RaftReport};
-use crate::types::object::{Availability, NodeState, UpdateState};
-use crate::types::{NodeId, ObjectId, Role};
+use crate::base::types::api::{LinkReport, RaftEvent, RaftReport};
+use crate::base::types::object::{Availability, NodeState, UpdateState};
+use crate::base::types::{NodeId, ObjectId, Role};
 
 /// The swarm in a bounded size. Of more services or nodes than fit, those in trouble are listed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 use rustix::process::Resource;
 use serde::{Deserialize, Serialize};
 
-use crate::types::object::{Driver, Ulimit};
-use crate::types::size;
+use crate::base::types::object::{Driver, Ulimit};
+use crate::base::types::size;
 
 /// How much of a task's log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

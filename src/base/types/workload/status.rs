@@ -2,7 +2,7 @@
 //!
 //! The layout of a status is fixed, so a cause is a part of its `error` or `message`. Nodes of every release use these words.
 
-use crate::types::object::{TaskState, TaskStatus};
+use crate::base::types::object::{TaskState, TaskStatus};
 
 /// The error of a task that ran when its machine was restarted.
 pub(crate) const ENDED_BY_REBOOT: &str = "ended when the node was restarted";

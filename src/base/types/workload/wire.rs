@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::network::Overlay;
 use super::overview::{Overview, RaftSample};
 use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
-use crate::types::api::Filter;
-use crate::types::object::{
+use crate::base::types::api::Filter;
+use crate::base::types::object::{
     ConfigSpec, Network, NetworkSpec, SecretSpec, Sensitive, ServiceSpec, Task, TaskState, TaskStatus,
 };
-use crate::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
+use crate::base::types::{ChangeId, Lineage, NodeId, ObjectId, Revision, Status, Timestamp};
 
 /// A write, to be retried with the same `change` and `after` until it has a definite answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 //! a snapshot, and at last takes no more entries. All of it ends by itself when there is room again.
 
 use super::*;
-use crate::types::Operation;
-use crate::types::log::Command;
-use crate::types::workload::change::TaskChange;
+use crate::base::types::Operation;
+use crate::base::types::log::Command;
+use crate::base::types::workload::change::TaskChange;
 
 impl Machine {
     pub(super) fn on_disk_space(&mut self, space: DiskSpace) {
@@ -105,7 +105,7 @@ impl Machine {
         if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= LEADING_LAG) {
             self.handed_over_at = Some(now);
             let why = if self.disk.is_log_lost() { "the log is lost" } else { "the disk is almost full" };
-            log::warn!("{why}: handing leadership over");
+            warn!("{why}: handing leadership over");
         }
     }
 
@@ -125,7 +125,7 @@ fn only_removes(command: &[u8]) -> bool {
     if let Ok(change) = envelope::decode_v2::<TaskChange>(command) {
         return change.only_winds_down();
     }
-    let Ok(Command::Change(change)) = crate::apply::decode(command) else { return false };
+    let Ok(Command::Change(change)) = crate::consensus::apply::decode(command) else { return false };
     let removes = |operation: &Operation| matches!(operation, Operation::Remove { .. });
     // A node that is removed has its certificate revoked.
     let goes_along = |operation: &Operation| {
@@ -138,8 +138,8 @@ fn only_removes(command: &[u8]) -> bool {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::types::object::Config;
-    use crate::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision, Timestamp};
+    use crate::base::types::object::Config;
+    use crate::base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision, Timestamp};
 
     /// The only voter of a group, its log empty after a snapshot at index 1.
     struct Alone {
@@ -150,7 +150,7 @@ mod tests {
     impl Alone {
         fn new() -> Self {
             let now = Instant::from_nanos(1_000_000_000);
-            let mut alone = Self { machine: crate::raft::machine::tests::machine(now, 1), now };
+            let mut alone = Self { machine: crate::consensus::raft::machine::tests::machine(now, 1), now };
             alone.settle();
             assert!(alone.machine.leadership().serving);
             alone
@@ -215,7 +215,7 @@ mod tests {
     fn command(operations: &[&Operation]) -> Bytes {
         let operations = operations.iter().map(|operation| (*operation).clone()).collect();
         let change = Change { id: ChangeId(1), after: Revision(0), time: Timestamp(1), term: None, operations };
-        crate::apply::encode(&Command::Change(change)).into()
+        crate::consensus::apply::encode(&Command::Change(change)).into()
     }
 
     const REMOVE: Operation = Operation::Remove { kind: Kind::Config, id: ObjectId(1), version: None };
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn a_change_is_refused_when_a_majority_needs_a_follower_without_room() {
         let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::raft::machine::tests::machine(now, 3);
+        let mut machine = crate::consensus::raft::machine::tests::machine(now, 3);
         let nodes: Vec<NodeId> = machine.voters().map(|member| member.node_id).collect();
         let mut check = |up: [bool; 2], levels: [DiskLevel; 2], refused: bool| {
             for (place, node) in nodes[1..].iter().enumerate() {
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn a_membership_change_that_could_not_be_committed_is_refused_with_the_reason() {
         let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::raft::machine::tests::machine(now, 2);
+        let mut machine = crate::consensus::raft::machine::tests::machine(now, 2);
         let other = machine.voters().map(|member| member.node_id).max().unwrap();
         machine.peers.entry(other).or_default().up = true;
         machine.step(now, Event::PeerDisk { node: other, level: DiskLevel::Full });
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn leadership_goes_to_who_can_take_it_at_once_and_has_more_room() {
         let now = Instant::from_nanos(1_000_000_000);
-        let mut machine = crate::raft::machine::tests::machine(now, 3);
+        let mut machine = crate::consensus::raft::machine::tests::machine(now, 3);
         let nodes: Vec<(NodeId, RaftId)> = machine.voters().map(|member| (member.node_id, member.raft_id)).collect();
         let last = machine.node.raft.raft_log.last_index();
         for (place, matched) in [(1, last), (2, 0)] {

@@ -37,7 +37,7 @@ impl Machine {
             self.effects.replies.push(Reply::ReadFailed(reads));
         }
         if self.hand_over() {
-            log::error!("{stop}: handing leadership over before this manager stops");
+            error!("{stop}: handing leadership over before this manager stops");
             self.fencing = Some(Fencing { stop, until: now + FENCE_PATIENCE });
         } else {
             self.effects.stop = Some(stop);
@@ -89,10 +89,10 @@ impl Machine {
             match &alarm {
                 // Pings repeat what they report; this is said when it changes.
                 Some((index, text)) => {
-                    log::error!("{text}");
+                    error!("{text}");
                     self.effects.happened.push(Happened::HashesDiffer { index: *index });
                 }
-                None => log::info!("the replicas' state hashes agree again"),
+                None => info!("the replicas' state hashes agree again"),
             }
             self.alarm = alarm;
         }

@@ -13,7 +13,7 @@ impl Machine {
             // A leader that is none any more passes on what its followers asked of it. They ask again.
             Some(member) if member.node_id != from && message.msg_type == MessageType::MsgReadIndex => return,
             Some(member) if member.node_id != from => {
-                log::warn!("dropping a raft message: node {from} claims to be member {}", message.from);
+                warn!("dropping a raft message: node {from} claims to be member {}", message.from);
                 return;
             }
             Some(_) => {}
@@ -33,7 +33,7 @@ impl Machine {
         // could end all elections so.
         let own_term = self.node.raft.term;
         if own_term > 0 && message.term > own_term.saturating_add(MOST_TERMS_AHEAD) {
-            log::warn!("dropping a raft message of node {from}: its term {} is far beyond {own_term}", message.term);
+            warn!("dropping a raft message of node {from}: its term {} is far beyond {own_term}", message.term);
             return;
         }
         if let Err(invalid) = validate::check(&message, self.raft_id.0, &self.node.raft.raft_log) {
@@ -50,7 +50,7 @@ impl Machine {
                 // A leader that was stopped and goes on has entries of its own to send, until it hears that its term is over.
                 let is_late = invalid == Invalid::ContradictsCommitted && message.term < self.node.raft.term;
                 let level = if is_late { log::Level::Debug } else { log::Level::Warn };
-                log::log!(level, "dropping a raft message {:?} of node {from}: {invalid}", message.msg_type);
+                log!(level, "dropping a raft message {:?} of node {from}: {invalid}", message.msg_type);
             }
             return;
         }
@@ -70,7 +70,7 @@ impl Machine {
         match message.msg_type {
             _ if is_vote && self.replicated.members.is_empty() && !planted(Fault::EmptyLogVotes) => {
                 // Only a voter is asked, and only a member that had its log becomes one.
-                log::warn!("not voting for node {from}: it counts this member as a voter, but this member has no log");
+                warn!("not voting for node {from}: it counts this member as a voter, but this member has no log");
                 return;
             }
             // Its sender may have seen the leader's end a moment before we do, and does not ask again for as long as a turn.
@@ -112,7 +112,7 @@ impl Machine {
                  acknowledged, and this manager cannot follow it",
                 message.from
             );
-            log::error!("{text}");
+            error!("{text}");
             self.contradiction = Some((by, text));
         }
     }
@@ -142,7 +142,7 @@ impl Machine {
     pub(super) fn step_raft(&mut self, message: Message) {
         let kind = message.msg_type;
         if let Err(error) = self.node.step(message) {
-            log::debug!("raft did not take a {kind:?}: {error}");
+            debug!("raft did not take a {kind:?}: {error}");
         }
     }
 
@@ -194,7 +194,7 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::machine::tests::machine;
+    use crate::consensus::raft::machine::tests::machine;
 
     #[test]
     fn a_snapshot_that_its_leader_offers_again_in_a_later_term_is_fetched_once() {

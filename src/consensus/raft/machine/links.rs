@@ -66,7 +66,7 @@ impl Machine {
         if self.transfer_to_healthy() || stall > 3 * DISK_STALL && self.hand_over() {
             self.handed_over_at = Some(now);
             self.effects.happened.push(Happened::DiskStalled);
-            log::warn!("the disk has not finished a write for {DISK_STALL:?}: handing leadership over");
+            warn!("the disk has not finished a write for {DISK_STALL:?}: handing leadership over");
         }
     }
 
@@ -166,7 +166,7 @@ impl Machine {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::raft::machine::tests::machine;
+    use crate::consensus::raft::machine::tests::machine;
 
     #[test]
     fn a_candidate_tries_a_lost_duel_again_after_every_timeout_not_only_the_first() {

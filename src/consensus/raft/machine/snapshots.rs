@@ -30,9 +30,7 @@ impl Machine {
     pub(super) fn on_unreadable(&mut self, upto: Index) {
         let is_known = self.retiring.is_some_and(|retiring| upto <= retiring.upto);
         if upto >= self.node.store().first() && !is_known {
-            log::error!(
-                "writing a snapshot to replace the log up to entry {upto}, which cannot be read: check this disk"
-            );
+            error!("writing a snapshot to replace the log up to entry {upto}, which cannot be read: check this disk");
             self.on_retire(upto);
         }
     }
@@ -41,9 +39,7 @@ impl Machine {
     pub(super) fn on_snapshot_unreadable(&mut self, position: Position) {
         if position == self.node.store().snapshot_mark().position {
             let index = position.index;
-            log::error!(
-                "writing a snapshot to replace the one of entry {index}, which cannot be read: check this disk"
-            );
+            error!("writing a snapshot to replace the one of entry {index}, which cannot be read: check this disk");
             self.on_retire(index);
         }
     }

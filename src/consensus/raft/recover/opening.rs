@@ -10,11 +10,11 @@ use std::sync::Arc;
 use ::raft::eraftpb::Entry;
 
 use super::Snapshots;
-use crate::apply::{Applier, Decoded};
-use crate::store::{State, Store};
-use crate::sys::thread;
-use crate::types::{Index, Position, Term};
-use crate::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
+use crate::base::sys::thread;
+use crate::base::types::{Index, Position, Term};
+use crate::consensus::apply::{Applier, Decoded};
+use crate::consensus::store::{State, Store};
+use crate::consensus::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
 
 /// Bytes of entries that are decoded together: they and their objects fit into a processor's own cache.
 const TOGETHER_BYTES: usize = 128 << 10;
@@ -60,7 +60,7 @@ pub(super) fn open(
         && recovered.snapshot.as_ref().is_some_and(|recorded| recorded.position == snapshot)
         && applier.store().view(State::applied).index <= recovered.hard_state.commit.max(snapshot.index);
     if !is_won {
-        log::info!(
+        info!(
             "reading the log again: it does not continue directly from the newest snapshot, at index {}",
             snapshot.index
         );
@@ -137,14 +137,14 @@ mod tests {
 
     use super::super::{Recovery, bootstrap, recover};
     use super::*;
-    use crate::pki::Keyring;
-    use crate::pki::seal::DataKey;
-    use crate::sys::entropy::SeededEntropy;
-    use crate::sys::files::RealDisk;
-    use crate::types::log::Command;
-    use crate::types::object::Config;
-    use crate::types::{Change, ChangeId, Lineage, NodeId, ObjectId, Operation, RaftId, Revision, Timestamp};
-    use crate::wal::{HardState, Persist, SnapshotMark};
+    use crate::base::pki::Keyring;
+    use crate::base::pki::seal::DataKey;
+    use crate::base::sys::entropy::SeededEntropy;
+    use crate::base::sys::files::RealDisk;
+    use crate::base::types::log::Command;
+    use crate::base::types::object::Config;
+    use crate::base::types::{Change, ChangeId, Lineage, NodeId, ObjectId, Operation, RaftId, Revision, Timestamp};
+    use crate::consensus::wal::{HardState, Persist, SnapshotMark};
 
     const LINEAGE: Lineage = Lineage(7);
     const SEGMENT_BYTES: u64 = 256 << 10;
@@ -170,7 +170,12 @@ mod tests {
             (config.spec.annotations.name, config.spec.data) = (id.to_string(), vec![1; 4096]);
             let operations = vec![Operation::Create(config.into())];
             let change = Change { id: ChangeId(id), after: Revision(0), time: Timestamp(5), term: None, operations };
-            Entry { term, index, data: crate::apply::encode(&Command::Change(change)).into(), ..Entry::default() }
+            Entry {
+                term,
+                index,
+                data: crate::consensus::apply::encode(&Command::Change(change)).into(),
+                ..Entry::default()
+            }
         };
         indexes.map(entry).collect()
     }

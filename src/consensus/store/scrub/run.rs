@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Progress, Rot, Scrubber};
-use crate::store::Store;
-use crate::sys::metrics::{Counter, Gauge, Metrics};
-use crate::sys::queue::{Received, Receiver, Sender, bounded};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
+use crate::base::sys::metrics::{Counter, Gauge, Metrics};
+use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::consensus::store::Store;
 
 /// How fast to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl Runner {
                 let took = monotonic().since(begin);
                 self.passes.add(1);
                 self.last_pass.set(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
-                log::debug!("looked through the state in memory in {took:?}");
+                debug!("looked through the state in memory in {took:?}");
                 return Ok(true);
             }
             let slice = monotonic().since(slice_begin);
@@ -124,11 +124,11 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::store::State;
-    use crate::types::object::Config;
-    use crate::types::{
+    use crate::base::types::object::Config;
+    use crate::base::types::{
         Change, ChangeId, Kind, Lineage, NodeId, Object, ObjectId, Operation, Revision, Term, Timestamp,
     };
+    use crate::consensus::store::State;
 
     const SOON: Duration = Duration::from_secs(10);
 

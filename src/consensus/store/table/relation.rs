@@ -2,9 +2,9 @@
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::store::radix::Radix;
-use crate::types::object::{MembershipState, TaskState};
-use crate::types::{Object, ObjectId, Role, Selector};
+use crate::base::types::object::{MembershipState, TaskState};
+use crate::base::types::{Object, ObjectId, Role, Selector};
+use crate::consensus::store::radix::Radix;
 
 /// Who has which relation. A clone shares everything until one side writes.
 #[derive(Clone, Default)]

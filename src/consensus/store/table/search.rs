@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::relation::Relation;
 use super::{Table, lower, place, resource_kind};
-use crate::store::Stored;
-use crate::store::by_age::ByAge;
-use crate::store::names::NameKey;
-use crate::types::ids::prefix_range;
-use crate::types::{ObjectId, Selector};
+use crate::base::types::ids::prefix_range;
+use crate::base::types::{ObjectId, Selector};
+use crate::consensus::store::Stored;
+use crate::consensus::store::by_age::ByAge;
+use crate::consensus::store::names::NameKey;
 
 /// Selectors that each of many objects may be compared with.
 const FEW: usize = 8;
@@ -173,9 +173,9 @@ impl Table {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::store::table::tests::ids;
-    use crate::types::Object;
-    use crate::types::object::Resource;
+    use crate::base::types::Object;
+    use crate::base::types::object::Resource;
+    use crate::consensus::store::table::tests::ids;
 
     #[test]
     fn a_page_is_what_a_scan_finds_by_whatever_way() {

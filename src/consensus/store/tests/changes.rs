@@ -1,9 +1,9 @@
 //! What becomes of a change.
 
 use super::*;
-use crate::store::ResolveError;
-use crate::types::change::InvalidChange;
-use crate::types::object::Node;
+use crate::base::types::change::InvalidChange;
+use crate::base::types::object::Node;
+use crate::consensus::store::ResolveError;
 
 fn check(steps: &[(Vec<Operation>, Outcome)]) {
     let mut log = Log::new();
@@ -111,8 +111,11 @@ fn operations_see_what_the_ones_before_them_did() {
 fn apply_writes_version_and_times() {
     let mut log = Log::new();
     let mut object = config(1, "one");
-    *object.meta_mut() =
-        crate::types::object::Meta { version: Revision(77), created_at: Timestamp(77), updated_at: Timestamp(77) };
+    *object.meta_mut() = crate::base::types::object::Meta {
+        version: Revision(77),
+        created_at: Timestamp(77),
+        updated_at: Timestamp(77),
+    };
     log.run(vec![Operation::Create(object)]);
     let created = *log.state.get(Kind::Config, ObjectId(1)).unwrap().object.meta();
     assert_eq!(

@@ -11,8 +11,8 @@ mod watching;
 
 use std::collections::BTreeMap;
 
-use crate::types::object::{Annotations, Config};
-use crate::types::*;
+use crate::base::types::object::{Annotations, Config};
+use crate::base::types::*;
 
 use super::dedup::Limits;
 use super::{EventBatch, State};

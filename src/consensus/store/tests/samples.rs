@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::object::*;
-use crate::types::*;
+use crate::base::types::object::*;
+use crate::base::types::*;
 
 pub(super) fn text(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

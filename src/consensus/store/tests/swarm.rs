@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::store::{EventBatch, State, Store};
-use crate::types::object::{Cluster, Node};
-use crate::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Outcome, Position, Timestamp};
+use crate::base::types::object::{Cluster, Node};
+use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Outcome, Position, Timestamp};
+use crate::consensus::store::{EventBatch, State, Store};
 
 /// A state to which a test applies changes in order, as the log would. Tests of watches use an `Arc<Store>` for `S`.
 pub struct Swarm<S = State> {

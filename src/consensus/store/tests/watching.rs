@@ -1,9 +1,9 @@
 //! The watch ring, and the checks of a watch's promises: each must hold for what the ring gives, and notice its breach.
 
 use super::*;
-use crate::store::watch::check::{self, History, Watched};
-use crate::store::{Cursor, Event, Store, WatchError};
-use crate::types::api::{Action, WatchEvent, WatchItem};
+use crate::base::types::api::{Action, WatchEvent, WatchItem};
+use crate::consensus::store::watch::check::{self, History, Watched};
+use crate::consensus::store::{Cursor, Event, Store, WatchError};
 
 /// A store with one writer and a record of what happened.
 struct Rig {

@@ -13,9 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Event, EventBatch};
-use crate::store::State;
-use crate::types::api::{Action, WatchEvent, WatchItem};
-use crate::types::{Kind, Object, ObjectId, Revision};
+use crate::base::types::api::{Action, WatchEvent, WatchItem};
+use crate::base::types::{Kind, Object, ObjectId, Revision};
+use crate::consensus::store::State;
 
 /// What really happened: a state and every change since.
 #[derive(Clone, Debug)]

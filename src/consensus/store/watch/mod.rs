@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::state::Stored;
-use crate::sys::faults::{Fault, planted};
-use crate::types::api::Action;
-use crate::types::{Lineage, Revision};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::types::api::Action;
+use crate::base::types::{Lineage, Revision};
 
 /// One object's part of a change.
 #[derive(Clone, Debug)]

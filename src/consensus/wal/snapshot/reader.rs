@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Header, SnapshotMeta, Source, Stream, name};
-use crate::pki::Keyring;
-use crate::pki::seal::{DataKey, SegmentKey};
-use crate::sys::files::Disk;
-use crate::types::{Index, Lineage, Position};
-use crate::wal::error::{Doing, WalError};
+use crate::base::pki::Keyring;
+use crate::base::pki::seal::{DataKey, SegmentKey};
+use crate::base::sys::files::Disk;
+use crate::base::types::{Index, Lineage, Position};
+use crate::consensus::wal::error::{Doing, WalError};
 
 /// Reads one snapshot file, chunk by chunk, and believes nothing that its checksums and seals do not vouch for. The
 /// snapshot is whole only when [`Self::next_chunk`] has returned `None`.
@@ -123,7 +123,7 @@ fn open(disk: &dyn Disk, dir: &Path, index: Index) -> Result<(Source, Header, Ve
 }
 
 /// What a snapshot says of itself, its lineage and the id of its key. Needs no key.
-pub(in crate::wal) fn describe(
+pub(in crate::consensus::wal) fn describe(
     disk: &dyn Disk,
     dir: &Path,
     index: Index,
@@ -135,7 +135,7 @@ pub(in crate::wal) fn describe(
 }
 
 /// What the snapshot of `position`, which the log rests on, says of itself: its header and end are checked.
-pub(in crate::wal) fn meta(
+pub(in crate::consensus::wal) fn meta(
     disk: &dyn Disk,
     dir: &Path,
     keys: &Keyring,

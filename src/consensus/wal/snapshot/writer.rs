@@ -7,15 +7,15 @@ use std::sync::Arc;
 use super::{
     CHUNK, CHUNK_BYTES, HEAD, HEAD_AAD, Head, Header, LAST, SALT, SnapshotMeta, Source, Stream, length, name, temporary,
 };
-use crate::pki::Keyring;
-use crate::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
-use crate::sys::entropy::{Entropy, OsEntropy};
-use crate::sys::faults::{Fault, planted};
-use crate::sys::files::{Disk, File};
-use crate::types::log::Configuration;
-use crate::types::{Lineage, Position};
-use crate::wal::error::{Doing, WalError};
-use crate::wal::reserve::with_reserve;
+use crate::base::pki::Keyring;
+use crate::base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};
+use crate::base::sys::entropy::{Entropy, OsEntropy};
+use crate::base::sys::faults::{Fault, planted};
+use crate::base::sys::files::{Disk, File};
+use crate::base::types::log::Configuration;
+use crate::base::types::{Lineage, Position};
+use crate::consensus::wal::error::{Doing, WalError};
+use crate::consensus::wal::reserve::with_reserve;
 
 /// Writes one snapshot file. Nothing of it counts before [`Self::finish`]; dropped before that, it removes what it wrote.
 #[derive(Debug)]
@@ -238,7 +238,7 @@ impl Drop for SnapshotWriter {
         if !self.finished {
             let temporary = self.temporary();
             if let Err(error) = self.disk.remove(&temporary) {
-                log::warn!("cannot remove the unfinished snapshot {}: {error}", temporary.display());
+                warn!("cannot remove the unfinished snapshot {}: {error}", temporary.display());
             }
         }
     }

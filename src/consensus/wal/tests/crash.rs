@@ -1,7 +1,7 @@
 use super::*;
-use crate::sys::files::Disk;
-use crate::wal::format::SECTOR_BYTES;
-use crate::wal::look;
+use crate::base::sys::files::Disk;
+use crate::consensus::wal::format::SECTOR_BYTES;
+use crate::consensus::wal::look;
 
 /// Writes `before` batches, then one of `sectors` sectors whose sync the power cut forestalls, and comes back with the
 /// sectors of it that `mask` says.

@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::sys::entropy::SeededEntropy;
-use crate::sys::files::{Disk, File};
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::sys::files::{Disk, File};
 
 const SECTOR: usize = 512;
 

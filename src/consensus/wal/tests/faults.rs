@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use super::crash::{history, matches, shared};
 use super::*;
-use crate::sys::files::{self, Disk, File};
+use crate::base::sys::files::{self, Disk, File};
 
 /// How a call fails.
 #[derive(Clone, Copy, Debug)]
@@ -230,10 +230,11 @@ fn whichever_call_of_a_snapshot_fails_it_is_whole_or_not_there() {
             let result = write(&faulty);
             assert!(result.is_err() || at == 1, "{what}");
             for disk in [faulty.disk.duplicate(), faulty.disk.crash_at_random(&mut random)] {
-                let listed = crate::wal::list_snapshots(&disk, dir()).unwrap();
+                let listed = crate::consensus::wal::list_snapshots(&disk, dir()).unwrap();
                 assert!(result.is_err() || listed == [Index(3)], "{what}");
                 for index in listed {
-                    let mut reader = crate::wal::SnapshotReader::open(&disk, dir(), key(), LINEAGE, index).unwrap();
+                    let mut reader =
+                        crate::consensus::wal::SnapshotReader::open(&disk, dir(), key(), LINEAGE, index).unwrap();
                     while reader.next_chunk().unwrap().is_some() {}
                 }
                 // The next attempt does not stumble over what is left.

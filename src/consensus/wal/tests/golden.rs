@@ -1,9 +1,9 @@
 //! The bytes on the disk, which outlive the program that wrote them. A golden file changes only with the format's version.
 
 use super::*;
-use crate::wal::SnapshotReader;
-use crate::wal::newest::NEWEST;
-use crate::wal::snapshot::name;
+use crate::consensus::wal::SnapshotReader;
+use crate::consensus::wal::newest::NEWEST;
+use crate::consensus::wal::snapshot::name;
 
 /// Compares with a golden file; with `SKEP_WRITE_GOLDEN` set it writes the file instead.
 fn check(file: &str, bytes: &[u8]) {

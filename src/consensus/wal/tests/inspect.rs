@@ -1,6 +1,6 @@
 use super::*;
-use crate::pki::Keyring;
-use crate::wal::{Found, Record, inspect};
+use crate::base::pki::Keyring;
+use crate::consensus::wal::{Found, Record, inspect};
 
 /// One word for each thing found.
 fn check(disk: &TestDisk, key: Option<&DataKey>) -> String {

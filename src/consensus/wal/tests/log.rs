@@ -1,5 +1,5 @@
 use super::*;
-use crate::wal::ReadError;
+use crate::consensus::wal::ReadError;
 
 #[test]
 fn entries_of_every_shape_come_back() {
@@ -347,7 +347,7 @@ fn a_spare_segment_is_taken_over_only_if_it_is_whole() {
         pair.wal = None;
         // What the helper does while the log is written.
         let disk = pair.disk.clone();
-        let file = crate::sys::files::Disk::create(&disk, &spare).unwrap();
+        let file = crate::base::sys::files::Disk::create(&disk, &spare).unwrap();
         file.write_at(0, &[0; 8192]).unwrap();
         file.sync_data().unwrap();
         disk.change(&spare, |bytes| spoil(bytes));

@@ -23,10 +23,10 @@ use ::raft::eraftpb::{Entry, EntryType};
 
 use self::disk::TestDisk;
 use super::{HardState, Options, Persist, Recovered, SnapshotMark, SnapshotWriter, Wal, WalError, Written};
-use crate::pki::seal::DataKey;
-use crate::sys::entropy::SeededEntropy;
-use crate::types::log::Configuration;
-use crate::types::{Index, Lineage, Position, RaftId, Term};
+use crate::base::pki::seal::DataKey;
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::log::Configuration;
+use crate::base::types::{Index, Lineage, Position, RaftId, Term};
 
 const LINEAGE: Lineage = Lineage(0x5ee9);
 

@@ -1,9 +1,9 @@
 //! A disk with a size, which others fill up.
 
 use super::*;
-use crate::sys::files::Disk as _;
-use crate::types::api::{DiskLevel, DiskSpace};
-use crate::wal::Reserve;
+use crate::base::sys::files::Disk as _;
+use crate::base::types::api::{DiskLevel, DiskSpace};
+use crate::consensus::wal::Reserve;
 
 const SEGMENT: u64 = 8192;
 /// With a state of no size.
@@ -279,7 +279,7 @@ fn however_full_the_disk_votes_and_snapshots_are_written_and_changes_resume() {
                 snapshot(&filled.pair.disk, at);
                 let created = Some(SnapshotMark::Created(at));
                 filled.pair.write(vec![Persist { snapshot: created, ..persist(vec![], None) }]);
-                crate::wal::remove_snapshots_before(&filled.pair.disk, dir(), at.index).unwrap();
+                crate::consensus::wal::remove_snapshots_before(&filled.pair.disk, dir(), at.index).unwrap();
             }
             filled.pair.compact(last + 1);
         }
@@ -319,7 +319,7 @@ fn a_quota_that_nobody_tells_of_is_run_against_ever_less_often() {
 fn a_sparse_reserve_is_not_reported_as_held() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::File::create(dir.path().join("reserve")).unwrap().set_len(1 << 20).unwrap();
-    let reserve = Reserve::new(Arc::new(crate::sys::files::RealDisk), dir.path(), 1 << 20);
+    let reserve = Reserve::new(Arc::new(crate::base::sys::files::RealDisk), dir.path(), 1 << 20);
     let space = reserve.check(DiskLevel::Ok, 0).unwrap();
     assert!(space.level == DiskLevel::Ok && space.reserve_bytes < 1 << 16, "{space:?}");
 }

@@ -7,10 +7,10 @@ use std::sync::Mutex;
 use rustix::io::Errno;
 
 use super::*;
-use crate::sys::files::{Disk, File, RealDisk};
-use crate::wal::format::FILLER;
-use crate::wal::repair::{Plan, RepairError, carry_out, plan};
-use crate::wal::{Found, inspect, look, segment};
+use crate::base::sys::files::{Disk, File, RealDisk};
+use crate::consensus::wal::format::FILLER;
+use crate::consensus::wal::repair::{Plan, RepairError, carry_out, plan};
+use crate::consensus::wal::{Found, inspect, look, segment};
 
 /// What the kernel reads at least.
 const PAGE: u64 = 4096;

@@ -50,7 +50,7 @@ pub enum BenchCommand {
         watch: WatchBenchArgs,
     },
     /// Join simulated nodes to a test swarm, time the start of tasks on them, and remove both
-    Swarm(crate::cli::bench::SwarmBenchArgs),
+    Swarm(crate::front::cli::bench::SwarmBenchArgs),
 }
 
 #[derive(Clone, Debug, Default, Args)]

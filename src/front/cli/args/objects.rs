@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::{keyword, parse, values};
-use crate::cli::format::FormatArg;
-use crate::client::WriteId;
-use crate::types::Revision;
-use crate::types::object::Kind;
+use crate::base::types::Revision;
+use crate::base::types::object::Kind;
+use crate::front::cli::format::FormatArg;
+use crate::transport::client::WriteId;
 
 #[derive(Clone, Debug, Args)]
 pub struct LsArgs {

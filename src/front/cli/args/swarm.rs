@@ -6,16 +6,16 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::{LsArgs, ObjectArg, ObjectsArg, VersionArg, WriteArgs, boolean, parse, values};
-use crate::cli::format::FormatArg;
-use crate::cli::nodes;
-use crate::cli::service::TaskListArgs;
-use crate::types::Role;
-use crate::types::object::Availability;
+use crate::base::types::Role;
+use crate::base::types::object::Availability;
+use crate::front::cli::format::FormatArg;
+use crate::front::cli::nodes;
+use crate::front::cli::service::TaskListArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeCommand {
     /// Install skep on other machines over ssh, and join them to this swarm
-    Add(crate::cli::install::AddArgs),
+    Add(crate::front::cli::install::AddArgs),
     /// List nodes
     #[command(alias = "list")]
     Ls {

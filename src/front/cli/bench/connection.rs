@@ -7,9 +7,9 @@ use std::time::Duration;
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
 
-use crate::client::connect_unix;
-use crate::codec::frame::{self, FrameKind, HEADER, Header};
-use crate::types::limits::MAX_FRAME_BYTES;
+use crate::base::codec::frame::{self, FrameKind, HEADER, Header};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::transport::client::connect_unix;
 
 /// Frames in and out of one non-blocking socket.
 pub struct Connection {

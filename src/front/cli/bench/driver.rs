@@ -11,17 +11,19 @@ use mio::{Events, Poll, Token};
 use super::connection::{Connection, next_frame};
 use super::seen::Seen;
 use super::{Measured, Plan, Work};
-use crate::cli::exit::Failure;
-use crate::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
-use crate::codec::request::Ping;
-use crate::codec::{envelope, request};
-use crate::sys::entropy::{Entropy as _, OsEntropy, SeededEntropy};
-use crate::sys::limits::allow_open_files;
-use crate::sys::time::{Instant, monotonic, wall_ms};
-use crate::types::api::{Answer, Call, Filter, Hello, Query, QueryKind, WatchItem, WatchRequest, Write, WriteRequest};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::object::Sensitive;
-use crate::types::{ChangeId, Code, Kind, Object, Revision, Status};
+use crate::base::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
+use crate::base::codec::request::Ping;
+use crate::base::codec::{envelope, request};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy, SeededEntropy};
+use crate::base::sys::limits::allow_open_files;
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
+use crate::base::types::api::{
+    Answer, Call, Filter, Hello, Query, QueryKind, WatchItem, WatchRequest, Write, WriteRequest,
+};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::object::Sensitive;
+use crate::base::types::{ChangeId, Code, Kind, Object, Revision, Status};
+use crate::front::cli::exit::Failure;
 
 /// Runs the plan to its end, or until it is told to stop.
 pub fn drive(plan: &Plan) -> Result<Measured, Failure> {

@@ -20,10 +20,10 @@ use super::args::{BenchArgs, BenchCommand, Common, WatchBenchArgs, WriteBenchArg
 use super::context::{default_socket, unexpected};
 use super::exit::{Exit, Failure};
 use super::output::{Output, tell};
-use crate::client::Client;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::types::api::{Answer, Write};
-use crate::types::{Kind, ObjectId};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::api::{Answer, Write};
+use crate::base::types::{Kind, ObjectId};
+use crate::transport::client::Client;
 
 mod connection;
 mod counters;
@@ -278,7 +278,7 @@ fn prepare(
             // Every manager that is going to be asked has it, so that a stale read finds it too.
             for socket in &sockets {
                 let mut client = Client::local(socket, common.timeout)?;
-                let what = crate::types::api::QueryKind::Inspect(Kind::Resource, id.to_string());
+                let what = crate::base::types::api::QueryKind::Inspect(Kind::Resource, id.to_string());
                 match client.query(what, false, common.timeout)? {
                     Answer::Object(_) => {}
                     _ => return Err(unexpected()),

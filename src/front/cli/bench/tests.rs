@@ -8,12 +8,12 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::codec::frame::{self, END, FrameKind, HEADER, Header};
-use crate::codec::{envelope, request};
-use crate::types::api::{Action, Call, Hello, PROTOCOL, WatchEvent, WatchItem, WatchRequest, WriteRequest};
-use crate::types::limits::MAX_FRAME_BYTES;
-use crate::types::object::{Annotations, Resource};
-use crate::types::{ChangeId, ClusterId, Code, Lineage, NodeId, Object, Revision, Status};
+use crate::base::codec::frame::{self, END, FrameKind, HEADER, Header};
+use crate::base::codec::{envelope, request};
+use crate::base::types::api::{Action, Call, Hello, PROTOCOL, WatchEvent, WatchItem, WatchRequest, WriteRequest};
+use crate::base::types::limits::MAX_FRAME_BYTES;
+use crate::base::types::object::{Annotations, Resource};
+use crate::base::types::{ChangeId, ClusterId, Code, Lineage, NodeId, Object, Revision, Status};
 
 #[derive(Default)]
 struct State {

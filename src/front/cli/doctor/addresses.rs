@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::allocator::links;
-use crate::client::Client;
-use crate::constraint::host;
+use crate::base::types::api::Filter;
+use crate::base::types::object::Node;
+use crate::base::types::workload::addresses::AddressCheck;
+use crate::base::types::{Kind, Object};
+use crate::manager::allocator::links;
+use crate::manager::constraint::host;
 use crate::node::PortNotes;
-use crate::types::api::Filter;
-use crate::types::object::Node;
-use crate::types::workload::addresses::AddressCheck;
-use crate::types::{Kind, Object};
+use crate::transport::client::Client;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddressFacts {
@@ -33,7 +33,7 @@ impl AddressFacts {
         let mut facts = Self {
             absent_ips: notes.absent_ips(),
             notes,
-            firewall_error: crate::shim::firewall_error(dir),
+            firewall_error: crate::worker::shim::firewall_error(dir),
             ..Self::default()
         };
         let Some(mut client) = manager.and_then(|socket| Client::local(socket, timeout).ok()) else { return facts };

@@ -1,10 +1,10 @@
 //! What the facts mean. No clock, no files: everything comes from [`Facts`].
 
 use super::facts::{DirFacts, Facts, JOINING, Silence, Told};
-use crate::cli::exit::Exit;
-use crate::control::{OUTLIVED, even_managers};
-use crate::types::MemberRole;
-use crate::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
+use crate::base::types::MemberRole;
+use crate::base::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
+use crate::front::cli::exit::Exit;
+use crate::manager::control::{OUTLIVED, even_managers};
 
 mod ports;
 
@@ -209,7 +209,7 @@ fn stopped(facts: &Facts) -> Vec<Found> {
 fn executor(facts: &Facts) -> Vec<Found> {
     let runs = told(facts).is_some() || facts.worker.is_some();
     let Some(reason) = facts.dir.executor_error.as_ref().filter(|_| runs) else { return Vec::new() };
-    let hint = match reason.starts_with(crate::shim::HUNG) {
+    let hint = match reason.starts_with(crate::worker::shim::HUNG) {
         true => {
             "until it answers, its tasks cannot be stopped and their states may be out of date; the node then recovers by itself"
         }
@@ -431,7 +431,7 @@ fn clock(facts: &Facts) -> Vec<Found> {
 }
 
 /// Events of a kind in the last hour.
-fn lately<'a>(told: &'a Told, kind: &'a str) -> impl Iterator<Item = &'a crate::types::api::RaftEvent> {
+fn lately<'a>(told: &'a Told, kind: &'a str) -> impl Iterator<Item = &'a crate::base::types::api::RaftEvent> {
     told.diagnosis.events.iter().filter(move |event| event.kind == kind && event.age_ms < HOUR_MS)
 }
 

@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::addresses::AddressFacts;
-use crate::cli::args::Common;
-use crate::cli::exit::Failure;
-use crate::cli::run::STOPPED_FILE;
-use crate::cli::{context, wal};
-use crate::client::Client;
+use crate::base::pki::{self, Identity};
+use crate::base::sys::files::RealDisk;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, StatusReport};
+use crate::base::types::{Code, Status};
+use crate::consensus::wal::Found;
+use crate::front::cli::args::Common;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::run::STOPPED_FILE;
+use crate::front::cli::{context, wal};
 use crate::node::{repair, retired_logs};
-use crate::pki::{self, Identity};
-use crate::sys::files::RealDisk;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Answer, Call, Diagnosis, MemberReport, QueryKind, RaftState, StatusReport};
-use crate::types::{Code, Status};
-use crate::wal::Found;
+use crate::transport::client::Client;
 
 /// Everything that the checks judge.
 #[derive(Clone, Debug, PartialEq)]
@@ -255,9 +255,9 @@ fn look_at(path: &Path, running: bool) -> DirFacts {
         facts.damage = damage(path);
     }
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
-    facts.executor_error = crate::shim::unavailable_reason(path);
-    facts.unreachable_peers = crate::shim::unreachable_peers(path);
-    facts.engine = crate::docker::engine_state(path);
+    facts.executor_error = crate::worker::shim::unavailable_reason(path);
+    facts.unreachable_peers = crate::worker::shim::unreachable_peers(path);
+    facts.engine = crate::worker::docker::engine_state(path);
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());
     facts.retired = retired_logs(path).into_iter().next();
@@ -309,13 +309,13 @@ pub fn names(dir: &Path) -> Vec<String> {
 fn damage(dir: &Path) -> Option<String> {
     // What a snapshot holds can be checked with its key only. Where that is locked, headers and checksums are looked at.
     let keys = repair::data_keys(dir, None).ok().flatten();
-    match crate::wal::inspect(&RealDisk, &dir.join("raft"), keys.as_ref()) {
+    match crate::consensus::wal::inspect(&RealDisk, &dir.join("raft"), keys.as_ref()) {
         Ok(mut inspecting) => {
             // Batches bring their contents along, and a log may be larger than the memory.
             let found: Vec<Found> = inspecting.by_ref().filter(|found| !matches!(found, Found::Batch { .. })).collect();
             if let Some(error) = inspecting.failure() {
                 // A file that may not be read is no damaged one.
-                log::debug!("the log in {} cannot be looked at: {error}", dir.display());
+                debug!("the log in {} cannot be looked at: {error}", dir.display());
                 return None;
             }
             // Every start makes a segment: that none can be read is not what a crash leaves.
@@ -379,9 +379,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::cli::output::Output;
+    use crate::base::types::api::Admin;
+    use crate::front::cli::output::Output;
     use crate::node::{Config, Node};
-    use crate::types::api::Admin;
 
     #[test]
     fn the_holder_of_a_lock_is_found_by_the_files_number() {

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::exit::{DONE, Ended, Failure};
 use super::output::{Output, clean};
-use crate::template::{RowTemplate, TemplateError};
+use crate::base::template::{RowTemplate, TemplateError};
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct FormatArg {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::rows::{capitalized, go_time};
-use crate::cli::output::{clean, word};
+use crate::front::cli::output::{clean, word};
 
 /// `node` is the node as the Docker API shows it.
 pub fn node(node: &Value) -> String {

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Fields, Format, Row};
-use crate::cli::objects;
-use crate::cli::output::word;
-use crate::cli::service::rows::SHORT_ID;
-use crate::types::object::{Network, PortConfig, PublishMode, ServiceMode};
-use crate::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
-use crate::types::workload::{ServiceSummary, TaskSummary};
-use crate::types::{Object, ObjectId, Timestamp};
+use crate::base::types::object::{Network, PortConfig, PublishMode, ServiceMode};
+use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
+use crate::base::types::workload::{ServiceSummary, TaskSummary};
+use crate::base::types::{Object, ObjectId, Timestamp};
+use crate::front::cli::objects;
+use crate::front::cli::output::word;
+use crate::front::cli::service::rows::SHORT_ID;
 
 pub const SERVICE: Fields<'_> = Fields {
     headings: &[

@@ -14,17 +14,17 @@ use super::options::{self, Flags};
 use super::systemd::{self, Cursor, UnitState, systemctl};
 use super::units::{self, DAEMON, SHIM, SHUTDOWN};
 use super::{InstallArgs, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, plan, progress, refusal, requirements};
-use crate::cli::args::Common;
-use crate::cli::context::{SOCKET_FILE, SYSTEM_DATA_DIR};
-use crate::cli::exit::{DONE, Ended, Failure};
-use crate::cli::output::{Output, clean, warn};
-use crate::cli::{run, socket_links};
-use crate::client::Client;
+use crate::base::sys::time::monotonic;
+use crate::base::types::Code;
+use crate::base::types::api::{Answer, QueryKind, RaftState, StatusReport};
+use crate::base::types::object::Sensitive;
+use crate::front::cli::args::Common;
+use crate::front::cli::context::{SOCKET_FILE, SYSTEM_DATA_DIR};
+use crate::front::cli::exit::{DONE, Ended, Failure};
+use crate::front::cli::output::{Output, clean, warn};
+use crate::front::cli::{run, socket_links};
 use crate::node::{self, Phase};
-use crate::sys::time::monotonic;
-use crate::types::Code;
-use crate::types::api::{Answer, QueryKind, RaftState, StatusReport};
-use crate::types::object::Sensitive;
+use crate::transport::client::Client;
 
 /// `skep install`.
 pub fn install(common: &Common, args: &InstallArgs, out: &mut Output) -> Ended {
@@ -262,7 +262,7 @@ impl Installation {
         out.line(&format!("{} is ready: a {role}{place}, with skep {VERSION}{remark}", clean(&status.name)))?;
         let is_new_swarm = !plan::is_member(self.before.phase) && members.len() == 1;
         if let Some(address) = address.filter(|_| is_new_swarm) {
-            let default = format!("{SYSTEM_DATA_DIR}/{}", crate::docker_api::SOCKET_FILE);
+            let default = format!("{SYSTEM_DATA_DIR}/{}", crate::front::docker_api::SOCKET_FILE);
             out.text(&next_steps(&address, self.flags.get("docker-socket").unwrap_or(&default)))?;
         }
         DONE

@@ -22,7 +22,7 @@ use clap::Args;
 use super::args::{RoleArg, RunArgs};
 use super::exit::Failure;
 use super::output::tell;
-use crate::types::Code;
+use crate::base::types::Code;
 
 mod apply;
 mod changes;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory as _};
 
-use crate::cli::args::Cli;
+use crate::front::cli::args::Cli;
 
 /// Flags by their long names. A flag without a value has an empty list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::options::Flags;
 use super::{OPTIONS_FILE, TOKEN_FILE, refusal};
-use crate::cli::context::{SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
-use crate::cli::exit::Failure;
+use crate::front::cli::context::{SHARED_DOCKER_SOCKET, SHARED_SOCKET, SYSTEM_DATA_DIR};
+use crate::front::cli::exit::Failure;
 use crate::node::Phase;
 
 /// The flags for the next start. `phase` is `None` for an empty directory. With `has_token`, [`TOKEN_FILE`] will exist.

@@ -9,14 +9,14 @@ use serde_json::json;
 
 use super::options::Flags;
 use super::{AddArgs, OWN_BINARY, progress, refusal};
-use crate::cli::args::WriteArgs;
-use crate::cli::context::{CommandContext, read_data, unexpected};
-use crate::cli::exit::{DONE, Ended, Failure};
-use crate::cli::output::clean;
-use crate::cli::{nodes, tokens};
-use crate::types::api::Write;
-use crate::types::object::Sensitive;
-use crate::types::{Code, Role};
+use crate::base::types::api::Write;
+use crate::base::types::object::Sensitive;
+use crate::base::types::{Code, Role};
+use crate::front::cli::args::WriteArgs;
+use crate::front::cli::context::{CommandContext, read_data, unexpected};
+use crate::front::cli::exit::{DONE, Ended, Failure};
+use crate::front::cli::output::clean;
+use crate::front::cli::{nodes, tokens};
 
 /// `skep node add`. One host at a time, because ssh may ask questions, and managers join one by one.
 pub fn add_nodes(context: &mut CommandContext, args: &AddArgs) -> Ended {

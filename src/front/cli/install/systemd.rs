@@ -11,10 +11,10 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::refusal;
 use super::units::{DAEMON, UNIT_DIR, Unit};
-use crate::cli::args::Common;
-use crate::cli::context::SYSTEM_DATA_DIR;
-use crate::cli::exit::Failure;
-use crate::types::Code;
+use crate::base::types::Code;
+use crate::front::cli::args::Common;
+use crate::front::cli::context::SYSTEM_DATA_DIR;
+use crate::front::cli::exit::Failure;
 
 /// Checks that this process can manage the units. Until the result is dropped, no other `install` or `uninstall` runs.
 pub fn lock(common: &Common) -> Result<File, Failure> {

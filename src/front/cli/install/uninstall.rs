@@ -11,17 +11,17 @@ use super::options::{self, Flags};
 use super::systemd::{self, UnitState, systemctl};
 use super::units::{self, DAEMON};
 use super::{CONFIG_DIR, OPTIONS_FILE, OWN_BINARY, TOKEN_FILE, UninstallArgs, progress, refusal};
-use crate::cli::args::{Common, WriteArgs};
-use crate::cli::context::{CommandContext, SYSTEM_DATA_DIR, unexpected};
-use crate::cli::exit::{DONE, Ended, Failure};
-use crate::cli::output::{Output, clean, warn};
-use crate::cli::{nodes, question, shutdown};
-use crate::docker::{Discovery, Leftovers};
+use crate::base::sys::time::monotonic;
+use crate::base::sys::tree;
+use crate::base::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
+use crate::base::types::{Code, Kind, Role};
+use crate::front::cli::args::{Common, WriteArgs};
+use crate::front::cli::context::{CommandContext, SYSTEM_DATA_DIR, unexpected};
+use crate::front::cli::exit::{DONE, Ended, Failure};
+use crate::front::cli::output::{Output, clean, warn};
+use crate::front::cli::{nodes, question, shutdown};
 use crate::node;
-use crate::sys::time::monotonic;
-use crate::sys::tree;
-use crate::types::api::{Admin, Answer, Filter, QueryKind, RaftState};
-use crate::types::{Code, Kind, Role};
+use crate::worker::docker::{Discovery, Leftovers};
 
 /// `skep uninstall`.
 pub fn uninstall(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
@@ -157,7 +157,7 @@ fn find_leftovers(flags: &Flags) -> Result<Leftovers, Failure> {
         Some(socket) => Discovery::at(vec![socket.trim_start_matches("unix://").into()]),
         None => Discovery::usual(),
     };
-    let own = Path::new(SYSTEM_DATA_DIR).join(crate::docker_api::SOCKET_FILE);
+    let own = Path::new(SYSTEM_DATA_DIR).join(crate::front::docker_api::SOCKET_FILE);
     Leftovers::find(&discovery.skipping(own), Path::new(SYSTEM_DATA_DIR))
         .map_err(|why| refusal(format!("cannot remove this node's containers: {why}"), "start the engine"))
 }

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{OPTIONS_FILE, refusal};
-use crate::cli::context::SYSTEM_DATA_DIR;
-use crate::cli::exit::Failure;
+use crate::front::cli::context::SYSTEM_DATA_DIR;
+use crate::front::cli::exit::Failure;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Unit {

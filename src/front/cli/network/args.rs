@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::args::WriteArgs;
-use crate::cli::format::FormatArg;
-use crate::cli::parse::{self, FilterTerm};
-use crate::syntax::values;
-use crate::types::workload::network::OVERLAY_DRIVER;
+use crate::base::types::workload::network::OVERLAY_DRIVER;
+use crate::front::cli::args::WriteArgs;
+use crate::front::cli::format::FormatArg;
+use crate::front::cli::parse::{self, FilterTerm};
+use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum NetworkCommand {

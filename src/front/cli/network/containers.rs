@@ -8,13 +8,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::args::ContainerArgs;
-use crate::cli::context::CommandContext;
-use crate::cli::exit::{DONE, Ended, Failure};
-use crate::cli::output::clean;
-use crate::client::connect_unix;
-use crate::docker_api::SOCKET_FILE;
-use crate::http::{Body, Request, Response, encode_path};
-use crate::types::Code;
+use crate::base::http::{Body, Request, Response, encode_path};
+use crate::base::types::Code;
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::{DONE, Ended, Failure};
+use crate::front::cli::output::clean;
+use crate::front::docker_api::SOCKET_FILE;
+use crate::transport::client::connect_unix;
 
 pub fn connect(context: &CommandContext, target: &ContainerArgs, aliases: &[String], ip: Option<Ipv4Addr>) -> Ended {
     let endpoint = json!({ "Aliases": aliases, "IPAMConfig": ip.map(|ip| json!({ "IPv4Address": ip })) });

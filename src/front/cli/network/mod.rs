@@ -16,11 +16,11 @@ use super::output::warn;
 use super::service::cannot;
 use super::service::rows::SHORT_ID;
 use super::{parse, several};
-use crate::settings;
-use crate::types::Code;
-use crate::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
-use crate::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
-use crate::types::workload::wire::WorkloadWrite;
+use crate::base::types::Code;
+use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
+use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::manager::settings;
 
 pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended {
     match command {

@@ -10,7 +10,7 @@ use std::sync::{Condvar, Mutex};
 use clap::Parser as _;
 
 use super::*;
-use crate::cli::args::{Cli, Command};
+use crate::front::cli::args::{Cli, Command};
 
 /// A daemon that stops when it is told to.
 #[derive(Default)]
@@ -175,7 +175,7 @@ fn flags_become_options() {
         socket: Some(PathBuf::from("/s")),
         socket_group: Some("g".to_owned()),
         http: Some("127.0.0.1:9".to_owned()),
-        profile: crate::types::object::Profile::Sdcard,
+        profile: crate::base::types::object::Profile::Sdcard,
         name: Some("n".to_owned()),
         unlock_key: None,
     };
@@ -215,7 +215,7 @@ fn a_member_is_warned_of_a_token_for_another_root() {
     std::fs::write(dir.path().join("pki/root.crt"), "ours").unwrap();
     let Command::Run(args) = Cli::try_parse_from(["skep", "run"]).unwrap().command else { panic!() };
     let warns = |token: Option<String>| foreign_token(&args, token, dir.path()).is_some();
-    let token = |root| Some(JoinToken::generate(root, &mut crate::sys::entropy::OsEntropy).to_string());
+    let token = |root| Some(JoinToken::generate(root, &mut crate::base::sys::entropy::OsEntropy).to_string());
     assert!(warns(token("theirs")) && warns(Some("no token".to_owned())));
     assert!(!warns(token("ours")) && !warns(None));
 }

@@ -3,12 +3,12 @@
 use clap::{Args, Subcommand};
 
 use super::spec::{CreateFlags, UpdateFlags};
-use crate::cli::args::{LsArgs, VersionArg, WriteArgs};
-use crate::cli::exit::Failure;
-use crate::cli::format::FormatArg;
-use crate::cli::parse::{self, FilterTerm};
-use crate::syntax::values;
-use crate::types::object::TaskState;
+use crate::base::types::object::TaskState;
+use crate::front::cli::args::{LsArgs, VersionArg, WriteArgs};
+use crate::front::cli::exit::Failure;
+use crate::front::cli::format::FormatArg;
+use crate::front::cli::parse::{self, FilterTerm};
+use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ServiceCommand {

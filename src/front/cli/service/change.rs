@@ -6,15 +6,15 @@ use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
 use super::spec::{Edit, networks};
 use super::wait::{Goal, Target, Waiter};
 use super::{CommandError, cannot};
-use crate::cli::args::WriteArgs;
-use crate::cli::context::CommandContext;
-use crate::cli::exit::Failure;
-use crate::cli::output::{clean, tell, warn};
-use crate::client::Written;
-use crate::sys::time::monotonic;
-use crate::types::object::ServiceSpec;
-use crate::types::workload::wire::WorkloadWrite;
-use crate::types::{Code, ObjectId, Revision};
+use crate::base::sys::time::monotonic;
+use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, ObjectId, Revision};
+use crate::front::cli::args::WriteArgs;
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::output::{clean, tell, warn};
+use crate::transport::client::Written;
 
 pub fn create(
     context: &mut CommandContext,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::wait::{Waiter, is_transient};
 use super::{WaitArgs, cannot};
-use crate::cli::context::CommandContext;
-use crate::cli::exit::Failure;
-use crate::client::Client;
-use crate::types::ObjectId;
-use crate::types::object::TaskState;
-use crate::types::workload::TaskFilter;
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::TaskFilter;
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::Failure;
+use crate::transport::client::Client;
 
 /// Waits until every task on the node has ended.
 pub fn wait(context: &mut CommandContext, node: &str) -> Result<(), Failure> {

@@ -1,10 +1,10 @@
-//! Exit code 7. [`Exit`](crate::cli::Exit) is a released, exhaustive enum and cannot gain a variant for it.
+//! Exit code 7. [`Exit`](crate::front::cli::Exit) is a released, exhaustive enum and cannot gain a variant for it.
 
 use serde_json::{Value, json};
 
-use crate::cli::exit::Failure;
-use crate::cli::output::clean;
-use crate::types::ObjectId;
+use crate::base::types::ObjectId;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::output::clean;
 
 /// Why a command failed.
 #[derive(Debug)]

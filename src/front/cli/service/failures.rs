@@ -11,12 +11,12 @@ use super::error::ServiceFailure;
 use super::progress::Progress;
 use super::wait::Target;
 use super::{logs, why};
-use crate::cli::context::CommandContext;
-use crate::cli::output::{clean, tell, warn};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::Revision;
-use crate::types::object::{Service, Task, TaskState};
-use crate::types::workload::{Reason, TaskFilter, TaskSummary};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::Revision;
+use crate::base::types::object::{Service, Task, TaskState};
+use crate::base::types::workload::{Reason, TaskFilter, TaskSummary};
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::output::{clean, tell, warn};
 
 /// Watches one service.
 pub struct FailureWatch {
@@ -138,8 +138,8 @@ const MAX_WARNINGS: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::object::TaskStatus;
-    use crate::types::workload::status::ENDED_BY_REBOOT;
+    use crate::base::types::object::TaskStatus;
+    use crate::base::types::workload::status::ENDED_BY_REBOOT;
 
     #[test]
     fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {

@@ -12,13 +12,13 @@ use time::macros::format_description;
 
 use super::args::LogArgs;
 use super::rows::SHORT_ID;
-use crate::cli::context::CommandContext;
-use crate::cli::exit::Failure;
-use crate::cli::output::{Output, Written, is_unsafe, warn};
-use crate::cli::watch::is_read;
-use crate::client::{Client, LogEvent, LogOptions};
-use crate::types::ObjectId;
-use crate::types::workload::{LogLine, LogStream, TaskFilter};
+use crate::base::types::ObjectId;
+use crate::base::types::workload::{LogLine, LogStream, TaskFilter};
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::output::{Output, Written, is_unsafe, warn};
+use crate::front::cli::watch::is_read;
+use crate::transport::client::{Client, LogEvent, LogOptions};
 
 /// Prints the lines of the tasks that match.
 pub fn print(context: &mut CommandContext, filter: TaskFilter, args: &LogArgs) -> Result<(), Failure> {
@@ -150,7 +150,7 @@ const LAST_LINE_BYTES: usize = 2 << 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::syntax::values::time_ns as since_ns;
+    use crate::front::syntax::values::time_ns as since_ns;
 
     #[test]
     fn a_line_cannot_move_the_cursor_or_begin_another() {

@@ -24,7 +24,7 @@ use super::args::Common;
 use super::context::CommandContext;
 use super::exit::{Exit, Failure};
 use super::output::{Output, clean};
-use crate::types::workload::TaskFilter;
+use crate::base::types::workload::TaskFilter;
 
 /// `skep service`.
 pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {

@@ -3,8 +3,8 @@
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::Duration;
 
-use crate::cli::output::{clean, tell};
-use crate::sys::time::{Instant, monotonic};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::front::cli::output::{clean, tell};
 
 pub struct Progress {
     style: Style,

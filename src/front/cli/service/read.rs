@@ -6,20 +6,20 @@ use serde_json::{Value, json};
 
 use super::args::{TaskFilterTerm, TaskListArgs};
 use super::{cannot, rows};
-use crate::cli::args::LsArgs;
-use crate::cli::commands::ids;
-use crate::cli::context::CommandContext;
-use crate::cli::exit::Failure;
-use crate::cli::format;
-use crate::cli::nodes::resolve_self;
-use crate::cli::output::word;
-use crate::cli::parse;
-use crate::sys::time::wall_ms;
-use crate::types::api::Filter;
-use crate::types::object::{Node, NodeState, TaskState};
-use crate::types::workload::capabilities::ExecutorState;
-use crate::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
-use crate::types::{Kind, NodeId, Object};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Node, NodeState, TaskState};
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
+use crate::base::types::{Kind, NodeId, Object};
+use crate::front::cli::args::LsArgs;
+use crate::front::cli::commands::ids;
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::format;
+use crate::front::cli::nodes::resolve_self;
+use crate::front::cli::output::word;
+use crate::front::cli::parse;
 
 pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
     let filter = parse::filters(&args.filter)?;
@@ -244,7 +244,7 @@ const MAX_NAMED_NODES: usize = 32;
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::cli::parse::FilterTerm;
+    use crate::front::cli::parse::FilterTerm;
 
     #[test]
     fn a_filter_narrows_the_labels_of_the_scope_and_never_replaces_them() {

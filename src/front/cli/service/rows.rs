@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
-use crate::types::object::{PortConfig, Protocol, PublishMode, Service, ServiceMode, Task, TaskState, UpdateState};
-use crate::types::workload::{ServiceSummary, TaskSummary};
-use crate::types::{NodeId, Timestamp};
+use crate::base::types::object::{
+    PortConfig, Protocol, PublishMode, Service, ServiceMode, Task, TaskState, UpdateState,
+};
+use crate::base::types::workload::{ServiceSummary, TaskSummary};
+use crate::base::types::{NodeId, Timestamp};
 
 pub fn service(summary: &ServiceSummary) -> Value {
     let service = &summary.service;

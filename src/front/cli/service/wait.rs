@@ -9,14 +9,14 @@ use super::error::{CommandError, ServiceFailure};
 use super::failures::{self, FailureWatch};
 use super::progress::Progress;
 use super::{WaitArgs, cannot, logs, rows};
-use crate::cli::context::CommandContext;
-use crate::cli::exit::{Exit, Failure};
-use crate::client::{Client, ClientError};
-use crate::settings;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::object::{Service, TaskState, UpdateState};
-use crate::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
-use crate::types::{Code, ObjectId, Revision};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::{Service, TaskState, UpdateState};
+use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
+use crate::base::types::{Code, ObjectId, Revision};
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::{Exit, Failure};
+use crate::manager::settings;
+use crate::transport::client::{Client, ClientError};
 
 /// A service that a command waits for.
 pub struct Target {

@@ -7,12 +7,12 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{cannot, logs};
-use crate::cli::context::CommandContext;
-use crate::cli::exit::Failure;
-use crate::cli::output::clean;
-use crate::types::ObjectId;
-use crate::types::object::TaskState;
-use crate::types::workload::{Explanation, Reason, TaskFilter, TaskSummary};
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::{Explanation, Reason, TaskFilter, TaskSummary};
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::output::clean;
 
 /// The end of one task's output.
 #[derive(Serialize)]

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::args::LsArgs;
-use crate::cli::format::FormatArg;
-use crate::cli::service::{LogArgs, TaskListArgs, WaitArgs};
+use crate::front::cli::args::LsArgs;
+use crate::front::cli::format::FormatArg;
+use crate::front::cli::service::{LogArgs, TaskListArgs, WaitArgs};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum StackCommand {

@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 use super::args::DeployArgs;
 use super::files::{self, Disk};
 use super::{tasks_of, with_warnings};
-use crate::cli::context::CommandContext;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output::{clean, warn};
-use crate::cli::service::spec::registry;
-use crate::cli::service::wait::{Goal, Target, Waiter, is_transient};
-use crate::cli::service::{CommandError, WaitArgs};
-use crate::client::{ClientError, Written};
-use crate::stack::{Action, Plan, Stack, Step, Swarm, Warnings};
-use crate::types::object::Runtime;
-use crate::types::{Code, Kind};
+use crate::base::types::object::Runtime;
+use crate::base::types::{Code, Kind};
+use crate::front::cli::context::CommandContext;
+use crate::front::cli::exit::{Exit, Failure};
+use crate::front::cli::output::{clean, warn};
+use crate::front::cli::service::spec::registry;
+use crate::front::cli::service::wait::{Goal, Target, Waiter, is_transient};
+use crate::front::cli::service::{CommandError, WaitArgs};
+use crate::front::stack::{Action, Plan, Stack, Step, Swarm, Warnings};
+use crate::transport::client::{ClientError, Written};
 
 /// Reads and checks everything that needs no manager.
 pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure> {

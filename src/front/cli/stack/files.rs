@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::args::FileArgs;
-use crate::cli::context::read_data;
-use crate::cli::exit::Failure;
-use crate::cli::service::spec::environment;
-use crate::cli::text::TextFile;
-use crate::stack::{Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
-use crate::types::{Code, Status};
+use crate::base::types::{Code, Status};
+use crate::front::cli::context::read_data;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::service::spec::environment;
+use crate::front::cli::text::TextFile;
+use crate::front::stack::{Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
 
 pub fn load(args: &FileArgs, warnings: &mut Warnings) -> Result<Project, Failure> {
     let is_stdin = |path: &Path| path == Path::new("-");

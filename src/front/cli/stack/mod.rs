@@ -1,4 +1,4 @@
-//! `skep stack`: the command line over [`crate::stack`].
+//! `skep stack`: the command line over [`crate::front::stack`].
 
 mod args;
 mod change;
@@ -16,10 +16,10 @@ use super::format::{FormatArg, rows};
 use super::output::{Output, warn};
 use super::parse::FilterTerm;
 use super::service::{CommandError, cannot, logs, read};
-use crate::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
-use crate::types::Code;
-use crate::types::api::Filter;
-use crate::types::workload::{ServiceSummary, TaskFilter};
+use crate::base::types::Code;
+use crate::base::types::api::Filter;
+use crate::base::types::workload::{ServiceSummary, TaskFilter};
+use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
 
 pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
     match command {

@@ -4,7 +4,7 @@ use super::super::error::{ApiError, Result};
 use super::super::json::{Base64, Empty, Millis, Word, model, words};
 use super::mount::Mount;
 use super::{Labels, convert_all, parse_id};
-use crate::types::object::{self as stored, Apparmor, Isolation, Sensitive};
+use crate::base::types::object::{self as stored, Apparmor, Isolation, Sensitive};
 
 model! {
     struct ContainerSpec {

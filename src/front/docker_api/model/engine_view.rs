@@ -9,9 +9,9 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 
 use super::network::SWARM_SCOPE;
-use crate::docker::{Attachment, CheckResult, ContainerHealth, EngineNetworks, HealthEvent, HealthStatus};
-use crate::types::workload::network::{EndpointState, MTU_OPTION, OVERLAY_DRIVER, Overlay, VXLAN_ID_OPTION};
-use crate::types::{NodeId, Timestamp};
+use crate::base::types::workload::network::{EndpointState, MTU_OPTION, OVERLAY_DRIVER, Overlay, VXLAN_ID_OPTION};
+use crate::base::types::{NodeId, Timestamp};
+use crate::worker::docker::{Attachment, CheckResult, ContainerHealth, EngineNetworks, HealthEvent, HealthStatus};
 
 /// Names the overlays of an inspected or listed container, and hides what implements them.
 pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &[Attachment]) {
@@ -193,9 +193,9 @@ pub fn health_event(event: &HealthEvent) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ObjectId;
-    use crate::types::object::TaskState;
-    use crate::types::workload::network::{OverlayEndpoint, OverlayNode, OverlayService};
+    use crate::base::types::ObjectId;
+    use crate::base::types::object::TaskState;
+    use crate::base::types::workload::network::{OverlayEndpoint, OverlayNode, OverlayService};
 
     fn own() -> EngineNetworks {
         EngineNetworks {

@@ -6,10 +6,10 @@ use super::super::filters::Filters;
 use super::super::json::Words as _;
 use super::Labels;
 use super::network::driver_name;
-use crate::docker::HealthEvent;
-use crate::types::api::{Action, WatchEvent};
-use crate::types::object::{ServiceMode, UpdateState};
-use crate::types::{Kind, Object, ObjectId};
+use crate::base::types::api::{Action, WatchEvent};
+use crate::base::types::object::{ServiceMode, UpdateState};
+use crate::base::types::{Kind, Object, ObjectId};
+use crate::worker::docker::HealthEvent;
 
 /// Docker has no events for tasks.
 pub const KINDS: [Kind; 5] = [Kind::Service, Kind::Node, Kind::Secret, Kind::Config, Kind::Network];
@@ -125,8 +125,8 @@ fn tracked(object: &Object) -> Vec<(&'static str, Option<String>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::docker::HealthStatus;
-    use crate::http::Query;
+    use crate::base::http::Query;
+    use crate::worker::docker::HealthStatus;
 
     #[test]
     fn a_health_event_is_filtered_like_those_of_the_engine() {

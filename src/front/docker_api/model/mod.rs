@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 use super::error::{ApiError, Result};
 use super::json::{Word, model, words};
-use crate::types::ObjectId;
-use crate::types::object::{self as stored, Protocol, PublishMode};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{self as stored, Protocol, PublishMode};
 
 pub type Labels = BTreeMap<String, String>;
 
@@ -81,8 +81,8 @@ pub struct Meta {
     #[serde(rename = "ID")]
     id: ObjectId,
     version: Version,
-    created_at: crate::types::Timestamp,
-    updated_at: crate::types::Timestamp,
+    created_at: crate::base::types::Timestamp,
+    updated_at: crate::base::types::Timestamp,
 }
 
 impl Meta {

@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::super::error::{Result, refuse_if};
 use super::super::json::{Empty, is_default, model, non_default};
 use super::{Driver, Labels, Meta, annotations};
-use crate::types::object as stored;
-use crate::types::workload::network::OVERLAY_DRIVER;
-use crate::types::{ObjectId, Timestamp};
+use crate::base::types::object as stored;
+use crate::base::types::workload::network::OVERLAY_DRIVER;
+use crate::base::types::{ObjectId, Timestamp};
 
 pub const SWARM_SCOPE: &str = "swarm";
 const DEFAULT_IPAM_DRIVER: &str = "default";

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::super::json::{Word, model, words};
 use super::swarm::{TlsInfo, TrustRoots};
 use super::{Labels, Meta, Platform, Resources, convert_all};
-use crate::constraint;
-use crate::types::Role;
-use crate::types::api::MemberReport;
-use crate::types::object::{self as stored, Availability, MembershipState, NodeState};
+use crate::base::types::Role;
+use crate::base::types::api::MemberReport;
+use crate::base::types::object::{self as stored, Availability, MembershipState, NodeState};
+use crate::manager::constraint;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

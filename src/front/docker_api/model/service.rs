@@ -7,11 +7,13 @@ use super::super::json::{Empty, Millis, Word, Words as _, is_default, model, non
 use super::super::read_only;
 use super::task::{NetworkConfig, ResolveNetwork, TaskSpec};
 use super::{Labels, Meta, Port, Version, annotations, convert_all};
-use crate::orchestrator::update::was_left_unchanged;
-use crate::settings;
-use crate::types::Timestamp;
-use crate::types::object::{self as stored, FailureAction, ResolutionMode, ServiceMode, UpdateOrder, UpdateState};
-use crate::types::workload::ServiceSummary;
+use crate::base::types::Timestamp;
+use crate::base::types::object::{
+    self as stored, FailureAction, ResolutionMode, ServiceMode, UpdateOrder, UpdateState,
+};
+use crate::base::types::workload::ServiceSummary;
+use crate::manager::orchestrator::update::was_left_unchanged;
+use crate::manager::settings;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::super::error::{Result, refuse_if};
 use super::super::json::{Base64, Millis, model, non_default};
 use super::{Driver, Labels, Meta};
-use crate::pki;
-use crate::types::object as stored;
+use crate::base::pki;
+use crate::base::types::object as stored;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

@@ -9,8 +9,8 @@ use super::super::read_only;
 use super::container::ContainerSpec;
 use super::network::TaskNetwork;
 use super::{Driver, GenericResource, Labels, Meta, Platform, Port, Resources, Version, convert_all};
-use crate::types::object::{self as stored, RestartCondition, Runtime, TaskState};
-use crate::types::{NodeId, ObjectId, Timestamp};
+use crate::base::types::object::{self as stored, RestartCondition, Runtime, TaskState};
+use crate::base::types::{NodeId, ObjectId, Timestamp};
 
 /// The runtime of processes and containers.
 pub const CONTAINER_RUNTIME: &str = "container";

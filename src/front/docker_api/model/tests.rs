@@ -6,9 +6,9 @@ use super::super::error::Result;
 use super::super::json;
 use super::service::ServiceSpec;
 use super::swarm::SwarmSpec;
-use crate::settings::TaskTemplate;
-use crate::types::object::{self as stored, Cluster, Profile, RootCa};
-use crate::types::{ClusterId, ObjectId};
+use crate::base::types::object::{self as stored, Cluster, Profile, RootCa};
+use crate::base::types::{ClusterId, ObjectId};
+use crate::manager::settings::TaskTemplate;
 
 const ID: &str = "0000000000000000000000007";
 

@@ -5,10 +5,10 @@
 use super::super::error::Result;
 use super::super::exchange::{Call, Reply};
 use super::super::model::network::{Network, SWARM_SCOPE};
-use crate::http::encode_path;
-use crate::types::ObjectId;
-use crate::types::object::{self as stored, Driver};
-use crate::types::workload::network::BRIDGE_NETWORK;
+use crate::base::http::encode_path;
+use crate::base::types::ObjectId;
+use crate::base::types::object::{self as stored, Driver};
+use crate::base::types::workload::network::BRIDGE_NETWORK;
 
 /// The same in every swarm. It is never stored.
 pub const ID: ObjectId = ObjectId(0x3b7a_51c8_9e02_4d6f_a1c4_77d0_25e9_b813);

@@ -9,7 +9,7 @@ use super::super::error::Result;
 use super::super::exchange::{Call, Reply};
 use super::super::filters::Filters;
 use super::super::model::engine_view::{show_health, show_listed_health, show_networks};
-use crate::http::{Query, encode_path};
+use crate::base::http::{Query, encode_path};
 
 pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
     let (Some(engine), Some(executor)) = (call.engine(), call.executor()) else { return Ok(Reply::PassThrough) };

@@ -4,10 +4,10 @@ use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::model::data::{Data, DataSpec};
 use super::{created, dropped_labels};
-use crate::types::Kind;
-use crate::types::api::Write;
-use crate::types::object::Sensitive;
-use crate::types::workload::wire::WorkloadWrite;
+use crate::base::types::Kind;
+use crate::base::types::api::Write;
+use crate::base::types::object::Sensitive;
+use crate::base::types::workload::wire::WorkloadWrite;
 
 pub fn list(call: &mut Call<'_>, kind: Kind) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "names", "label"])?;

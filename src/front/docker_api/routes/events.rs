@@ -14,11 +14,11 @@ use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::super::filters::Filters;
 use super::super::model::engine_view::{health_event, show_network_event};
 use super::super::model::event::{Event, KINDS, NAME_FILTERS, matches_health};
-use crate::client::{Client, ClientError, Watch};
-use crate::docker::ExecutorView;
-use crate::sys::time::{monotonic, wall_ms};
-use crate::types::api::{WatchItem, WatchRequest};
-use crate::types::{Code, Revision};
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::api::{WatchItem, WatchRequest};
+use crate::base::types::{Code, Revision};
+use crate::transport::client::{Client, ClientError, Watch};
+use crate::worker::docker::ExecutorView;
 
 /// `since` looks back over at most so many changes of any kind, if the manager's watch ring still has them.
 const REPLAYED_REVISIONS: u64 = 65_536;
@@ -56,7 +56,7 @@ pub fn stream(call: &mut Call<'_>) -> Result<Reply> {
         let mut for_engine = filters.clone();
         for_engine.take("network");
         let stream = engine.stream(&format!("/events?{}", call.query.clone().with("filters", for_engine.to_json())));
-        stream.inspect_err(|error| log::warn!("the engine's events are left out: {}", error.message)).ok()
+        stream.inspect_err(|error| warn!("the engine's events are left out: {}", error.message)).ok()
     });
     let events = Events { filters, window, watch, executor, health_number };
     Ok(Reply::Stream { content_type: "application/json", write: Box::new(move |sink| events.run(past, engine, sink)) })
@@ -234,9 +234,9 @@ fn now_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
-    use crate::types::api::{Action, WatchEvent};
-    use crate::types::object::{Config, Meta};
+    use crate::base::types::Timestamp;
+    use crate::base::types::api::{Action, WatchEvent};
+    use crate::base::types::object::{Config, Meta};
 
     #[test]
     fn a_replayed_removal_is_shown_if_it_may_lie_in_the_window() {

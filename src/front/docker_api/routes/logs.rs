@@ -10,11 +10,11 @@ use time::macros::format_description;
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::{services, tasks};
-use crate::client::{Client, LogEvent, LogOptions, Logs};
-use crate::http::{Frame, MAX_FRAME_BYTES, Stream};
-use crate::types::ObjectId;
-use crate::types::object::TaskSpec;
-use crate::types::workload::{LogLine, LogStream, TaskFilter};
+use crate::base::http::{Frame, MAX_FRAME_BYTES, Stream};
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskSpec;
+use crate::base::types::workload::{LogLine, LogStream, TaskFilter};
+use crate::transport::client::{Client, LogEvent, LogOptions, Logs};
 
 /// Lines are sent when so many bytes have gathered, or when there are no more for now.
 const BATCH_BYTES: usize = 32 << 10;

@@ -22,8 +22,8 @@ use serde_json::json;
 use super::error::Result;
 use super::exchange::{Call, Reply};
 use super::model::Labels;
-use crate::client::Written;
-use crate::types::Kind;
+use crate::base::types::Kind;
+use crate::transport::client::Written;
 
 pub type Handler = fn(&mut Call<'_>) -> Result<Reply>;
 
@@ -101,7 +101,7 @@ fn created(written: Written) -> Reply {
 
 /// The reply to an update of a node or of the swarm. Docker's has no body, so most clients show no warning.
 fn updated(what: &str, warnings: &[String]) -> Reply {
-    warnings.iter().for_each(|warning| log::warn!("an update of {what} through the Docker API: {warning}"));
+    warnings.iter().for_each(|warning| warn!("an update of {what} through the Docker API: {warning}"));
     if warnings.is_empty() { Reply::empty(200) } else { Reply::json(200, &json!({ "Warnings": warnings })) }
 }
 

@@ -10,11 +10,11 @@ use super::super::filters::Filters;
 use super::super::model::engine_view;
 use super::super::model::network::{Network, NetworkCreate, SWARM_SCOPE, driver_name};
 use super::standalone;
-use crate::http::{Query, encode_path};
-use crate::types::api::Filter;
-use crate::types::object as stored;
-use crate::types::workload::network::{OVERLAY_DRIVER, Overlay};
-use crate::types::{Kind, Object, ObjectId};
+use crate::base::http::{Query, encode_path};
+use crate::base::types::api::Filter;
+use crate::base::types::object as stored;
+use crate::base::types::workload::network::{OVERLAY_DRIVER, Overlay};
+use crate::base::types::{Kind, Object, ObjectId};
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "label", "driver", "scope", "type", "dangling"])?;
@@ -75,7 +75,7 @@ pub fn create(call: &mut Call<'_>) -> Result<Reply> {
         return call.engine().map(|_| Reply::PassThrough).ok_or_else(|| ApiError::new(501, message));
     }
     let spec = request.into_stored()?;
-    let warning = crate::settings::warnings::of_network(&spec).join("; ");
+    let warning = crate::manager::settings::warnings::of_network(&spec).join("; ");
     let written = call.manager()?.create_network(spec, TIMEOUT)?;
     Ok(Reply::json(201, &json!({ "Id": written.id, "Warning": warning })))
 }
@@ -148,7 +148,7 @@ fn engine_networks(call: &Call<'_>) -> Vec<Value> {
     match call.engine().map(|engine| engine.get(&format!("/networks?{query}"))) {
         Some(Ok(Value::Array(networks))) => networks,
         Some(Err(error)) => {
-            log::warn!("the engine's networks are not listed: {}", error.message);
+            warn!("the engine's networks are not listed: {}", error.message);
             Vec::new()
         }
         _ => Vec::new(),

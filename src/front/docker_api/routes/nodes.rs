@@ -5,9 +5,9 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::model::node::{Node, NodeSpec};
 use super::super::model::swarm::TrustRoots;
 use super::{dropped_labels, swarm, updated};
-use crate::types::api::{Answer, Filter, MemberReport, QueryKind, Write};
-use crate::types::object::{self as stored, MembershipState};
-use crate::types::{Kind, Object, Role};
+use crate::base::types::api::{Answer, Filter, MemberReport, QueryKind, Write};
+use crate::base::types::object::{self as stored, MembershipState};
+use crate::base::types::{Kind, Object, Role};
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let filters = call.filters(&["id", "name", "role", "membership", "label", "node.label"])?;

@@ -6,11 +6,11 @@ use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
 use super::standalone;
-use crate::client::ClientError;
-use crate::syntax::values;
-use crate::types::Code;
-use crate::types::api::Filter;
-use crate::types::object::Network;
+use crate::base::types::Code;
+use crate::base::types::api::Filter;
+use crate::base::types::object::Network;
+use crate::front::syntax::values;
+use crate::transport::client::ClientError;
 
 pub fn networks(call: &mut Call<'_>) -> Result<Reply> {
     let selection = Selection::new(call.filters(&["label", "label!", "until"])?)?;
@@ -92,8 +92,8 @@ fn after(deleted: &[Value], error: ApiError) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::Query;
-    use crate::types::Timestamp;
+    use crate::base::http::Query;
+    use crate::base::types::Timestamp;
 
     #[test]
     fn filters_choose_by_label_and_by_age() -> Result<()> {

@@ -8,13 +8,13 @@ use super::super::filters::Filters;
 use super::super::model::service::{Service, ServiceSpec, ServiceStatus};
 use super::super::model::task::{CONTAINER_RUNTIME, runtime_name};
 use super::{bridge, host_cidr};
-use crate::constraint;
-use crate::orchestrator::update::was_left_unchanged;
-use crate::settings;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::types::api::Filter;
-use crate::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
-use crate::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::api::Filter;
+use crate::base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
+use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
+use crate::manager::constraint;
+use crate::manager::orchestrator::update::was_left_unchanged;
+use crate::manager::settings;
 
 const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
 

@@ -19,11 +19,11 @@ use super::super::model::network::{Connection, EndpointConfig};
 use super::super::version::ApiVersion;
 use super::networks::is_engines;
 use super::volumes_from;
-use crate::docker::{Attachment, ExecutorView};
-use crate::http::encode_path;
-use crate::sys::time::monotonic;
-use crate::types::object::TaskState;
-use crate::types::workload::network::EndpointState;
+use crate::base::http::encode_path;
+use crate::base::sys::time::monotonic;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::network::EndpointState;
+use crate::worker::docker::{Attachment, ExecutorView};
 
 pub fn create(call: &mut Call<'_>) -> Result<Reply> {
     let (Some(engine), Ok(mut body)) = (call.engine(), serde_json::from_slice::<Value>(call.body)) else {
@@ -246,7 +246,7 @@ fn attach_pending(
     if container.0["NetworkSettings"]["Networks"].get(network).is_some() {
         let body = json!({ "Container": container.id(), "Force": true });
         let reply = engine.send("POST", &format!("/networks/{}/disconnect", encode_path(network)), Some(&body))?;
-        log::debug!("the engine answers {} to the removal of a pending endpoint", reply.status);
+        debug!("the engine answers {} to the removal of a pending endpoint", reply.status);
     }
     Ok(())
 }

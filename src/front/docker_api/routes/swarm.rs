@@ -7,14 +7,14 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::json::{model, non_default};
 use super::super::model::swarm::{CaConfig, JoinTokens, Swarm, SwarmSpec};
 use super::updated;
-use crate::client::{given_root, own_root};
-use crate::pki::{JoinToken, UnlockKey};
-use crate::sys::entropy::OsEntropy;
-use crate::sys::time::wall_ms;
-use crate::types::api::{self, Answer, Autolock, NewRoot, QueryKind, UnlockRequest, Write};
-use crate::types::object::{Cluster, Sensitive};
-use crate::types::workload::wire::WorkloadWrite;
-use crate::types::{Kind, Object, Role};
+use crate::base::pki::{JoinToken, UnlockKey};
+use crate::base::sys::entropy::OsEntropy;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{self, Answer, Autolock, NewRoot, QueryKind, UnlockRequest, Write};
+use crate::base::types::object::{Cluster, Sensitive};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Kind, Object, Role};
+use crate::transport::client::{given_root, own_root};
 
 model! {
     struct Join {

@@ -9,9 +9,9 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::model::swarm::Swarm;
 use super::super::version::ApiVersion;
 use super::{nodes, swarm};
-use crate::constraint;
-use crate::types::api::{Filter, RaftState, StatusReport};
-use crate::types::{Kind, Object};
+use crate::base::types::api::{Filter, RaftState, StatusReport};
+use crate::base::types::{Kind, Object};
+use crate::manager::constraint;
 
 /// The CLI gives a ping two seconds, and then assumes the oldest API.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);

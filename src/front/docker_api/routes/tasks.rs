@@ -7,12 +7,12 @@ use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::model::network::TaskNetwork;
 use super::super::model::task::Task;
 use super::{host_cidr, nodes, services};
-use crate::constraint;
-use crate::settings::TaskTemplate;
-use crate::types::api::Filter;
-use crate::types::object::{self as stored, NetworkAttachment, PublishMode};
-use crate::types::workload::{PROCESS_EXECUTOR, TaskFilter};
-use crate::types::{Kind, NodeId, ObjectId, Revision};
+use crate::base::types::api::Filter;
+use crate::base::types::object::{self as stored, NetworkAttachment, PublishMode};
+use crate::base::types::workload::{PROCESS_EXECUTOR, TaskFilter};
+use crate::base::types::{Kind, NodeId, ObjectId, Revision};
+use crate::manager::constraint;
+use crate::manager::settings::TaskTemplate;
 
 /// With more objects than this, reading all is as cheap as naming them.
 const MAX_NAMED: usize = 100;

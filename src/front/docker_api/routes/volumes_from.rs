@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::super::engine::Engine;
 use super::super::error::Result;
 use super::standalone::{field, has_mount, object};
-use crate::http::encode_path;
+use crate::base::http::encode_path;
 
 /// Rewrites the request to create a container. `files` is the directory of skep's files. Returns whether it was changed.
 pub fn expand(engine: &Engine, files: &Path, body: &mut Value) -> Result<bool> {

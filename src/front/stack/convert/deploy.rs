@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::stack::fields::{self, Fields};
-use crate::stack::node::Node;
-use crate::syntax::values;
-use crate::types::Status;
-use crate::types::object::{
+use crate::base::types::Status;
+use crate::base::types::object::{
     EndpointSpec, GenericResource, Placement, ResourceLimits, ResourceRequirements, ResourceReservations,
     RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
 };
+use crate::front::stack::fields::{self, Fields};
+use crate::front::stack::node::Node;
+use crate::front::syntax::values;
 
 /// The parts of a spec that `deploy` sets, and its labels. Parts that Docker always sends are present even if empty.
 pub fn deploy(fields: &mut Fields) -> Result<(ServiceSpec, BTreeMap<String, String>), Status> {

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::fields::{self, Fields};
 use super::node::{Location, Node, Warnings};
 use super::{DataDefinition, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack};
-use crate::control::workload::check_network;
-use crate::settings;
-use crate::types::object::VolumeOptions;
-use crate::types::{Code, Kind, Status};
+use crate::base::types::object::VolumeOptions;
+use crate::base::types::{Code, Kind, Status};
+use crate::manager::control::workload::check_network;
+use crate::manager::settings;
 
 /// Without `files`, secrets and configs get no data.
 pub fn stack(

@@ -1,14 +1,14 @@
 //! What a service sees as files: its `volumes`, `secrets` and `configs`.
 
 use super::{Converter, undeclared};
-use crate::codec::envelope;
-use crate::settings::limits::MAX_SPEC_BYTES;
-use crate::stack::fields::{self, Fields};
-use crate::stack::node::Node;
-use crate::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
-use crate::syntax::values::{self, choice};
-use crate::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptions, VolumeOptions};
-use crate::types::{Kind, Status};
+use crate::base::codec::envelope;
+use crate::base::types::object::{BindOptions, FileTarget, Mount, MountKind, TmpfsOptions, VolumeOptions};
+use crate::base::types::{Kind, Status};
+use crate::front::stack::fields::{self, Fields};
+use crate::front::stack::node::Node;
+use crate::front::syntax::mounts::{CONSISTENCIES, PROPAGATIONS};
+use crate::front::syntax::values::{self, choice};
+use crate::manager::settings::limits::MAX_SPEC_BYTES;
 
 impl Converter<'_> {
     /// Each mount copies the options of its volume, so the size is checked while the list grows.

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use super::{Converter, VolumeDefinition, refused_at};
-use crate::control::workload as checks;
-use crate::stack::fields::{self, Fields};
-use crate::stack::node::{Node, Value};
-use crate::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
-use crate::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
-use crate::types::object::{Annotations, Driver, Ipam, IpamConfig, NetworkSpec, Sensitive, VolumeOptions};
-use crate::types::workload::network::OVERLAY_DRIVER;
-use crate::types::{Kind, Status};
+use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
+use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, NetworkSpec, Sensitive, VolumeOptions};
+use crate::base::types::workload::network::OVERLAY_DRIVER;
+use crate::base::types::{Kind, Status};
+use crate::front::stack::fields::{self, Fields};
+use crate::front::stack::node::{Node, Value};
+use crate::front::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
+use crate::manager::control::workload as checks;
 
 impl Converter<'_> {
     pub(super) fn network(&self, key: &str, node: &Node) -> Result<NetworkDefinition, Status> {

@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use super::{Converter, deploy, refused_at, undeclared};
-use crate::control::workload as checks;
-use crate::stack::fields::{self, Fields};
-use crate::stack::node::{Node, Value};
-use crate::stack::{IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
-use crate::syntax::ports::{self, PUBLISH_MODES};
-use crate::syntax::values::{self, choice};
-use crate::types::object::{
+use crate::base::types::object::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, NetworkAttachmentConfig,
     PortConfig, Privileges, Runtime, SecretReference, ServiceSpec, Ulimit,
 };
-use crate::types::workload::network::{BRIDGE_NETWORK, HOST_NETWORK, HOST_NETWORK_ID};
-use crate::types::{Kind, ObjectId, Status};
+use crate::base::types::workload::network::{BRIDGE_NETWORK, HOST_NETWORK, HOST_NETWORK_ID};
+use crate::base::types::{Kind, ObjectId, Status};
+use crate::front::stack::fields::{self, Fields};
+use crate::front::stack::node::{Node, Value};
+use crate::front::stack::{IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
+use crate::front::syntax::ports::{self, PUBLISH_MODES};
+use crate::front::syntax::values::{self, choice};
+use crate::manager::control::workload as checks;
 
 impl Converter<'_> {
     pub(super) fn service(&mut self, key: &str, node: &Node) -> Result<ServiceDefinition, Status> {
@@ -118,7 +118,8 @@ impl Converter<'_> {
             })?;
             if network.name == BRIDGE_NETWORK && network.spec.is_none() {
                 if has_several {
-                    self.warnings.add(&node.location, crate::settings::warnings::BRIDGE_WITH_OTHERS.to_owned());
+                    self.warnings
+                        .add(&node.location, crate::manager::settings::warnings::BRIDGE_WITH_OTHERS.to_owned());
                 }
                 continue;
             } else if network.name == HOST_NETWORK {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::Converter;
 use super::service::IGNORED_KEYS;
-use crate::settings;
-use crate::stack::NAMESPACE_LABEL;
-use crate::stack::node::{Node, Value};
-use crate::syntax::values;
-use crate::types::Kind;
-use crate::types::object::ServiceSpec;
+use crate::base::types::Kind;
+use crate::base::types::object::ServiceSpec;
+use crate::front::stack::NAMESPACE_LABEL;
+use crate::front::stack::node::{Node, Value};
+use crate::front::syntax::values;
+use crate::manager::settings;
 
 impl Converter<'_> {
     /// `spec` is what `service` was converted to.

@@ -1,10 +1,10 @@
 //! Plans against a swarm that is only a value.
 
 use super::*;
-use crate::allocator::{choose_ports, rival_modes};
-use crate::stack::plan::{Existing, Operation, StoredData};
-use crate::types::ObjectId;
-use crate::types::object::{Endpoint, Network, PortConfig, Runtime, Service, UpdateState, UpdateStatus};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{Endpoint, Network, PortConfig, Runtime, Service, UpdateState, UpdateStatus};
+use crate::front::stack::plan::{Existing, Operation, StoredData};
+use crate::manager::allocator::{choose_ports, rival_modes};
 
 #[derive(Default)]
 struct FakeSwarm {
@@ -108,7 +108,7 @@ fn a_forced_update_and_a_pinned_digest_stay_and_a_paused_update_resumes() {
         swarm.deploy("services: {a: {image: i}}").unwrap(),
         ["update s_a clears the status of the last rollback"]
     );
-    assert_eq!(serde_json::json!(crate::stack::plan::Change::UpdateStatus(state)), "update_status");
+    assert_eq!(serde_json::json!(crate::front::stack::plan::Change::UpdateStatus(state)), "update_status");
     assert_eq!(swarm.deploy("services: {a: {image: 'i:2'}}").unwrap(), ["update s_a service_labels,image"]);
 }
 

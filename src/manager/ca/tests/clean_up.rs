@@ -1,11 +1,13 @@
 //! The gate and the janitor.
 
 use super::*;
-use crate::ca::gc::{CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, RETURN_MS, SIGNED_JOIN_MS, WAITING_JOIN_MS};
-use crate::ca::rate_limiter::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
-use crate::term::{Effect, Ended, Event, Service};
-use crate::types::MemberChange;
-use crate::types::RaftId;
+use crate::base::types::MemberChange;
+use crate::base::types::RaftId;
+use crate::manager::ca::gc::{
+    CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, RETURN_MS, SIGNED_JOIN_MS, WAITING_JOIN_MS,
+};
+use crate::manager::ca::rate_limiter::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
+use crate::manager::term::{Effect, Ended, Event, Service};
 
 /// The janitor of a leader that has led for a while.
 fn janitor(seed: u64) -> Janitor {

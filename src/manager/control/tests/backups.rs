@@ -1,11 +1,11 @@
 //! Backups, part by part.
 
 use super::*;
-use crate::control::Feed;
-use crate::net::requests::Pull;
-use crate::store::SnapshotDecoder;
-use crate::sys::time::Instant;
-use crate::types::api::{BackupInfo, BackupRequest};
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{BackupInfo, BackupRequest};
+use crate::consensus::store::SnapshotDecoder;
+use crate::manager::control::Feed;
+use crate::transport::net::requests::Pull;
 
 fn begin(swarm: &Harness, stale: bool, confirmed: bool) -> Step<Feed> {
     let request = incoming(Call::Backup, envelope::encode(&BackupRequest { stale }));

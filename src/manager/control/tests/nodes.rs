@@ -1,7 +1,7 @@
 //! What may be asked of a node, and what is said when it may not.
 
 use super::*;
-use crate::types::object::{Availability, IssuanceState, MembershipState, NodeState};
+use crate::base::types::object::{Availability, IssuanceState, MembershipState, NodeState};
 
 /// Managers 1 to `managers`, voters with nodes `m1` and so on, and the worker `w` with id 9; all can be reached.
 fn swarm(managers: u64) -> Harness {

@@ -1,9 +1,11 @@
 //! Nothing secret leaves, by any way out.
 
 use super::*;
-use crate::net::requests::Pull;
-use crate::types::api::{Filter, WatchRequest};
-use crate::types::object::{EncryptionKey, JoinTokens, RootRotation, Runtime, Secret, Service, Task, TaskSpec, Token};
+use crate::base::types::api::{Filter, WatchRequest};
+use crate::base::types::object::{
+    EncryptionKey, JoinTokens, RootRotation, Runtime, Secret, Service, Task, TaskSpec, Token,
+};
+use crate::transport::net::requests::Pull;
 
 /// Found in no output. Its bytes and text are the same, so that it shows in every encoding.
 const MARKER: &str = "HIDE-ME-0123456789";

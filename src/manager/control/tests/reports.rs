@@ -1,8 +1,8 @@
 //! Status, members, and the HTTP pages.
 
 use super::*;
-use crate::sys::metrics::Metrics;
-use crate::types::api::{DiskLevel, DiskSpace, StatusReport};
+use crate::base::sys::metrics::Metrics;
+use crate::base::types::api::{DiskLevel, DiskSpace, StatusReport};
 
 fn status(swarm: &Harness) -> StatusReport {
     match swarm.ask(QueryKind::Status) {

@@ -1,11 +1,11 @@
 //! Replacing the root: what is refused, and what becomes of what is not.
 
 use super::*;
-use crate::client::{given_root, own_root};
-use crate::pki::{self, RootCa};
-use crate::sys::entropy::SeededEntropy;
-use crate::types::api::{NewRoot, RootCaReport};
-use crate::types::object::{IssuanceState, JoinTokens, RootRotation, Standing};
+use crate::base::pki::{self, RootCa};
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::api::{NewRoot, RootCaReport};
+use crate::base::types::object::{IssuanceState, JoinTokens, RootRotation, Standing};
+use crate::transport::client::{given_root, own_root};
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 

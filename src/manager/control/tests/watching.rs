@@ -1,8 +1,8 @@
 //! Watches, part by part.
 
 use super::*;
-use crate::net::requests::Pull;
-use crate::types::api::{Action, Filter, WatchItem, WatchRequest};
+use crate::base::types::api::{Action, Filter, WatchItem, WatchRequest};
+use crate::transport::net::requests::Pull;
 
 struct Watcher {
     watch: Watch,
@@ -414,7 +414,7 @@ fn a_watcher_that_collects_news_outlasts_the_ring_but_collects_only_so_much() {
 #[test]
 fn news_wait_only_while_they_are_few_and_no_change_can_push_them_out_of_the_ring() {
     let create = |swarm: &mut Harness, bytes: usize, may_wait: bool| {
-        let mut config = crate::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
+        let mut config = crate::base::types::object::Config { id: ObjectId(swarm.changes), ..Default::default() };
         (config.spec.annotations.name, config.spec.data) = (format!("c{}", swarm.changes), vec![0; bytes]);
         swarm.apply(vec![Operation::Create(config.into())]);
         swarm.control.news(may_wait)

@@ -6,17 +6,17 @@
 use super::super::write::{Reject, nodes_attempt_id};
 use super::networks::{self, check_attachments, is_attachment};
 use super::validate::demand;
-use crate::allocator::networks::require;
-use crate::codec::envelope;
-use crate::net::requests::Step;
-use crate::store::State;
-use crate::types::object::{
+use crate::base::codec::envelope;
+use crate::base::types::object::{
     NetworkAttachment, NetworkAttachmentConfig, Runtime, Task, TaskSpec, TaskState, TaskStatus,
 };
-use crate::types::workload::DOCKER_EXECUTOR;
-use crate::types::workload::capabilities::ExecutorState;
-use crate::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
-use crate::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};
+use crate::base::types::workload::DOCKER_EXECUTOR;
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
+use crate::base::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::manager::allocator::networks::require;
+use crate::transport::net::requests::Step;
 
 /// Decides on one attempt of a request of `node`, from a state that is confirmed to be current.
 pub(crate) fn decide<W>(
@@ -29,7 +29,8 @@ pub(crate) fn decide<W>(
     let next = match &request.action {
         AttachmentAction::Attach { task, names, address } => {
             // A node cannot choose the id of an object.
-            let id = ObjectId(crate::codec::digest128(&[b"attachment", &node.0.to_le_bytes(), &task.to_le_bytes()]));
+            let id =
+                ObjectId(crate::base::codec::digest128(&[b"attachment", &node.0.to_le_bytes(), &task.to_le_bytes()]));
             let addresses = address.iter().map(ToString::to_string).collect();
             let config = NetworkAttachmentConfig { aliases: names.clone(), addresses, ..Default::default() };
             state

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::orchestrator::record::Record;
-use crate::store::State;
-use crate::types::object::{NodeState, Task, TaskState};
-use crate::types::workload::overview::{Phase, PhaseCounts};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::object::{NodeState, Task, TaskState};
+use crate::base::types::workload::overview::{Phase, PhaseCounts};
+use crate::base::types::{NodeId, ObjectId};
+use crate::consensus::store::State;
+use crate::manager::orchestrator::record::Record;
 
 /// The tasks of services without their history: those that have not ended, and the last one of each slot.
 pub(super) struct Census<'a> {

@@ -3,8 +3,10 @@
 //! Only the spec is judged here. The node checks the mounts again, with its own paths, links and volumes.
 
 use super::validate::{Checked, demand};
-use crate::types::object::{MountKind, ServiceSpec};
-use crate::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, leads_to_usual_path, node_path};
+use crate::base::types::object::{MountKind, ServiceSpec};
+use crate::base::types::workload::docker_socket::{
+    LABEL, USUAL_PATHS, clean, is_read_only, leads_to_usual_path, node_path,
+};
 
 pub(super) fn check(spec: &ServiceSpec) -> Checked {
     let container = spec.task.container();

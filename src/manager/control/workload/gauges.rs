@@ -2,11 +2,11 @@
 
 use super::census::Census;
 use super::overview::health;
-use crate::orchestrator::progress;
-use crate::store::State;
-use crate::sys::metrics_text::write_gauges;
-use crate::types::object::{NodeState, TaskState};
-use crate::types::workload::overview::Health;
+use crate::base::sys::metrics_text::write_gauges;
+use crate::base::types::object::{NodeState, TaskState};
+use crate::base::types::workload::overview::Health;
+use crate::consensus::store::State;
+use crate::manager::orchestrator::progress;
 
 /// Looks at every task.
 pub(crate) fn gauges(state: &State, now_ms: u64) -> String {

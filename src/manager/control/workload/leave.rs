@@ -2,10 +2,10 @@
 
 use super::super::nodes;
 use super::super::write::{Reject, nodes_attempt_id};
-use crate::codec::envelope;
-use crate::net::requests::Step;
-use crate::store::State;
-use crate::types::{Change, ChangeId, Code, Kind, NodeId, Outcome, Status, Timestamp};
+use crate::base::codec::envelope;
+use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Outcome, Status, Timestamp};
+use crate::consensus::store::State;
+use crate::transport::net::requests::Step;
 
 /// Decides on one attempt of the request of `node`, from a state that is confirmed to be current.
 pub(crate) fn decide<W>(state: &State, node: NodeId, change: ChangeId, attempt: u32, now_ms: u64) -> Step<W> {

@@ -10,17 +10,19 @@ use super::super::validate::attributes;
 use super::super::write::Reject;
 use super::super::{filter, refusal};
 use super::validate::{Checked, demand, invalid};
-use crate::allocator::allocate_subnet;
-use crate::allocator::networks::{self, INGRESS_ID};
-use crate::codec::envelope;
-use crate::store::State;
-use crate::types::api::{Filter, PAGE_BYTES};
-use crate::types::object::{AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec, TaskState};
-use crate::types::workload::network::{
+use crate::base::codec::envelope;
+use crate::base::types::api::{Filter, PAGE_BYTES};
+use crate::base::types::object::{
+    AddressFamily, IpamConfig, Network, NetworkSpec, NodeState, Task, TaskSpec, TaskState,
+};
+use crate::base::types::workload::network::{
     HOST_NETWORK_ID, MTU_OPTION, OVERLAY_DRIVER, REMOVED_NAME_LABEL, VXLAN_ID_OPTION,
 };
-use crate::types::workload::wire::Page;
-use crate::types::{Code, Expect, Kind, Object, ObjectId, Operation, Selector, Status};
+use crate::base::types::workload::wire::Page;
+use crate::base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Selector, Status};
+use crate::consensus::store::State;
+use crate::manager::allocator::allocate_subnet;
+use crate::manager::allocator::networks::{self, INGRESS_ID};
 
 pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<Vec<Operation>, Reject> {
     check_spec(spec)?;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use super::census::Census;
 use super::explain;
-use crate::allocator::port_name;
-use crate::orchestrator::progress;
-use crate::store::State;
-use crate::types::NodeId;
-use crate::types::object::{Availability, Node, NodeState, Service, Task};
-use crate::types::workload::overview::{
+use crate::base::types::NodeId;
+use crate::base::types::object::{Availability, Node, NodeState, Service, Task};
+use crate::base::types::workload::overview::{
     Health, NodeRow, Overview, Phase, PhaseCounts, ServiceRow, TaskGroup, TaskTile,
 };
-use crate::types::workload::{Convergence, ServiceSummary};
+use crate::base::types::workload::{Convergence, ServiceSummary};
+use crate::consensus::store::State;
+use crate::manager::allocator::port_name;
+use crate::manager::orchestrator::progress;
 
 /// Looks at every task.
 pub(super) fn overview(state: &State, now_ms: u64) -> Overview {

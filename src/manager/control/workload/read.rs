@@ -5,15 +5,15 @@ use ring::digest::{SHA256, digest};
 use super::super::redact::redact_task_spec;
 use super::super::{filter, refusal};
 use super::{explain, networks};
-use crate::orchestrator::progress;
-use crate::orchestrator::record::Record;
-use crate::scheduler::rebalance;
-use crate::store::{ResolveError, State, Stored};
-use crate::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
-use crate::types::object::{Service, ServiceMode, Task};
-use crate::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
-use crate::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
-use crate::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
+use crate::base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
+use crate::base::types::object::{Service, ServiceMode, Task};
+use crate::base::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
+use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
+use crate::base::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
+use crate::consensus::store::{ResolveError, State, Stored};
+use crate::manager::orchestrator::progress;
+use crate::manager::orchestrator::record::Record;
+use crate::manager::scheduler::rebalance;
 
 /// Answers from `state`. May look at every task of the swarm.
 pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
@@ -142,7 +142,7 @@ fn moves(state: &State, now_ms: u64, service: &Service) -> Result<Vec<TaskMove>,
     };
     let mut bytes = 0;
     let fits = |(task, _): &(&Task, NodeId)| {
-        bytes += crate::codec::envelope::encoded_len(task);
+        bytes += crate::base::codec::envelope::encoded_len(task);
         bytes <= MOVED_BYTES
     };
     Ok(rebalance::plan(state, service, now_ms).into_iter().take_while(fits).map(describe).collect())

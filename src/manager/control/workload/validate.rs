@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::super::validate::attributes;
-use crate::constraint::{self, Constraint};
-use crate::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
-use crate::settings::{self, Settings};
-use crate::template::{Context, NodeFields};
-use crate::types::object::*;
-use crate::types::workload::process::{Rotation, ULIMITS, check_ulimits, signal_number};
-use crate::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
-use crate::types::{Code, NodeId, Status};
+use crate::base::template::{Context, NodeFields};
+use crate::base::types::object::*;
+use crate::base::types::workload::process::{Rotation, ULIMITS, check_ulimits, signal_number};
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::base::types::{Code, NodeId, Status};
+use crate::manager::constraint::{self, Constraint};
+use crate::manager::orchestrator::record::MAX_ATTEMPTS_IN_WINDOW;
+use crate::manager::settings::{self, Settings};
 
 const MAX_NAME_LENGTH: usize = 63;
 /// Sums of reservations must not overflow.

@@ -3,23 +3,23 @@
 use super::super::write::{Reject, attempt_id, cluster_id, expect_version, object_id, resolve};
 use super::super::{encode, refusal, validate as validate_data};
 use super::{networks, validate};
-use crate::allocator::{allocate_ports, set_default_pool};
-use crate::codec::envelope;
-use crate::net::requests::Step;
-use crate::orchestrator::record::Record;
-use crate::orchestrator::update;
-use crate::settings;
-use crate::store::State;
-use crate::template;
-use crate::types::api::Answer;
-use crate::types::object::{
+use crate::base::codec::envelope;
+use crate::base::template;
+use crate::base::types::api::Answer;
+use crate::base::types::object::{
     Annotations, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
-use crate::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
-use crate::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL};
-use crate::types::{
+use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
+use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL};
+use crate::base::types::{
     Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
 };
+use crate::consensus::store::State;
+use crate::manager::allocator::{allocate_ports, set_default_pool};
+use crate::manager::orchestrator::record::Record;
+use crate::manager::orchestrator::update;
+use crate::manager::settings;
+use crate::transport::net::requests::Step;
 
 /// Decides on one attempt of a write. `outdated` names the managers that have not shown the workload level.
 pub(crate) fn decide<W>(
@@ -252,7 +252,8 @@ fn mark_to_move(state: &State, service: &Service, tasks: &[ObjectId]) -> Vec<Ope
             task.annotations.labels = Record { must_move: true, ..Record::of(&task) }.labels();
             Operation::Update(task.into())
         });
-    let exists = Operation::Require { kind: Kind::Service, id: service.id, expect: crate::types::Expect::Present };
+    let exists =
+        Operation::Require { kind: Kind::Service, id: service.id, expect: crate::base::types::Expect::Present };
     std::iter::once(exists).chain(marked).collect()
 }
 

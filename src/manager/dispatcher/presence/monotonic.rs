@@ -2,9 +2,9 @@
 //! and leases early.
 
 use super::Presence;
-use crate::sys::time::Instant;
-use crate::term::{Effect, Event, Service};
-use crate::types::{Kind, Timestamp};
+use crate::base::sys::time::Instant;
+use crate::base::types::{Kind, Timestamp};
+use crate::manager::term::{Effect, Event, Service};
 
 pub struct MonotonicPresence<C> {
     presence: Presence,

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use log::Level;
 
-use crate::store::State;
-use crate::types::NodeId;
-use crate::types::object::{Node, NodeState};
+use crate::base::types::NodeId;
+use crate::base::types::object::{Node, NodeState};
+use crate::consensus::store::State;
 
 #[derive(Debug, Default)]
 pub struct Transitions {

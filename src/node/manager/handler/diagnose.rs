@@ -2,7 +2,7 @@
 //! leader, without a majority, with a disk that does not answer, and before the node has joined.
 
 use super::*;
-use crate::types::api::{Diagnosis, QueueReport};
+use crate::base::types::api::{Diagnosis, QueueReport};
 
 impl NodeHandler {
     pub(super) fn diagnose(&mut self, now: Instant) -> Diagnosis {

@@ -1,9 +1,7 @@
 //! What the links to other managers tell: who is there, how far away, and who turns this node away.
 
 use super::*;
-use crate::roles::level;
-
-const LOG_TARGET: &str = "skep::node::handler::links";
+use crate::manager::roles::level;
 
 /// A verdict of a manager that is known by its address only is believed after so long without a leader.
 const DOUBTED_MS: u64 = 10_000;
@@ -43,14 +41,14 @@ impl NodeHandler {
             // An address may lead to one that was removed itself, and whose certificate is not over yet. Whoever was removed or
             // rolled back has no leader.
             Some(_) if peer.is_none() && self.raft.report().leaderless_ms < DOUBTED_MS => {
-                log::warn!(target: LOG_TARGET, "{by} rejected this node: {status}; ignored while there is a leader");
+                warn!("{by} rejected this node: {status}; ignored while there is a leader");
             }
             // Said on each of its links.
             Some(_) if self.stop.is_stopped() => {}
             Some(stopped) => {
                 // A demotion is an order like any other.
                 let level = if stopped == Stopped::Demoted { log::Level::Info } else { log::Level::Error };
-                log::log!(target: LOG_TARGET, level, "{by} rejected this node: {status}");
+                log!(level, "{by} rejected this node: {status}");
                 self.stop.stop(stopped);
             }
             None => {
@@ -59,7 +57,7 @@ impl NodeHandler {
                 let known = self.refusals.insert(peer, (now, told.clone()));
                 // It is dialled again and again.
                 if known.is_none_or(|(at, before)| before != told || now.since(at) > REFUSAL_LASTS) {
-                    log::warn!(target: LOG_TARGET, "{told}");
+                    warn!("{told}");
                 }
             }
         }
@@ -70,10 +68,10 @@ impl NodeHandler {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
         match self.stale_lineage.told(now, peer, &why, leaderless) {
             Reaction::Stop => {
-                log::error!(target: LOG_TARGET, "{by} rejected this node: {why}");
+                error!("{by} rejected this node: {why}");
                 self.stop.stop(Stopped::Outlived(why));
             }
-            Reaction::Log => log::error!(target: LOG_TARGET,
+            Reaction::Log => error!(
                 "{by} rejected this node: {why}; this node keeps running. To use that swarm, stop this manager, \
                  stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory away and start \
                  it with --join HOST:PORT and a token of that swarm; otherwise stop that swarm's managers"

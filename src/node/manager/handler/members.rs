@@ -3,8 +3,6 @@
 
 use super::*;
 
-const LOG_TARGET: &str = "skep::node::handler::members";
-
 /// A member that is taken out keeps its connections so long: the answer to its request is on its way to it.
 const PARTING: Duration = Duration::from_millis(500);
 
@@ -96,7 +94,7 @@ impl NodeHandler {
                 call: Call::ResolveAddress,
                 deadline_ms: OWN_DEADLINE_MS,
                 forwarded: None,
-                body: crate::codec::envelope::encode(&ResolveAddress { raft_id }).into(),
+                body: crate::base::codec::envelope::encode(&ResolveAddress { raft_id }).into(),
             });
         }
         if dial {
@@ -108,7 +106,7 @@ impl NodeHandler {
     /// itself meanwhile stands, and where it did not answer it is not looked for again before the members' list was tried.
     pub(super) fn resolved(&mut self, node: NodeId, failed: Option<&str>, reply: Reply, out: &mut Outbox) {
         let Reply::Answer { body, .. } = reply else { return };
-        let Ok(Answer::Address(addr)) = crate::codec::envelope::decode(&body, body.len()) else { return };
+        let Ok(Answer::Address(addr)) = crate::base::codec::envelope::decode(&body, body.len()) else { return };
         let alive = self.links.get(&node).is_some_and(|link| link.alive);
         let known = self.peers.iter().find(|member| member.node_id == node);
         let hint = self.hints.get(&node).filter(|hint| self.met.get(&node) != Some(*hint));
@@ -116,7 +114,7 @@ impl NodeHandler {
         if alive || is_known || failed == Some(addr.as_str()) {
             return;
         }
-        log::info!(target: LOG_TARGET, "member {node} is reported to listen at {addr}: dialling it there");
+        info!("member {node} is reported to listen at {addr}: dialling it there");
         self.hints.insert(node, addr);
         self.dial_peers(out);
     }
@@ -172,7 +170,7 @@ impl NodeHandler {
             return;
         }
         let addr = self.identity.advertise.clone();
-        log::info!(target: LOG_TARGET, "this manager moved from {} to {addr}: telling the swarm", own.addr);
+        info!("this manager moved from {} to {addr}: telling the swarm", own.addr);
         let token = self.own_token();
         if leader == self.identity.node_id {
             let order = Order::SetAddress { node_id: leader, addr };
@@ -188,7 +186,7 @@ impl NodeHandler {
             call: Call::SetAddress,
             deadline_ms: OWN_DEADLINE_MS,
             forwarded: None,
-            body: crate::codec::envelope::encode(&SetAddressRequest { addr }).into(),
+            body: crate::base::codec::envelope::encode(&SetAddressRequest { addr }).into(),
         });
     }
 }
@@ -196,12 +194,12 @@ impl NodeHandler {
 pub(super) fn log_leadership(before: &raft::Leadership, after: &raft::Leadership, own: NodeId) {
     match after.leader {
         Some(leader) if leader == own && after.serving => {
-            log::info!(target: LOG_TARGET, "this manager leads in term {}", after.term)
+            info!("this manager leads in term {}", after.term)
         }
         Some(leader) if leader != own && before.leader != Some(leader) => {
-            log::info!(target: LOG_TARGET, "manager {leader} leads in term {}", after.term);
+            info!("manager {leader} leads in term {}", after.term);
         }
-        None if before.leader.is_some() => log::warn!(target: LOG_TARGET, "no leader is known in term {}", after.term),
+        None if before.leader.is_some() => warn!("no leader is known in term {}", after.term),
         _ => {}
     }
 }

@@ -1,7 +1,7 @@
 //! Between the requests machine and everybody else: carries out what it asks for, and tells it what raft answered.
 
 use super::*;
-use crate::codec::envelope;
+use crate::base::codec::envelope;
 
 /// Effects of one event that room is kept for: a round of reads ends with an answer for each caller.
 const EFFECTS_KEPT: usize = 256;
@@ -42,7 +42,7 @@ impl NodeHandler {
             Call::Watch => self.watched.store(true, Relaxed),
             Call::Session if is_for_tasks => self.watched.store(true, Relaxed),
             Call::Admin => {
-                let admin: Result<Admin, _> = crate::codec::envelope::decode(&request.body, request.body.len());
+                let admin: Result<Admin, _> = crate::base::codec::envelope::decode(&request.body, request.body.len());
                 if matches!(admin, Ok(Admin::Leave { .. })) && request.caller == Caller::Local {
                     self.stop.ask_to_leave(true);
                     self.leaving.insert(request.stream);
@@ -135,7 +135,7 @@ impl NodeHandler {
             }
             Effect::Abandon { token } => out.commands.push(Command::Abandon { token }),
             Effect::BackDial { token, node, addr } => {
-                let body = crate::codec::envelope::encode(&()).into();
+                let body = crate::base::codec::envelope::encode(&()).into();
                 out.commands.push(Command::Call {
                     token,
                     to: Target::Address(node, addr),

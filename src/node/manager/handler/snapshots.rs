@@ -3,8 +3,6 @@
 
 use super::*;
 
-const LOG_TARGET: &str = "skep::node::handler::snapshots";
-
 /// A broken snapshot transfer is taken up again so often without receiving anything.
 const FETCH_ATTEMPTS: u32 = 6;
 /// Before the first of these attempts; doubled for each.
@@ -13,7 +11,7 @@ const FETCH_PAUSE: Duration = Duration::from_millis(100);
 const FETCH_DEADLINE_MS: u32 = 600_000;
 /// What the sender may send from the beginning beyond the credit of any stream. With a chunk under way at a time, the line and
 /// both processors would wait for each other, the longer the line the more.
-const AHEAD: u32 = (1 << 20) - crate::codec::frame::INITIAL_CREDIT;
+const AHEAD: u32 = (1 << 20) - crate::base::codec::frame::INITIAL_CREDIT;
 
 /// A snapshot on its way to this node.
 pub(super) struct Fetching {
@@ -29,7 +27,7 @@ pub(super) struct Fetching {
 impl NodeHandler {
     pub(super) fn serve_snapshot(&mut self, request: &Incoming, out: &mut Outbox) {
         let (Some(member), Some(node)) = (&self.member, request.caller.node_id()) else { return };
-        let wanted: SnapshotRequest = match crate::codec::envelope::decode(&request.body, request.body.len()) {
+        let wanted: SnapshotRequest = match crate::base::codec::envelope::decode(&request.body, request.body.len()) {
             Ok(wanted) => wanted,
             Err(error) => {
                 let status = Status::new(Code::InvalidArgument, format!("the request cannot be read: {error}"));
@@ -58,7 +56,7 @@ impl NodeHandler {
             }
         }
         self.fetching = None;
-        log::info!(target: LOG_TARGET, "fetching a snapshot at log index {} from node {}", fetch.mark.position.index, fetch.from);
+        info!("fetching a snapshot at log index {} from node {}", fetch.mark.position.index, fetch.from);
         let Some(member) = &self.member else { return };
         if member.transfer.try_send(Transfer::Begin(fetch.mark.clone())).is_err() {
             self.raft.link(raft::Event::SnapshotNotFetched { position: fetch.mark.position });
@@ -75,7 +73,7 @@ impl NodeHandler {
         fetching.attempts += 1;
         fetching.retry_at = None;
         if fetching.received > 0 {
-            log::info!(target: LOG_TARGET, "resuming the snapshot after byte {}", fetching.received);
+            info!("resuming the snapshot after byte {}", fetching.received);
         }
         let request = SnapshotRequest { position: fetching.fetch.mark.position, offset: fetching.received };
         out.commands.push(Command::Call {
@@ -84,7 +82,7 @@ impl NodeHandler {
             call: Call::Snapshot,
             deadline_ms: FETCH_DEADLINE_MS,
             forwarded: None,
-            body: crate::codec::envelope::encode(&request).into(),
+            body: crate::base::codec::envelope::encode(&request).into(),
         });
         out.commands.push(Command::Grant { token, bytes: AHEAD });
     }
@@ -103,7 +101,7 @@ impl NodeHandler {
                 }
             }
             Reply::Refused(status) => {
-                log::warn!(target: LOG_TARGET, "the snapshot is refused: {status}");
+                warn!("the snapshot is refused: {status}");
                 self.transfer(Transfer::Abort);
             }
             Reply::Lost { .. } if fetching.attempts < FETCH_ATTEMPTS => {
@@ -111,7 +109,7 @@ impl NodeHandler {
                 fetching.retry_at = Some(monotonic() + FETCH_PAUSE * (1 << fetching.attempts));
             }
             Reply::Lost { .. } => {
-                log::warn!(target: LOG_TARGET, "the snapshot's sender cannot be reached");
+                warn!("the snapshot's sender cannot be reached");
                 self.transfer(Transfer::Abort);
             }
         }
@@ -122,7 +120,7 @@ impl NodeHandler {
             && member.transfer.try_send(transfer).is_err()
         {
             // Only possible when the disk takes nothing for thousands of parts; credit bounds them to a few.
-            log::error!(target: LOG_TARGET, "the transfer thread is stuck");
+            error!("the transfer thread is stuck");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Carries reads of services and tasks to their thread, reads of logs to their node, and store events to assignment streams.
 
 use super::*;
-use crate::logbroker::{self, LogRead};
+use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
+use crate::manager::logbroker::{self, LogRead};
 use crate::node::manager::queries;
 use crate::node::manager::workloads::decode;
-use crate::types::workload::wire::{NodeCall, WorkloadQuery};
 
 impl NodeHandler {
     /// A request of version 2 that the requests machine has admitted and does not answer itself.

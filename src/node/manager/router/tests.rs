@@ -1,14 +1,16 @@
 //! The certificate authority behind the requests machine, in a manager without threads.
 
 use super::*;
-use crate::codec::envelope;
-use crate::control::Context;
-use crate::net::handler::{ConnectionId, StreamId};
-use crate::pki;
-use crate::sys::entropy::SeededEntropy;
-use crate::types::api::Answer;
-use crate::types::object::{Availability, CaSettings, Cluster, Node, NodeDescription, Profile, Sensitive};
-use crate::types::{ChangeId, ClusterId, Kind, Lineage, Object, Operation, Position, Revision, Role, Term, Timestamp};
+use crate::base::codec::envelope;
+use crate::base::pki;
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::api::Answer;
+use crate::base::types::object::{Availability, CaSettings, Cluster, Node, NodeDescription, Profile, Sensitive};
+use crate::base::types::{
+    ChangeId, ClusterId, Kind, Lineage, Object, Operation, Position, Revision, Role, Term, Timestamp,
+};
+use crate::manager::control::Context;
+use crate::transport::net::handler::{ConnectionId, StreamId};
 
 const CLUSTER: ClusterId = ClusterId(0xC1);
 const FIRST: NodeId = NodeId(0xF1);
@@ -116,7 +118,7 @@ impl Leader {
     }
 }
 
-fn cluster(root_ca: crate::types::object::RootCa) -> Cluster {
+fn cluster(root_ca: crate::base::types::object::RootCa) -> Cluster {
     let mut cluster = Cluster::new(CLUSTER, root_ca, Profile::Lan);
     cluster.spec.ca.node_certificate_expiry_ms = 7_200_000;
     cluster.spec.ca.expired_grace_ms = 0;
@@ -213,7 +215,7 @@ fn a_flood_of_newcomers_is_held_back_and_renewals_are_not() {
 
 #[test]
 fn a_list_takes_long_once_it_can_be_answered_and_nothing_else_does() {
-    use crate::types::api::{Filter, QueryKind};
+    use crate::base::types::api::{Filter, QueryKind};
     let leader = Leader::new();
     let takes_long = |what: QueryKind, stale: bool, confirmed: bool| {
         let body = envelope::encode(&Query { stale, what }).into();

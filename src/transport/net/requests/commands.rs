@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::envelope;
-use crate::types::log::Command;
+use crate::base::codec::envelope;
+use crate::base::types::log::Command;
 
 /// Bytes of commands that share an allocation, and go when the last of them does: they are proposed, written and applied in the
 /// order in which they were encoded.
@@ -48,7 +48,7 @@ impl Commands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Change, ChangeId, Kind, ObjectId, Operation, Revision, Timestamp};
+    use crate::base::types::{Change, ChangeId, Kind, ObjectId, Operation, Revision, Timestamp};
 
     #[test]
     fn every_command_is_as_if_encoded_alone() {

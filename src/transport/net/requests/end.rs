@@ -2,7 +2,7 @@
 //! or that the outcome is not known.
 
 use super::*;
-use crate::types::api::FORGOTTEN;
+use crate::base::types::api::FORGOTTEN;
 
 impl<S: Service> Requests<S> {
     pub(super) fn on_timer(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {

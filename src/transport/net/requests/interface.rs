@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::net::handler::{Incoming, Reply, StreamId};
-use crate::raft::Order;
-use crate::sys::metrics::Metrics;
-use crate::sys::time::Instant;
-use crate::types::api::{Call, Forwarded};
-use crate::types::error::Status;
-use crate::types::{Change, NodeId, ObjectId, Outcome};
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::time::Instant;
+use crate::base::types::api::{Call, Forwarded};
+use crate::base::types::error::Status;
+use crate::base::types::{Change, NodeId, ObjectId, Outcome};
+use crate::consensus::raft::Order;
+use crate::transport::net::handler::{Incoming, Reply, StreamId};
 
 /// Names one thing that this machine asked for; never used again. Below 2^62, so that the leader's services and the node
 /// itself can ask under tokens above.
@@ -218,7 +218,7 @@ pub enum Effect {
     Propose {
         /// Comes back with the outcome.
         token: Token,
-        /// The envelope of [`crate::types::log::Command::Change`].
+        /// The envelope of [`crate::base::types::log::Command::Change`].
         command: Bytes,
     },
     /// Begin a ReadIndex round now; ends in [`Event::ReadReady`] or [`Event::ReadFailed`].

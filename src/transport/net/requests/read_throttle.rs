@@ -15,7 +15,7 @@
 //! the disk, or a leader nearby has processors to spare, a flood gives way for nothing.
 
 use super::*;
-use crate::net::handler::ConnectionId;
+use crate::transport::net::handler::ConnectionId;
 
 /// Who floods, whether writes queue, and the reads that wait for that reason.
 #[derive(Debug, Default)]

@@ -17,11 +17,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Effect, Pull, Service};
-use crate::codec::frame::INITIAL_CREDIT;
-use crate::net::handler::StreamId;
-use crate::sys::time::Instant;
-use crate::types::NodeId;
-use crate::types::error::{Code, Status};
+use crate::base::codec::frame::INITIAL_CREDIT;
+use crate::base::sys::time::Instant;
+use crate::base::types::NodeId;
+use crate::base::types::error::{Code, Status};
+use crate::transport::net::handler::StreamId;
 
 /// Parts of one stream in one turn of the loop, so that a watcher that catches up does not keep others waiting.
 const PARTS_PER_TURN: usize = 64;

@@ -14,7 +14,7 @@ impl<H: Handler> Net<H> {
             self.meters.failed_handshakes.add(1);
         }
         if connection.link.parser.is_inside_a_frame() {
-            log::debug!("the connection with {} ended inside a frame", connection.addr);
+            debug!("the connection with {} ended inside a frame", connection.addr);
         }
         self.close(id);
     }
@@ -24,7 +24,7 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get(id) else { return };
         let error = match broken {
             Broken::Socket(error) => {
-                log::debug!("the connection with {} broke: {error}", connection.addr);
+                debug!("the connection with {} broke: {error}", connection.addr);
                 return self.close(id);
             }
             Broken::Tls(error) => error,
@@ -39,7 +39,7 @@ impl<H: Handler> Net<H> {
             message = format!("{message}; {words}");
         }
         let addr = connection.addr.clone();
-        log::debug!("the connection with {addr} broke: {message}");
+        debug!("the connection with {addr} broke: {message}");
         let by_them = matches!(error, rustls::Error::AlertReceived(_));
         let status = Status::new(Code::Unauthenticated, message).with_hint(hint);
         match connection.dial.clone() {
@@ -64,7 +64,7 @@ impl<H: Handler> Net<H> {
     /// Ends a connection with a reason; for a connection that this side made, whoever wanted it hears it too.
     pub(super) fn refuse(&mut self, id: ConnectionId, status: &Status) {
         let Some(connection) = self.connections.get(id) else { return };
-        log::debug!("refusing {}: {status}", connection.addr);
+        debug!("refusing {}: {status}", connection.addr);
         if let Some(dial) = connection.dial.clone() {
             self.refused_dial(id, &dial, status, false);
         } else if (connection.stage == Stage::Greeting || connection.class == Class::Manager)
@@ -76,7 +76,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Sends a reason as the connection's last frame, and closes it once the other side has had time to read it.
-    pub(in crate::net) fn fail(&mut self, id: ConnectionId, status: &Status) {
+    pub(in crate::transport::net) fn fail(&mut self, id: ConnectionId, status: &Status) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         connection.link.lanes.drop_bulk();
         let body = Bytes::from(envelope::encode(status));
@@ -100,7 +100,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes a connection now.
-    pub(in crate::net) fn close(&mut self, id: ConnectionId) {
+    pub(in crate::transport::net) fn close(&mut self, id: ConnectionId) {
         self.retire(id);
         self.set_deadline(id, None);
         self.unauthenticated.remove(&id);
@@ -141,7 +141,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// A connection's deadline passed.
-    pub(in crate::net) fn connection_expired(&mut self, id: ConnectionId) {
+    pub(in crate::transport::net) fn connection_expired(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return self.close_http(id) };
         connection.deadline = None;
         let addr = connection.addr.clone();
@@ -152,14 +152,14 @@ impl<H: Handler> Net<H> {
                 if until.is_none_or(|until| until > self.now) {
                     return self.set_deadline(id, until);
                 }
-                log::info!("closing a connection on the local socket: the client has stopped reading");
+                info!("closing a connection on the local socket: the client has stopped reading");
                 self.meters.slow_readers.add(1);
                 self.close(id);
             }
             Stage::Open if connection.authenticated => {
                 let silent = self.now.since(connection.heard) >= self.settings.limits.session_silence;
                 if connection.keeps_session() && silent {
-                    log::info!("closing the session with {addr}: the node has stopped responding");
+                    info!("closing the session with {addr}: the node has stopped responding");
                     return self.close(id);
                 }
                 // One that is lent ends with its time, wherever the clock has been set meanwhile.
@@ -167,7 +167,7 @@ impl<H: Handler> Net<H> {
                     return self.watch_expiry(id);
                 }
                 let level = if connection.is_lent() { log::Level::Debug } else { log::Level::Info };
-                log::log!(level, "closing the connection with {addr}: its certificate has expired");
+                log!(level, "closing the connection with {addr}: its certificate has expired");
                 self.close(id);
             }
             // One that takes connections and says nothing must not keep us from the others.
@@ -177,7 +177,7 @@ impl<H: Handler> Net<H> {
                 self.next_address(id, &std::io::ErrorKind::TimedOut.into());
             }
             Stage::Connecting | Stage::Handshaking => {
-                log::debug!("the handshake with {addr} took too long");
+                debug!("the handshake with {addr} took too long");
                 self.meters.failed_handshakes.add(1);
                 self.meters.evicted.add(1);
                 self.close(id);
@@ -194,7 +194,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes every connection of a node.
-    pub(in crate::net) fn disconnect(&mut self, node: NodeId) {
+    pub(in crate::transport::net) fn disconnect(&mut self, node: NodeId) {
         let is_its = |connection: &&Connection| {
             connection.node() == Some(node) || connection.dial.as_ref().is_some_and(|dial| dial.peer == node)
         };
@@ -204,7 +204,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Ends the links with a node that it has as this member.
-    pub(in crate::net) fn turn_out(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
+    pub(in crate::transport::net) fn turn_out(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
         let is_its = |connection: &&Connection| {
             connection.is_peer_link && connection.node() == Some(node) && connection.shown.raft_id == Some(raft_id)
         };
@@ -214,7 +214,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Ends the connections of nodes that were removed, or are managers no more: of those named, or of any.
-    pub(in crate::net) fn judge(&mut self, nodes: Option<&[NodeId]>) {
+    pub(in crate::transport::net) fn judge(&mut self, nodes: Option<&[NodeId]>) {
         // What its hello has yet to say, such as whether it is of this history at all, comes first; then it is judged anyway.
         let judged = |connection: &&Connection| !matches!(connection.stage, Stage::Closing | Stage::Greeting);
         let open = self.connections.iter().filter(judged);
@@ -244,7 +244,7 @@ impl<H: Handler> Net<H> {
 
     /// A socket that takes nothing may still hold the reason why.
     pub(super) fn cannot_write(&mut self, id: ConnectionId, error: &std::io::Error) {
-        log::debug!("a connection takes no more: {error}");
+        debug!("a connection takes no more: {error}");
         let Some(connection) = self.connections.get_mut(id) else { return };
         (connection.doomed, connection.eager) = (true, true);
         if !connection.readable {

@@ -5,9 +5,6 @@ use rustls::pki_types::UnixTime;
 
 use super::*;
 
-/// The released log target of this module.
-const LOG_TARGET: &str = "skep::net::session::greeting";
-
 /// The link of a manager with an expired certificate is made anew after this, and then with what it has by then.
 const LENT_MS: u64 = 5000;
 
@@ -153,7 +150,7 @@ impl<H: Handler> Net<H> {
         if ids().count() > self.settings.limits.per_worker
             && let Some(oldest) = ids().min()
         {
-            log::debug!(target: LOG_TARGET, "closing the oldest connection of worker {worker}: it has too many");
+            debug!("closing the oldest connection of worker {worker}: it has too many");
             self.meters.evicted.add(1);
             self.close(oldest);
         }
@@ -171,7 +168,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Sends this node's hello; marked as the last frame that is not an answer, on a connection for one call.
-    pub(in crate::net) fn send_hello(&mut self, id: ConnectionId) {
+    pub(in crate::transport::net) fn send_hello(&mut self, id: ConnectionId) {
         let hello = envelope::encode(&self.handler.hello());
         let Some(connection) = self.connections.get_mut(id) else { return };
         let for_a_call = matches!(connection.dial, Some(Dial { purpose: Purpose::Call(_), .. }));
@@ -296,7 +293,7 @@ impl<H: Handler> Net<H> {
             Err(error) => return self.malformed(id, Malformed::Body, &format!("malformed status: {error}")),
         };
         let Some(connection) = self.connections.get(id) else { return };
-        log::debug!(target: LOG_TARGET, "{} ended the connection: {status}", connection.addr);
+        debug!("{} ended the connection: {status}", connection.addr);
         match connection.dial.clone() {
             Some(dial) => self.refused_dial(id, &dial, &status, true),
             None => {

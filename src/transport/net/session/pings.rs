@@ -48,7 +48,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Pings every link, and closes those from which nothing has come for too long.
-    pub(in crate::net) fn ping_all(&mut self) {
+    pub(in crate::transport::net) fn ping_all(&mut self) {
         self.pings_due = None;
         let links: Vec<_> = self.peers.links().collect();
         if !links.is_empty() {
@@ -57,7 +57,7 @@ impl<H: Handler> Net<H> {
         for id in links {
             let Some(connection) = self.connections.get_mut(id) else { continue };
             if connection.missed >= self.settings.limits.missed_pings {
-                log::info!("closing the connection with {}: it has been silent for too long", connection.addr);
+                info!("closing the connection with {}: it has been silent for too long", connection.addr);
                 self.close(id);
                 continue;
             }

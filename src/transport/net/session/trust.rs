@@ -9,7 +9,7 @@ const CHECKS: usize = 32;
 impl<H: Handler> Net<H> {
     /// What a root vouched for that was replaced ends here. Nobody needs a link that does, because links are made anew when
     /// either side moves to the new root, each before the former one closes.
-    pub(in crate::net) fn heed_credentials(&mut self) {
+    pub(in crate::transport::net) fn heed_credentials(&mut self) {
         let Some(credentials) = &self.settings.credentials else { return };
         let changes = credentials.changes();
         if changes != self.credentials_seen {
@@ -64,7 +64,7 @@ impl<H: Handler> Net<H> {
     pub(super) fn distrust(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
         let addr = &connection.addr;
-        log::info!("closing the connection with {addr}: its certificate is no longer signed by a trusted root");
+        info!("closing the connection with {addr}: its certificate is no longer signed by a trusted root");
         self.close(id);
     }
 }

@@ -1,15 +1,15 @@
 //! Every call by every kind of caller, over real connections: what reaches the handler, and as whom.
 
 use super::harness::*;
-use crate::codec::frame::{END, FrameKind};
-use crate::codec::{envelope, request};
-use crate::net::handler::{Command, Incoming};
-use crate::net::routes::tests::PROMISED;
-use crate::pki;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Call, Forwarded};
-use crate::types::error::Code;
-use crate::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
+use crate::base::codec::frame::{END, FrameKind};
+use crate::base::codec::{envelope, request};
+use crate::base::pki;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Call, Forwarded};
+use crate::base::types::error::Code;
+use crate::base::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
+use crate::transport::net::handler::{Command, Incoming};
+use crate::transport::net::routes::tests::PROMISED;
 
 const SERVER: u128 = 1;
 const WORKER: u128 = 11;

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 use super::harness::*;
-use crate::codec::frame::{END, FrameKind};
-use crate::codec::{envelope, request};
-use crate::net::handler::{Command, Reply, Target};
-use crate::pki;
-use crate::sys::time::wall_ms;
-use crate::types::api::{Call, Forwarded};
-use crate::types::error::Code;
-use crate::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
+use crate::base::codec::frame::{END, FrameKind};
+use crate::base::codec::{envelope, request};
+use crate::base::pki;
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Call, Forwarded};
+use crate::base::types::error::Code;
+use crate::base::types::{Caller, ClusterId, NodeId, Role, Standing, Status};
+use crate::transport::net::handler::{Command, Reply, Target};
 
 /// Calls `Health` at an address where `peer` is expected.
 fn health(net: &mut Running, peer: NodeId, addr: &str) -> Reply {
@@ -196,7 +196,7 @@ fn strangers_may_make_only_the_calls_that_get_a_certificate() {
         client.ask(1, Call::GetRoot, b"");
         let (header, body) = client.receive().unwrap();
         assert_eq!(
-            (header.kind, envelope::decode::<crate::types::api::Hello>(&body, 4096).is_ok()),
+            (header.kind, envelope::decode::<crate::base::types::api::Hello>(&body, 4096).is_ok()),
             (FrameKind::Hello, true)
         );
         let (header, body) = client.receive().unwrap();

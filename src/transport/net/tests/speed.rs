@@ -6,11 +6,11 @@ use std::time::{Duration, Instant as Clock};
 use bytes::Bytes;
 
 use super::harness::*;
-use crate::codec::frame::{FrameKind, HEADER};
-use crate::codec::{envelope, frame, request};
-use crate::net::Limits;
-use crate::types::api::Call;
-use crate::types::{NodeId, Role};
+use crate::base::codec::frame::{FrameKind, HEADER};
+use crate::base::codec::{envelope, frame, request};
+use crate::base::types::api::Call;
+use crate::base::types::{NodeId, Role};
+use crate::transport::net::Limits;
 
 /// Clients, each with one outstanding request of this size.
 const CLIENTS: usize = 128;

@@ -7,15 +7,15 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use super::harness::*;
-use crate::codec::frame::{self, END, FrameKind, HEADER};
-use crate::codec::request::Ping;
-use crate::codec::{envelope, request};
-use crate::net::Limits;
-use crate::sys::entropy::SeededEntropy;
-use crate::types::api::Call;
-use crate::types::error::Code;
-use crate::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
-use crate::types::{NodeId, Role, Status};
+use crate::base::codec::frame::{self, END, FrameKind, HEADER};
+use crate::base::codec::request::Ping;
+use crate::base::codec::{envelope, request};
+use crate::base::sys::entropy::SeededEntropy;
+use crate::base::types::api::Call;
+use crate::base::types::error::Code;
+use crate::base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
+use crate::base::types::{NodeId, Role, Status};
+use crate::transport::net::Limits;
 
 /// A frame as bytes.
 fn bytes(kind: FrameKind, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {

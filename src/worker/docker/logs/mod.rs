@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use self::records::Records;
 use super::engine::{Engine, EngineError};
-use crate::sys::time::{monotonic, wall_ms};
-use crate::types::workload::{LogLine, LogPage, LogPosition};
+use crate::base::sys::time::{monotonic, wall_ms};
+use crate::base::types::workload::{LogLine, LogPage, LogPosition};
 
 pub struct Log<'a> {
     pub engine: &'a Engine,

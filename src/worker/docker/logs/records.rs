@@ -7,9 +7,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Log;
-use crate::docker::engine::{EngineError, PING_TIMEOUT, Stream};
-use crate::http::{self, Frame, Query, Request};
-use crate::types::workload::{LogLine, LogStream};
+use crate::base::http::{self, Frame, Query, Request};
+use crate::base::types::workload::{LogLine, LogStream};
+use crate::worker::docker::engine::{EngineError, PING_TIMEOUT, Stream};
 
 /// One answer of the engine. It ends with the record that was the last when it was asked for.
 pub struct Records {

@@ -6,14 +6,14 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 
-use crate::docker::engine::{Engine, EngineError, if_found, text};
-use crate::docker::monitor::own_task;
-use crate::docker::spec::NODE_ID_LABEL;
-use crate::executor::NodeInfo;
-use crate::http::{Query, encode_path};
-use crate::overlay::{Names, gateway_bridge, node_tag};
-use crate::types::workload::network::{MTU_OPTION, Overlay};
-use crate::types::{NodeId, ObjectId};
+use crate::base::http::{Query, encode_path};
+use crate::base::types::workload::network::{MTU_OPTION, Overlay};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
+use crate::worker::docker::monitor::own_task;
+use crate::worker::docker::spec::NODE_ID_LABEL;
+use crate::worker::executor::NodeInfo;
+use crate::worker::overlay::{Names, gateway_bridge, node_tag};
 
 /// The networks of one node.
 #[derive(Debug)]
@@ -165,7 +165,7 @@ pub fn connect(
 pub fn disconnect(engine: &Engine, container: &str, network: &str) -> Result<(), EngineError> {
     let body = json!({ "Container": container, "Force": true });
     match engine.call("POST", &format!("/networks/{network}/disconnect"), Some(&body)) {
-        Err(EngineError::Refused { message, .. }) => log::debug!("container {container} stays as it is: {message}"),
+        Err(EngineError::Refused { message, .. }) => debug!("container {container} stays as it is: {message}"),
         result => drop(result?),
     }
     Ok(())

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use super::Member;
 use super::settings::NameSettings;
-use crate::shim::networks::ResolvConf;
-use crate::types::ObjectId;
-use crate::types::object::{ContainerSpec, DnsConfig};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{ContainerSpec, DnsConfig};
+use crate::worker::shim::networks::ResolvConf;
 
 #[derive(Debug)]
 pub struct Files {

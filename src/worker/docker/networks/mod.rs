@@ -17,12 +17,12 @@ use serde_json::{Map, Value};
 
 use super::engine::{Engine, EngineError};
 use super::start::Obstacle;
-use crate::allocator::networks::parse_address;
-use crate::executor::{Detach, NodeInfo};
-use crate::shim::{ShimHandle, describe};
-use crate::types::object::{ContainerSpec, NetworkAttachment};
-use crate::types::workload::network::{HOST_NETWORK, Overlay};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::object::{ContainerSpec, NetworkAttachment};
+use crate::base::types::workload::network::{HOST_NETWORK, Overlay};
+use crate::base::types::{NodeId, ObjectId};
+use crate::manager::allocator::networks::parse_address;
+use crate::worker::executor::{Detach, NodeInfo};
+use crate::worker::shim::{ShimHandle, describe};
 
 mod bridges;
 mod files;

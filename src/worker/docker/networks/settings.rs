@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::files;
-use crate::docker::engine::{Engine, EngineError};
-use crate::docker::pool::lock;
-use crate::executor::NodeInfo;
-use crate::http::Request;
-use crate::overlay::node_tag;
-use crate::shim::networks::ResolvConf;
-use crate::sys::time::{Instant, monotonic};
+use crate::base::http::Request;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::worker::docker::engine::{Engine, EngineError};
+use crate::worker::docker::pool::lock;
+use crate::worker::executor::NodeInfo;
+use crate::worker::overlay::node_tag;
+use crate::worker::shim::networks::ResolvConf;
 
 /// `None` where the engine follows the host's `/etc/resolv.conf`. It is kept in a file, so a new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,12 +74,12 @@ impl Settings {
                 Ok(found) => {
                     let saved = serde_json::to_string(&found).map_err(Into::into);
                     if let Err(error) = saved.and_then(|text| files::write(&self.path, &text)) {
-                        log::warn!("cannot save the engine's DNS settings: {error}");
+                        warn!("cannot save the engine's DNS settings: {error}");
                     }
                     (*lock(&self.known), *read_at) = (found, None);
                 }
                 Err(EngineError::Refused { message, .. }) => {
-                    log::warn!("cannot read the engine's DNS settings for containers on overlays: {message}");
+                    warn!("cannot read the engine's DNS settings for containers on overlays: {message}");
                     *read_at = Some(monotonic() + RETRY_INTERVAL);
                 }
                 Err(error) => return Err(error),
@@ -91,7 +91,7 @@ impl Settings {
     /// Removes the container, also that of a daemon which was killed while it read the settings.
     pub fn clean_up(&self, engine: &Engine) {
         if let Err(error) = engine.remove(&self.container) {
-            log::debug!("container {} stays: {error}", self.container);
+            debug!("container {} stays: {error}", self.container);
         }
     }
 

@@ -19,17 +19,17 @@ use serde_json::Value;
 
 use super::settings::NameSettings;
 use super::{Member, Networks, bridges, files};
-use crate::docker::engine::{Engine, EngineError, if_found, text};
-use crate::docker::pool::lock;
-use crate::docker::start::Obstacle;
-use crate::docker::view::EngineNetworks;
-use crate::http::encode_path;
-use crate::shim::describe;
-use crate::shim::networks::ResolvConf;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::types::ObjectId;
-use crate::types::object::DnsConfig;
-use crate::types::workload::network::Overlay;
+use crate::base::http::encode_path;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::ObjectId;
+use crate::base::types::object::DnsConfig;
+use crate::base::types::workload::network::Overlay;
+use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
+use crate::worker::docker::pool::lock;
+use crate::worker::docker::start::Obstacle;
+use crate::worker::docker::view::EngineNetworks;
+use crate::worker::shim::describe;
+use crate::worker::shim::networks::ResolvConf;
 
 impl Networks {
     /// Connects a standalone container, for a task with `Runtime::Attachment`.
@@ -179,7 +179,7 @@ impl Networks {
                 && !is_same()
                 && let Err(error) = write(path, &wanted)
             {
-                log::warn!("cannot write {target} of container {container}: {}", describe(&error));
+                warn!("cannot write {target} of container {container}: {}", describe(&error));
             }
         }
         // The container of a task can be attached too. Its gateway is that of its own overlays.

@@ -13,16 +13,16 @@ use std::time::Duration;
 use super::bridges::{self, Bridge, Bridges};
 use super::settings::Settings;
 use super::{Member, mtu};
-use crate::docker::engine::{Engine, EngineError};
-use crate::docker::pool::lock;
-use crate::docker::start::Obstacle;
-use crate::executor::{Detach, NodeInfo};
-use crate::shim::networks::{Container, NetworkErrors, NetworkState, NetworksClient, Resolver};
-use crate::shim::{Call, ShimHandle, describe};
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::workload::network::Overlay;
-use crate::types::{NodeId, ObjectId};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::docker::engine::{Engine, EngineError};
+use crate::worker::docker::pool::lock;
+use crate::worker::docker::start::Obstacle;
+use crate::worker::executor::{Detach, NodeInfo};
+use crate::worker::shim::networks::{Container, NetworkErrors, NetworkState, NetworksClient, Resolver};
+use crate::worker::shim::{Call, ShimHandle, describe};
 
 #[derive(Debug)]
 pub struct Shared {
@@ -222,7 +222,7 @@ impl Shared {
             }
         });
         if sweeper.is_some_and(|thread| !thread.join(LEAVE_PATIENCE)) {
-            log::warn!("some networks of this node were not removed; `docker network ls` shows them");
+            warn!("some networks of this node were not removed; `docker network ls` shows them");
         }
     }
 
@@ -286,7 +286,7 @@ impl Shared {
     fn remove(&self, engine: &Engine, bridge: &Bridge) -> Result<(), EngineError> {
         self.update(|state| state.bridges.retain(|other| other != bridge));
         if let Err(error) = self.send(false) {
-            log::debug!("the shim was not told of a removed network: {error}");
+            debug!("the shim was not told of a removed network: {error}");
         }
         bridge.remove(engine).inspect_err(|_| self.update(|state| state.bridges.push(bridge.clone())))
     }
@@ -303,7 +303,7 @@ impl Shared {
             let next = lock(&self.state).unused().find(|bridge| !tried.contains(&bridge.name)).cloned();
             let Some(bridge) = next else { return Ok(()) };
             match self.remove(engine, &bridge) {
-                Err(EngineError::Refused { message, .. }) => log::debug!("network {} stays: {message}", bridge.name),
+                Err(EngineError::Refused { message, .. }) => debug!("network {} stays: {message}", bridge.name),
                 result => result?,
             }
             tried.insert(bridge.name);
@@ -350,7 +350,7 @@ impl Shared {
         while lock(&self.state).stop.is_none() {
             lock(&self.state).must_send = false;
             if let Err(error) = self.send(repeats) {
-                log::debug!("the shim was not sent the networks: {error}");
+                debug!("the shim was not sent the networks: {error}");
             }
             repeats = self.wait(|state| state.must_send);
         }
@@ -368,7 +368,7 @@ impl Shared {
             if let Some(engine) = engine.filter(|_| stop != Some(Detach::KeepTasks)) {
                 let found = started.iter().try_for_each(|container| self.find_namespace(&engine, container));
                 let swept = found.and_then(|()| self.sweep(&engine));
-                swept.and_then(|()| self.follow_mtu(&engine)).unwrap_or_else(|error| log::debug!("networks: {error}"));
+                swept.and_then(|()| self.follow_mtu(&engine)).unwrap_or_else(|error| debug!("networks: {error}"));
             }
             if stop.is_some() {
                 return;
@@ -458,7 +458,7 @@ const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::types::object::NetworkAttachment;
+    use crate::base::types::object::NetworkAttachment;
 
     fn bridge(overlay: Option<u128>) -> Bridge {
         Bridge { name: format!("{overlay:?}"), overlay: overlay.map(ObjectId), subnet: None, router: None, mtu: 1500 }

@@ -18,12 +18,12 @@ use tempfile::TempDir;
 
 use super::spec::TASK_ID_LABEL;
 use super::{Discovery, DockerExecutor, engine_state, has_records, remove_containers};
-use crate::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
-use crate::shim::ProcessExecutor;
-use crate::sys::time::monotonic;
-use crate::sys::wake::Wake;
-use crate::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
-use crate::types::{NodeId, ObjectId};
+use crate::base::sys::time::monotonic;
+use crate::base::sys::wake::Wake;
+use crate::base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
+use crate::worker::shim::ProcessExecutor;
 use mock::{MockContainer, MockEngine};
 
 /// An executor, and what the task manager would know of it.

@@ -5,14 +5,14 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{launch, node};
-use crate::docker::engine::{Engine, Info};
-use crate::docker::networks::Plan;
-use crate::docker::spec::{self, Setting, TASK_ID_LABEL};
-use crate::docker::start::on_node;
-use crate::docker::warnings;
-use crate::executor::{Launch, TaskFile};
-use crate::shim::{ApiTarget, Reservation};
-use crate::types::object::*;
+use crate::base::types::object::*;
+use crate::worker::docker::engine::{Engine, Info};
+use crate::worker::docker::networks::Plan;
+use crate::worker::docker::spec::{self, Setting, TASK_ID_LABEL};
+use crate::worker::docker::start::on_node;
+use crate::worker::docker::warnings;
+use crate::worker::executor::{Launch, TaskFile};
+use crate::worker::shim::{ApiTarget, Reservation};
 
 fn engine(name: &str, api_minor: u32) -> Engine {
     Engine { socket: "/e".into(), name: name.to_owned(), is_podman: name == "Podman", api_minor, info: Info::default() }

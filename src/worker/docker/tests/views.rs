@@ -5,9 +5,9 @@ use serde_json::json;
 use super::super::{ContainerHealth, HealthStatus};
 use super::mock::MockContainer;
 use super::{Fixture, launch, name};
-use crate::executor::Executor as _;
-use crate::types::ObjectId;
-use crate::types::object::{ContainerSpec, HealthConfig, Runtime, TaskState};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{ContainerSpec, HealthConfig, Runtime, TaskState};
+use crate::worker::executor::Executor as _;
 
 const TOOL: &str = "tool";
 

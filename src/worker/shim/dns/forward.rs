@@ -14,9 +14,9 @@ use super::lookup::{History, Lookup, PATIENCE, PRECEDENCE, Step};
 use super::message::{Forward, is_answer_to, is_useful};
 use super::upstream::Upstream;
 use super::zone::{Client, Forwarding, Zone};
-use crate::shim::budget::{Permit, Shares};
-use crate::shim::networks::ResolvConf;
-use crate::sys::time::Instant;
+use crate::base::sys::time::Instant;
+use crate::worker::shim::budget::{Permit, Shares};
+use crate::worker::shim::networks::ResolvConf;
 
 /// The look-ups that wait for a server, and the queries that wait for a place among them.
 #[derive(Debug)]
@@ -193,7 +193,7 @@ impl Forwarder {
     fn refuse(&mut self, now: Instant, client: Client, request: &Request) {
         if now >= self.log_at {
             self.log_at = now + LOG_INTERVAL;
-            log::warn!("DNS look-ups of {client} fail: it has its share of unanswered look-ups");
+            warn!("DNS look-ups of {client} fail: it has its share of unanswered look-ups");
         }
         request.answer(None);
     }
@@ -254,7 +254,7 @@ const fn patience(forward: &Forward) -> Duration {
 }
 
 fn no_answer(server: &Upstream, error: &io::Error) -> Option<Vec<u8>> {
-    log::debug!("no answer from the DNS server {}: {error}", server.address);
+    debug!("no answer from the DNS server {}: {error}", server.address);
     None
 }
 

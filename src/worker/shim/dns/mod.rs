@@ -21,8 +21,8 @@ use std::sync::Arc;
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
 use super::budget::Budget;
-use crate::overlay::{in_namespace, is_namespace, nft};
-use crate::types::ObjectId;
+use crate::base::types::ObjectId;
+use crate::worker::overlay::{in_namespace, is_namespace, nft};
 
 mod forward;
 mod lookup;
@@ -115,7 +115,7 @@ impl Dns {
         // Such a task runs on, so no status has the error.
         let of_tasks = errors.iter().filter(|(it, _)| matches!(it, Place::Container { .. }) && !zone.is_standalone(it));
         for (place, error) in of_tasks.filter(|(place, _)| !self.failed.contains(place)) {
-            log::warn!("the engine answers at {RESOLVER} in {}: {error}", place.namespace().display());
+            warn!("the engine answers at {RESOLVER} in {}: {error}", place.namespace().display());
         }
         self.failed = errors.iter().map(|(place, _)| place.clone()).collect();
         errors
@@ -169,8 +169,7 @@ fn bind(place: &Place) -> Result<Arc<Listener>, String> {
         match place {
             Place::Container { .. } => nft(&redirect(udp.port(), tcp.port()))?,
             Place::Overlay { address, .. } => {
-                nft(&rate_limit(*address))
-                    .unwrap_or_else(|error| log::warn!("DNS queries have no rate limit: {error}"));
+                nft(&rate_limit(*address)).unwrap_or_else(|error| warn!("DNS queries have no rate limit: {error}"));
             }
         }
         Ok(Arc::new(listener))

@@ -17,11 +17,11 @@ use super::message::{Decision, Transport, decide};
 use super::upstream::{read_message, write_message};
 use super::zone::Client;
 use super::{Listener, Place, Zone};
-use crate::shim::budget::Shares;
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::thread;
-use crate::sys::time::monotonic;
-use crate::sys::wake::Wake;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
+use crate::base::sys::wake::Wake;
+use crate::worker::shim::budget::Shares;
 
 /// The handle of the thread, which ends when this is dropped.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Runner {
                 let add = || epoll::add(&self.epoll, socket, EventData::new_u64(token(socket)), EventFlags::IN);
                 match before.remove(&token(socket)).map_or_else(add, |_| Ok(())) {
                     Ok(()) => drop(self.sockets.insert(token(socket), (listener.clone(), transport))),
-                    Err(error) => log::warn!("cannot wait for DNS queries: {error}"),
+                    Err(error) => warn!("cannot wait for DNS queries: {error}"),
                 }
             }
         }
@@ -151,7 +151,7 @@ impl Runner {
         let (shared, place) = (self.shared.clone(), listener.place.clone());
         let converse = move || drop((shared.converse(&place, from.ip(), &stream), permits));
         if let Err(error) = thread::spawn("dns-query", converse) {
-            log::debug!("cannot serve a DNS connection: {error}");
+            debug!("cannot serve a DNS connection: {error}");
         }
     }
 }

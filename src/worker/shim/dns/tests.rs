@@ -11,9 +11,9 @@ use super::message::{Decision, Transport, decide, failure};
 use super::upstream::{Upstream, read_message, write_message};
 use super::zone::Forwarding;
 use super::*;
-use crate::shim::networks::{Container, NetworkState, ResolvConf, Resolver};
-use crate::types::NodeId;
-use crate::types::workload::network::{EndpointState, Overlay, OverlayEndpoint, OverlayNode, OverlayService};
+use crate::base::types::NodeId;
+use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint, OverlayNode, OverlayService};
+use crate::worker::shim::networks::{Container, NetworkState, ResolvConf, Resolver};
 
 const NODE: NodeId = NodeId(1);
 /// Tasks are numbered as the last byte of their addresses.

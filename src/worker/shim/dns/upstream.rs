@@ -8,8 +8,8 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::PORT;
-use crate::overlay::in_namespace;
-use crate::shim::networks::ResolvConf;
+use crate::worker::overlay::in_namespace;
+use crate::worker::shim::networks::ResolvConf;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Upstream {

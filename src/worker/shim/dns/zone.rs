@@ -10,10 +10,10 @@ use ipnet::Ipv4Net;
 
 use super::upstream::Upstream;
 use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
-use crate::overlay::{Hosts, Names};
-use crate::shim::networks::{NetworkState, Resolver};
-use crate::types::ObjectId;
-use crate::types::workload::network::{EndpointState, Overlay};
+use crate::base::types::ObjectId;
+use crate::base::types::workload::network::{EndpointState, Overlay};
+use crate::worker::overlay::{Hosts, Names};
+use crate::worker::shim::networks::{NetworkState, Resolver};
 
 #[derive(Debug, Default)]
 pub struct Zone {

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use super::Layout;
 use super::calls::Reservation;
 use super::protocol::{Peers, Settings};
-use crate::types::object::{PortConfig, Protocol, PublishMode};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::object::{PortConfig, Protocol, PublishMode};
+use crate::base::types::{NodeId, ObjectId};
 
 mod rules;
 mod run;
@@ -106,7 +106,7 @@ impl Firewall {
     /// Waits for the last change, and ends the thread.
     pub fn stop(&mut self) {
         if self.thread.take().is_some_and(|thread| !thread.finish(STOP_PATIENCE)) {
-            log::warn!("the firewall of the task ports was not updated in time");
+            warn!("the firewall of the task ports was not updated in time");
         }
     }
 
@@ -118,7 +118,7 @@ impl Firewall {
         }
         match self.thread.take().map_or_else(|| Handle::start(self.layout.clone(), self.wake.clone()), Ok) {
             Ok(thread) => self.thread.insert(thread).send(self.state.clone()),
-            Err(error) => log::warn!("cannot start the firewall of the task ports: {error}"),
+            Err(error) => warn!("cannot start the firewall of the task ports: {error}"),
         }
     }
 }

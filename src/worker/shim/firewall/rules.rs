@@ -5,9 +5,9 @@ use std::fmt::Display;
 
 use ipnet::IpNet;
 
-use crate::overlay::{gateway_bridge, node_tag};
-use crate::types::NodeId;
-use crate::types::object::Protocol;
+use crate::base::types::NodeId;
+use crate::base::types::object::Protocol;
+use crate::worker::overlay::{gateway_bridge, node_tag};
 
 const CHAINS: [&str; 3] = ["input", "forward", "check"];
 

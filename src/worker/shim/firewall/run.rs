@@ -11,13 +11,13 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::{State, rules};
-use crate::overlay::{has_chain, nft};
-use crate::shim::Layout;
-use crate::sys::queue::Latest;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::sys::wake::Wake;
-use crate::types::NodeId;
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::wake::Wake;
+use crate::base::types::NodeId;
+use crate::worker::overlay::{has_chain, nft};
+use crate::worker::shim::Layout;
 
 pub struct Handle {
     shared: Arc<Shared>,
@@ -115,8 +115,8 @@ impl Runner {
         let error = self.apply().err();
         if error != self.error {
             match &error {
-                Some(error) => log::warn!("the task ports of containers are open to everybody: {error}"),
-                None => log::info!("the task ports of containers are closed to all but the swarm's nodes"),
+                Some(error) => warn!("the task ports of containers are open to everybody: {error}"),
+                None => info!("the task ports of containers are closed to all but the swarm's nodes"),
             }
         }
         // The log has it too.

@@ -12,8 +12,8 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use super::NetworkState;
-use crate::overlay::{gateway_bridge, in_namespace, is_namespace, nft, node_tag};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::overlay::{gateway_bridge, in_namespace, is_namespace, nft, node_tag};
 
 #[derive(Debug, Default)]
 pub struct GatewayRules {
@@ -30,14 +30,14 @@ impl GatewayRules {
         if self.mtu.replace(mtu) != Some(mtu)
             && let Err(error) = nft(&segment_rules(state.node, mtu))
         {
-            log::warn!("cannot limit the TCP segments of the gateway network: {error}");
+            warn!("cannot limit the TCP segments of the gateway network: {error}");
         }
         let wanted = published(state);
         for (namespace, addresses) in wanted.iter().filter(|(it, wanted)| self.containers.get(*it) != Some(wanted)) {
             if let Err(error) = in_namespace(namespace, || nft(&port_rules(addresses)))
                 && is_namespace(namespace)
             {
-                log::warn!("published ports do not reach the overlay addresses in {}: {error}", namespace.display());
+                warn!("published ports do not reach the overlay addresses in {}: {error}", namespace.display());
             }
         }
         self.containers = wanted;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs as _};
 
-use crate::overlay::Hosts;
-use crate::sys::queue::Latest;
-use crate::sys::thread::{self, Thread};
-use crate::types::workload::network::Overlay;
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::types::workload::network::Overlay;
+use crate::worker::overlay::Hosts;
 
 /// Only the first look-up of a name blocks. A name keeps its last address while it cannot be resolved.
 #[derive(Debug, Default)]

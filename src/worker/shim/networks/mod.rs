@@ -15,9 +15,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Layout;
-use crate::client::connect_unix;
-use crate::types::workload::network::Overlay;
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::{NodeId, ObjectId};
+use crate::transport::client::connect_unix;
 
 mod gateway;
 mod hosts;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::overlay::Hosts;
-use crate::shim::peers::{Path, Silence, Verdict};
-use crate::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
-use crate::types::{NodeId, ObjectId};
+use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::overlay::Hosts;
+use crate::worker::shim::peers::{Path, Silence, Verdict};
 
 /// An address of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,7 +81,7 @@ fn of_host(host: &str, hosts: &Hosts) -> Option<Target> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::workload::network::{OverlayNode, OverlayService};
+    use crate::base::types::workload::network::{OverlayNode, OverlayService};
     use EndpointState::{Ready, Starting, Stopping};
 
     /// Node N has the address .N, and the task at .NS belongs to the service S. Service 9 has processes on nodes 2 and 3.

@@ -14,13 +14,13 @@ use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_bu
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::preference::{Target, Verdicts};
-use crate::overlay::{Names, in_namespace};
-use crate::shim::describe;
-use crate::shim::peers::{Reachability, TICK};
-use crate::sys::queue::Latest;
-use crate::sys::thread;
-use crate::sys::wake::Wake;
-use crate::types::{NodeId, ObjectId};
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread;
+use crate::base::sys::wake::Wake;
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::overlay::{Names, in_namespace};
+use crate::worker::shim::describe;
+use crate::worker::shim::peers::{Reachability, TICK};
 
 /// The handle of the thread, which ends within a tick when this is dropped.
 #[derive(Debug)]
@@ -95,7 +95,7 @@ impl Prober {
             let socket = known.flatten().or_else(|| {
                 let opened = namespace.map_or_else(open, |path| in_namespace(&path, open));
                 if let Some(error) = opened.as_ref().err().filter(|_| !has_warned) {
-                    log::warn!("cannot probe the other nodes of an overlay, so a lost one keeps its traffic: {error}");
+                    warn!("cannot probe the other nodes of an overlay, so a lost one keeps its traffic: {error}");
                 }
                 opened.ok()
             });

@@ -16,13 +16,13 @@ use super::hosts::HostCache;
 use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
 use super::{NetworkErrors, NetworkState, Request, Resolver, receive, send};
-use crate::overlay::{self, Kernel};
-use crate::shim::Layout;
-use crate::shim::dns::{Dns, Place, Zone};
-use crate::shim::peers::Silence;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::sys::wake::Wake;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::wake::Wake;
+use crate::worker::overlay::{self, Kernel};
+use crate::worker::shim::Layout;
+use crate::worker::shim::dns::{Dns, Place, Zone};
+use crate::worker::shim::peers::Silence;
 
 /// The handle of the thread.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl Networks {
         self.shared.must_stop.store(true, Ordering::SeqCst);
         self.shared.wake.wake();
         if self.thread.take().is_some_and(|thread| !thread.join(STOP_PATIENCE)) {
-            log::warn!("the overlay networks were not removed in time");
+            warn!("the overlay networks were not removed in time");
         }
     }
 }
@@ -148,13 +148,13 @@ impl Runner {
             if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
                 && let Err(error) = listener.accept().and_then(|(stream, _)| self.answer(&stream))
             {
-                log::warn!("cannot answer a request about networks: {error}");
+                warn!("cannot answer a request about networks: {error}");
             }
         }
     }
 
     fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
-        if crate::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
+        if crate::base::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
             return Err(io::Error::other("it is from another user"));
         }
         match receive(stream)? {
@@ -184,7 +184,7 @@ impl Runner {
             }
         } else if before != self.state {
             self.shared.is_in_use.store(true, Ordering::SeqCst);
-            self.save().unwrap_or_else(|error| log::warn!("cannot save the networks: {error}"));
+            self.save().unwrap_or_else(|error| warn!("cannot save the networks: {error}"));
             self.apply();
         }
     }
@@ -202,7 +202,7 @@ impl Runner {
         }
         self.probe(targets);
         for (id, error) in errors.iter().filter(|(id, error)| self.errors.get(id) != Some(error)) {
-            log::warn!("overlay or attachment {id}: {error}");
+            warn!("overlay or attachment {id}: {error}");
         }
         if !errors.is_empty() {
             self.check_at = self.check_at.min(monotonic() + RETRY_INTERVAL);
@@ -217,7 +217,7 @@ impl Runner {
         } else {
             match self.probes.take().map_or_else(|| Probes::start(self.shared.wake.clone()), Ok) {
                 Ok(probes) => self.probes.insert(probes).set(self.state.node, targets.keys().copied().collect()),
-                Err(error) => log::warn!("cannot probe the other nodes of the overlays: {error}"),
+                Err(error) => warn!("cannot probe the other nodes of the overlays: {error}"),
             }
         }
         let silences = targets.into_iter().filter_map(|(target, it)| self.verdicts.contains_key(&target).then_some(it));

@@ -73,14 +73,14 @@ impl Report {
             return;
         }
         for silence in silences.difference(&self.silences) {
-            log::warn!("{silence}; other tasks get the traffic of its tasks, where there are any");
+            warn!("{silence}; other tasks get the traffic of its tasks, where there are any");
         }
         for Silence { host, path } in self.silences.difference(&silences) {
-            log::info!("node {} is no longer left out {path}: it answers, or has no task", host.escape_debug());
+            info!("node {} is no longer left out {path}: it answers, or has no task", host.escape_debug());
         }
         let lines: String = silences.iter().map(|silence| format!("{silence}\n")).collect();
         if let Err(error) = fs::write(&self.file, lines) {
-            log::warn!("cannot record which nodes do not answer: {error}");
+            warn!("cannot record which nodes do not answer: {error}");
         }
         self.silences = silences;
     }

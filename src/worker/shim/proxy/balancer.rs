@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::sys::time::Instant;
-use crate::types::ObjectId;
+use crate::base::sys::time::Instant;
+use crate::base::types::ObjectId;
 
 /// Round robin over the backends of one port.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use socket2::{Domain, Socket, Type};
 
 use super::{pktinfo, tcp};
-use crate::types::object::Protocol;
+use crate::base::types::object::Protocol;
 
 /// `::` takes IPv4 clients too, and only those on a host without IPv6. Any other address need not be on a link yet.
 pub fn bind(protocol: Protocol, address: SocketAddr) -> io::Result<Socket> {

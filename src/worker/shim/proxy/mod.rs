@@ -25,12 +25,12 @@ use socket2::Socket;
 
 use super::budget::{self, Budget, Claim};
 use super::describe;
-use crate::executor::Exposure;
-use crate::sys::time::monotonic;
-use crate::types::ObjectId;
-use crate::types::object::Protocol;
-use crate::types::workload::addresses::is_relative;
-use crate::types::workload::{Backend, ProxyCounts, Route};
+use crate::base::sys::time::monotonic;
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+use crate::base::types::workload::addresses::is_relative;
+use crate::base::types::workload::{Backend, ProxyCounts, Route};
+use crate::worker::executor::Exposure;
 
 mod balancer;
 mod header;
@@ -176,7 +176,7 @@ impl Proxy {
     pub fn maintain(&mut self) {
         let refusals = self.overloads.update(self.meters.take_refused(), monotonic());
         for (port, count) in &refusals {
-            log::warn!("port {} has turned away {count} clients: {OVERLOADED}", name(*port));
+            warn!("port {} has turned away {count} clients: {OVERLOADED}", name(*port));
         }
         let has_errors = !self.errors.is_empty() || !refusals.is_empty();
         if self.resolver.refresh(&self.state.routes) || has_errors || self.thread.is_none() {
@@ -329,7 +329,7 @@ impl Proxy {
         match if self.has_routes() { write() } else { fs::remove_file(&self.path) } {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 if !std::mem::replace(&mut self.has_save_failed, true) {
-                    log::warn!("cannot save the routes, and will retry: {error}");
+                    warn!("cannot save the routes, and will retry: {error}");
                 }
             }
             _ => (self.is_saved, self.has_save_failed) = (true, false),

@@ -16,10 +16,10 @@ use socket2::{Domain, Socket, Type};
 use super::Port;
 use super::run::Source;
 use super::tcp::Balancers;
-use crate::shim::budget::{Claim, Pool};
-use crate::shim::peers::{Reachability, TICK};
-use crate::sys::time::Instant;
-use crate::types::object::Protocol;
+use crate::base::sys::time::Instant;
+use crate::base::types::object::Protocol;
+use crate::worker::shim::budget::{Claim, Pool};
+use crate::worker::shim::peers::{Reachability, TICK};
 
 #[derive(Debug)]
 pub struct Probes {

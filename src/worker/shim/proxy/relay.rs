@@ -12,7 +12,7 @@ use mio::net::TcpStream;
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
-use crate::shim::budget::{Claim, Pool};
+use crate::worker::shim::budget::{Claim, Pool};
 
 #[derive(Debug, Default)]
 pub struct Relay {

@@ -5,10 +5,10 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::sys::queue::Latest;
-use crate::sys::thread;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::workload::Route;
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::Route;
 
 /// `None` for a name that did not resolve.
 type Addresses = BTreeMap<String, Option<IpAddr>>;
@@ -58,7 +58,7 @@ impl Resolver {
         };
         match thread::spawn("resolver", lookup) {
             Ok(_) => self.lookup = Some(result),
-            Err(error) => log::warn!("cannot resolve the names of nodes: {error}"),
+            Err(error) => warn!("cannot resolve the names of nodes: {error}"),
         }
     }
 }
@@ -71,8 +71,7 @@ impl std::fmt::Debug for Resolver {
 
 /// Prefers IPv4, which most programs listen on.
 fn resolve(name: &str) -> Option<IpAddr> {
-    let addresses =
-        (name, 0).to_socket_addrs().inspect_err(|error| log::warn!("cannot resolve {name}: {error}")).ok()?;
+    let addresses = (name, 0).to_socket_addrs().inspect_err(|error| warn!("cannot resolve {name}: {error}")).ok()?;
     addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6)
 }
 

@@ -16,13 +16,13 @@ use super::Port;
 use super::probes::Probes;
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
-use crate::shim::budget::Budget;
-use crate::sys::metrics::{Counter, Gauge};
-use crate::sys::queue::Latest;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::types::ObjectId;
-use crate::types::object::Protocol;
+use crate::base::sys::metrics::{Counter, Gauge};
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+use crate::worker::shim::budget::Budget;
 
 /// A port to serve.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ impl Handle {
     fn order(&self, order: Order) {
         self.inbox.put(order);
         if let Err(error) = self.waker.wake() {
-            log::error!("cannot wake the proxy: {error}");
+            error!("cannot wake the proxy: {error}");
         }
     }
 }
@@ -259,7 +259,7 @@ impl Server {
                 let token = Source::Listener(port, place).token();
                 match self.poll.registry().register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE) {
                     Ok(()) => drop(self.listeners.insert((port, place), socket)),
-                    Err(error) => log::error!("cannot serve port {}: {error}", port.1),
+                    Err(error) => error!("cannot serve port {}: {error}", port.1),
                 }
             }
         }

@@ -16,10 +16,10 @@ use super::balancer::Balancer;
 use super::relay::{Buffers, Relay};
 use super::run::{Meters, Source};
 use super::{Port, header};
-use crate::shim::budget::{Budget, Permit, Shares};
-use crate::sys::time::Instant;
-use crate::types::ObjectId;
-use crate::types::object::Protocol;
+use crate::base::sys::time::Instant;
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+use crate::worker::shim::budget::{Budget, Permit, Shares};
 
 pub type Balancers = BTreeMap<Port, Balancer>;
 

@@ -7,9 +7,9 @@ use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::*;
-use crate::sys::time::monotonic;
-use crate::types::NodeId;
-use crate::types::workload::Backend;
+use crate::base::sys::time::monotonic;
+use crate::base::types::NodeId;
+use crate::base::types::workload::Backend;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const PUBLISHED: u16 = 18_080;

@@ -18,10 +18,10 @@ use super::pktinfo::{self, Local, Received};
 use super::run::{Meters, Source};
 use super::tcp::AVOID_REFUSED;
 use super::{Port, header};
-use crate::shim::budget::{Permit, Shares};
-use crate::sys::time::Instant;
-use crate::types::ObjectId;
-use crate::types::object::Protocol;
+use crate::base::sys::time::Instant;
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+use crate::worker::shim::budget::{Permit, Shares};
 
 #[derive(Debug)]
 pub struct Flows {

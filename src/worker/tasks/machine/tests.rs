@@ -1,6 +1,6 @@
 use super::*;
-use crate::dispatcher::presence::LEASE;
-use crate::types::object::Task;
+use crate::base::types::object::Task;
+use crate::manager::dispatcher::presence::LEASE;
 
 const TASK: ObjectId = ObjectId(1);
 

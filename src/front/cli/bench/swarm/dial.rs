@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{AssignmentStream, Client, ClientError, Session, TlsTarget};
-use crate::pki::{self, NodeIdentity, PkiError, Trust};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::types::api::{Answer, Call, IssueRequest, ReportRequest, SessionRequest};
-use crate::types::object::{Availability, NodeDescription, Sensitive};
-use crate::types::{ChangeId, Code, Status};
+use crate::base::pki::{self, NodeIdentity, PkiError, Trust};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::types::api::{Answer, Call, IssueRequest, ReportRequest, SessionRequest};
+use crate::base::types::object::{Availability, NodeDescription, Sensitive};
+use crate::base::types::{ChangeId, Code, Status};
+use crate::transport::client::{AssignmentStream, Client, ClientError, Session, TlsTarget};
 
 /// What a node needs to join.
 #[derive(Debug)]

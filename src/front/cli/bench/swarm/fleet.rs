@@ -14,11 +14,11 @@ use rustix::event::{PollFlags, Timespec, epoll};
 
 use super::dial::{Dialer, Link, Swarm};
 use super::node::{Readable, SimulatedNode};
-use crate::client::ClientError;
-use crate::sys::thread::{self, Thread};
-use crate::sys::time::{Instant, monotonic};
-use crate::sys::wake::Wake;
-use crate::types::{Code, Status};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::wake::Wake;
+use crate::base::types::{Code, Status};
+use crate::transport::client::ClientError;
 
 /// What the nodes have seen.
 #[derive(Clone, Debug, Default)]
@@ -188,7 +188,7 @@ impl Server {
     fn redial(&mut self, dialer: Dialer, error: ClientError) {
         let status = error.into_status();
         let is_final = matches!(status.code, Code::PermissionDenied | Code::InvalidArgument);
-        self.counts.is_refused |= is_final || crate::ca::is_waiting(&status);
+        self.counts.is_refused |= is_final || crate::manager::ca::is_waiting(&status);
         self.counts.last_error = Some(status);
         if !self.counts.is_refused {
             self.to_dial.try_send(dialer).expect("the queue has room for every node");

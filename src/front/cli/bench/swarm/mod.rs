@@ -14,17 +14,17 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::args::Common;
-use crate::cli::context::{CommandContext, unexpected};
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output::{Output, tell};
-use crate::client::{Client, ClientError};
-use crate::sys::entropy::{Entropy as _, OsEntropy};
-use crate::sys::limits::allow_open_files;
-use crate::sys::time::{Instant, monotonic};
-use crate::types::api::{Answer, Call, Filter, QueryKind, Write};
-use crate::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec};
-use crate::types::{Code, Kind, ObjectId, Role, Status};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::limits::allow_open_files;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::{Answer, Call, Filter, QueryKind, Write};
+use crate::base::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec};
+use crate::base::types::{Code, Kind, ObjectId, Role, Status};
+use crate::front::cli::args::Common;
+use crate::front::cli::context::{CommandContext, unexpected};
+use crate::front::cli::exit::{Exit, Failure};
+use crate::front::cli::output::{Output, tell};
+use crate::transport::client::{Client, ClientError};
 
 mod dial;
 mod fleet;

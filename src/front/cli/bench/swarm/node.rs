@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::dial::Link;
 use super::fleet::Counts;
-use crate::client::ClientError;
-use crate::executor::Reports;
-use crate::sys::time::{Instant, wall_ms};
-use crate::tasks::{Effect, LeaseRequest, Machine};
-use crate::template::NodeFields;
-use crate::types::object::{TaskState, TaskStatus};
-use crate::types::workload::wire::{Assignment, NodeCall};
-use crate::types::{Code, ObjectId, Status, Timestamp};
+use crate::base::sys::time::{Instant, wall_ms};
+use crate::base::template::NodeFields;
+use crate::base::types::object::{TaskState, TaskStatus};
+use crate::base::types::workload::wire::{Assignment, NodeCall};
+use crate::base::types::{Code, ObjectId, Status, Timestamp};
+use crate::transport::client::ClientError;
+use crate::worker::executor::Reports;
+use crate::worker::tasks::{Effect, LeaseRequest, Machine};
 
 #[derive(Debug)]
 pub struct SimulatedNode {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use super::super::facts::ProcessFacts;
 use super::super::{exit, lines, rows};
 use super::*;
-use crate::pki::Identity;
-use crate::types::api::{Diagnosis, DiskSpace, LinkReport, QueueReport, RaftEvent, RaftReport, RaftState};
-use crate::types::{ClusterId, Index, NodeId, RaftId, Revision, Role, Term};
+use crate::base::pki::Identity;
+use crate::base::types::api::{Diagnosis, DiskSpace, LinkReport, QueueReport, RaftEvent, RaftReport, RaftState};
+use crate::base::types::{ClusterId, Index, NodeId, RaftId, Revision, Role, Term};
 
 const NOW: u64 = 1_800_000_000_000;
 
@@ -196,7 +196,7 @@ fn a_node_that_does_not_answer_probes_is_a_warning_with_the_ports_to_open() {
 fn an_unavailable_executor_is_a_warning_with_the_reason() {
     let spoil = |facts: &mut Facts| facts.dir.executor_error = Some("no shim answers".to_owned());
     check(spoil, "executor", Severity::Warn, &["cannot start processes", "no shim answers", "skep-shim.service"]);
-    let hang = |facts: &mut Facts| facts.dir.executor_error = Some(crate::shim::HUNG.to_owned());
+    let hang = |facts: &mut Facts| facts.dir.executor_error = Some(crate::worker::shim::HUNG.to_owned());
     check(hang, "executor", Severity::Warn, &["the shim does not answer", "recovers by itself"]);
 }
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::invalid;
-use crate::cli::exit::Failure;
-use crate::cli::text::TextFile;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::text::TextFile;
 
 /// The variables of `files` and then those of `flags`, as `NAME=VALUE`. Later ones override earlier ones.
 pub fn variables(files: &[PathBuf], flags: &[String], warnings: &mut Vec<String>) -> Result<Vec<String>, Failure> {

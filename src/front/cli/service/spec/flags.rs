@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::networks::{self, NetworkFlag};
-use crate::cli::parse;
-use crate::syntax::mounts;
-use crate::syntax::ports::{self, Ports};
-use crate::syntax::values::{self, FileReference, Words};
-use crate::types::object::{
+use crate::base::types::object::{
     CredentialSpec, FailureAction, GenericResource, Isolation, Mount, ResolutionMode, RestartCondition, ServiceMode,
     Ulimit, UpdateOrder,
 };
+use crate::front::cli::parse;
+use crate::front::syntax::mounts;
+use crate::front::syntax::ports::{self, Ports};
+use crate::front::syntax::values::{self, FileReference, Words};
 
 /// What `service create` takes.
 #[derive(Clone, Debug, Args)]

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use super::environment::{self, name_of};
 use super::flags::{Additions, Removals};
 use super::{container_of, edit};
-use crate::cli::exit::Failure;
-use crate::settings::limits;
-use crate::syntax::ports::Ports;
-use crate::syntax::values::{self, FileReference};
-use crate::types::ObjectId;
-use crate::types::object::{
+use crate::base::types::ObjectId;
+use crate::base::types::object::{
     ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
     ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
 };
+use crate::front::cli::exit::Failure;
+use crate::front::syntax::ports::Ports;
+use crate::front::syntax::values::{self, FileReference};
+use crate::manager::settings::limits;
 
 impl<const UPDATE: bool> Additions<UPDATE> {
     /// The variables of `--env-file` and `--env`. Separate from [`Self::apply`], because standard input can be read once.

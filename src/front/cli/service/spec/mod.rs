@@ -1,4 +1,4 @@
-//! From the flags of `service create` and `service update` to a [`ServiceSpec`](crate::types::object::ServiceSpec).
+//! From the flags of `service create` and `service update` to a [`ServiceSpec`](crate::base::types::object::ServiceSpec).
 //!
 //! Names and syntax are Docker's. `create` is an edit of the default spec, so both commands share one grammar ([`flags`])
 //! and one way to apply it ([`settings`] for single values, [`lists`] for the `-add` and `-rm` forms).
@@ -17,10 +17,10 @@ mod warnings;
 
 pub use flags::{CreateFlags, UpdateFlags};
 
-use crate::cli::exit::Failure;
-use crate::settings::limits;
-use crate::types::Code;
-use crate::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use crate::base::types::Code;
+use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use crate::front::cli::exit::Failure;
+use crate::manager::settings::limits;
 
 /// The spec of a new service, and warnings for the user. Reads the files that the flags name.
 pub fn create(flags: &CreateFlags) -> Result<(ServiceSpec, Vec<String>), Failure> {

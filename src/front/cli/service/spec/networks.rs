@@ -1,11 +1,11 @@
 //! `--network`, `--network-add` and `--network-rm`. Flags name a network, and a spec holds its id.
 
-use crate::cli::exit::Failure;
-use crate::settings::warnings::BRIDGE_WITH_OTHERS;
-use crate::syntax::values::{fields, pair};
-use crate::types::ObjectId;
-use crate::types::object::{NetworkAttachmentConfig, ServiceSpec};
-use crate::types::workload::network::BRIDGE_NETWORK;
+use crate::base::types::ObjectId;
+use crate::base::types::object::{NetworkAttachmentConfig, ServiceSpec};
+use crate::base::types::workload::network::BRIDGE_NETWORK;
+use crate::front::cli::exit::Failure;
+use crate::front::syntax::values::{fields, pair};
+use crate::manager::settings::warnings::BRIDGE_WITH_OTHERS;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkFlag {

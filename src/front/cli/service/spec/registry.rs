@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::invalid;
-use crate::cli::exit::Failure;
-use crate::cli::text::TextFile;
-use crate::types::base64;
-use crate::types::object::Sensitive;
+use crate::base::types::base64;
+use crate::base::types::object::Sensitive;
+use crate::front::cli::exit::Failure;
+use crate::front::cli::text::TextFile;
 
 /// The value of `ContainerSpec::registry_auth` for `image`.
 pub fn credentials(image: &str) -> Result<Sensitive, Failure> {

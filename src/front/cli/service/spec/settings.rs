@@ -2,11 +2,11 @@
 
 use super::flags::{ContainerFlags, HealthFlags, ProcessFlags, SchedulingFlags, Settings};
 use super::{container_of, edit, invalid, registry};
-use crate::cli::exit::Failure;
-use crate::types::object::{
+use crate::base::types::object::{
     ContainerSpec, Driver, EndpointSpec, HealthConfig, Placement, ResourceLimits, ResourceRequirements,
     ResourceReservations, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
 };
+use crate::front::cli::exit::Failure;
 
 impl Settings {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Failure> {

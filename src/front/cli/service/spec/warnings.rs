@@ -1,12 +1,12 @@
-//! The flags that leave no trace in the spec. [`crate::settings::warnings`] has those that are stored without effect.
+//! The flags that leave no trace in the spec. [`crate::manager::settings::warnings`] has those that are stored without effect.
 
 use std::collections::BTreeMap;
 
 use super::flags::{Additions, Settings};
-use crate::settings;
-use crate::types::ObjectId;
-use crate::types::object::{NetworkAttachmentConfig, RestartCondition, ServiceSpec};
-use crate::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{NetworkAttachmentConfig, RestartCondition, ServiceSpec};
+use crate::base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID};
+use crate::manager::settings;
 
 /// `spec` is the result of the flags, without the networks that they name.
 pub(super) fn of<const UPDATE: bool>(flags: &Settings, lists: &Additions<UPDATE>, spec: &ServiceSpec) -> Vec<String> {

@@ -1,0 +1,8 @@
+//! What every other group builds on: access to the system, data types, encodings and cryptography.
+
+pub mod codec;
+pub(crate) mod http;
+pub mod pki;
+pub mod sys;
+pub(crate) mod template;
+pub mod types;

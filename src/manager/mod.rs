@@ -1,0 +1,14 @@
+//! What a manager does with the replicated state: it answers requests, and the leader runs the control loops.
+
+pub(crate) mod allocator;
+pub mod ca;
+pub(crate) mod constraint;
+pub mod control;
+pub(crate) mod controller;
+pub mod dispatcher;
+pub(crate) mod logbroker;
+pub(crate) mod orchestrator;
+pub mod roles;
+pub(crate) mod scheduler;
+pub(crate) mod settings;
+pub mod term;

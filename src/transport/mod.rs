@@ -1,0 +1,4 @@
+//! Both ends of skep's protocol: the server's event loop and the blocking client.
+
+pub mod client;
+pub mod net;

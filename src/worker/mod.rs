@@ -1,0 +1,8 @@
+//! What every node does: it keeps its identity valid, and runs the tasks that are assigned to it.
+
+pub mod agent;
+pub mod docker;
+pub mod executor;
+pub(crate) mod overlay;
+pub mod shim;
+pub(crate) mod tasks;
