@@ -97,6 +97,14 @@
 //! | `consensus/raft` | agreement: tikv/raft-rs wrapped in a machine; membership, proposals, reads, snapshots |
 //! | `transport/net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
 //! | `transport/client` | a blocking caller for the command line, for joining, and for embedders |
+//! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
+//! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks |
+//! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
+//! | `worker/shim` | the parent process of tasks, which outlives the daemon |
+//! | `worker/process` | the executor for the image `host` |
+//! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
+//! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
+//! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `manager/term` | the services of a leader: what each is told and may ask for |
 //! | `manager/controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
 //! | `manager/constraint` | placement constraints |
@@ -109,12 +117,6 @@
 //! | `manager/roles` | the service that makes a node's role what was asked: promotion, demotion, removal |
 //! | `manager/dispatcher` | the service that nodes keep a session with: their role, their roots, the managers |
 //! | `manager/logbroker` | passes reads of task logs to the node that has them |
-//! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
-//! | `worker/executor` | the `Executor` trait: what runs tasks on a node |
-//! | `worker/overlay` | builds overlay networks in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
-//! | `worker/shim` | the parent process of tasks, which outlives the daemon; and the executor for the image `host` |
-//! | `worker/docker` | the executor for containers: a client of the node's Docker or Podman engine |
-//! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags, filters and stack files |
 //! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
@@ -145,7 +147,12 @@ pub use consensus::{apply, backup, raft, store, wal};
 pub use front::cli;
 pub use manager::{ca, control, dispatcher, roles, term};
 pub use transport::{client, net};
-pub use worker::{agent, docker, executor, shim};
+pub use worker::{agent, docker, executor};
+
+/// Runs tasks as processes, below a parent process that outlives the node: the shim.
+pub mod shim {
+    pub use crate::worker::process::ProcessExecutor;
+}
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules whose `mod.rs` has a table.
-const LAYERED: &[&str] = &["node"];
+const LAYERED: &[&str] = &["node", "worker/linux", "worker/network", "worker/shim"];
 
 /// A path from the root of the crate, such as `["consensus", "raft"]`.
 type ModulePath = Vec<String>;

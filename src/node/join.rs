@@ -5,6 +5,10 @@
 
 use std::time::Duration;
 
+use super::common::startup_server::Progress;
+use super::common::{StartError, StartFailure};
+use super::datadir::keys::Keys;
+use super::datadir::{DataDir, NodeFile};
 use crate::base::pki::keyfile::Lock;
 use crate::base::pki::seal::DataKey;
 use crate::base::pki::{self, JoinToken, KeyFile, NodeIdentity, Trust, UnlockKey};
@@ -12,12 +16,8 @@ use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, Call, FEATURE_LEVEL, Hello, IssueRequest, JoinAnswer, JoinRequest};
 use crate::base::types::object::{Availability, NodeDescription, Sensitive};
-use crate::base::types::{ChangeId, Code, Lineage, NodeId, Status};
+use crate::base::types::{ChangeId, Code, Lineage, NodeId, Status, session};
 use crate::manager::ca;
-use crate::node::common::startup_server::Progress;
-use crate::node::common::{StartError, StartFailure};
-use crate::node::datadir::keys::Keys;
-use crate::node::datadir::{DataDir, NodeFile};
 use crate::transport::client::{Client, ClientError, TlsTarget};
 use crate::transport::net::requests::is_unreachable_joiner;
 use crate::worker::agent::Own;
@@ -241,13 +241,13 @@ pub fn certificate(
         };
         let answer = client.call(Call::Issue, &request, deadline.since(monotonic()));
         if let Err(ClientError::Refused(status)) = &answer
-            && (ca::is_forgotten(status)
+            && (session::is_forgotten(status)
                 || !status.code.is_transient() && !matches!(status.code, Code::Internal | Code::DeadlineExceeded))
         {
             // What was refused stays refused under its id: the next start, with another token perhaps, asks anew. So does one
             // whose request grew too old while it was kept waiting: there is no such node, or its status would have been told.
             forget_request(dir, file)?;
-            if (status.code == Code::NotFound || ca::is_forgotten(status)) && std::mem::take(&mut is_old) {
+            if (status.code == Code::NotFound || session::is_forgotten(status)) && std::mem::take(&mut is_old) {
                 // Made before the last start, and its node removed since.
                 let message = "the join request of an earlier start is no longer valid: sending a new one";
                 return Err(refusal(Status::new(Code::Unavailable, message)));

@@ -307,7 +307,7 @@ pub fn updates_have_ended(state: &State) {
 }
 
 /// Each checker, with a world in which its rule is broken from outside.
-mod broken {
+mod tests {
     use super::super::spec::{GIB, Program, Spec};
     use super::*;
     use crate::base::types::Operation;

@@ -163,7 +163,7 @@ impl SimNode {
         for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms) {
             match effect {
                 Effect::Start(_, launch) => {
-                    for attachment in crate::manager::allocator::networks::overlays_of(&launch.task) {
+                    for attachment in crate::base::types::workload::network::overlays_of(&launch.task) {
                         let overlay = self.overlays.iter().find(|it| it.id == attachment.network_id).unwrap();
                         assert!(overlay.nodes.iter().any(|node| node.id == self.id), "the node has no address");
                     }

@@ -3,6 +3,8 @@
 pub mod agent;
 pub mod docker;
 pub mod executor;
-pub(crate) mod overlay;
-pub mod shim;
+pub(crate) mod linux;
+pub(crate) mod network;
+pub(crate) mod process;
+pub(crate) mod shim;
 pub(crate) mod tasks;

@@ -12,6 +12,7 @@
 
 pub(crate) mod credentials;
 pub mod entropy;
+pub(crate) mod error;
 pub mod faults;
 pub mod files;
 pub mod heavy;

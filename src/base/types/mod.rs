@@ -17,6 +17,7 @@ pub mod log;
 pub mod member;
 pub mod object;
 pub mod selector;
+pub(crate) mod session;
 pub(crate) mod size;
 pub mod workload;
 

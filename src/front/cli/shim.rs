@@ -17,10 +17,14 @@ use super::output::warn;
 use super::{logger, run};
 use crate::base::types::Code;
 use crate::base::types::object::GenericResource;
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, addresses};
 use crate::node::{self, TaskPortClients};
 use crate::worker::docker::{self, Discovery, DockerExecutor};
-use crate::worker::shim::{self, ProcessExecutor, ServeOptions};
+use crate::worker::linux::procfs;
+use crate::worker::network::firewall;
+use crate::worker::process::ProcessExecutor;
+use crate::worker::shim::layout::Layout;
+use crate::worker::shim::{self, ServeOptions};
 
 #[derive(Clone, Debug, Args)]
 pub struct ShimArgs {
@@ -96,7 +100,7 @@ impl ExecutorArgs {
 
     fn process_executor(&self, program: &Path) -> ProcessExecutor {
         let executor = if self.external_shim { ProcessExecutor::external() } else { ProcessExecutor::new(program) };
-        executor.with_task_ports(self.task_ports.clone().unwrap_or(shim::DEFAULT_TASK_PORTS))
+        executor.with_task_ports(self.task_ports.clone().unwrap_or(addresses::DEFAULT_TASK_PORTS))
     }
 
     fn options(&self, processes: ProcessExecutor, discovery: Option<Discovery>, api_socket: &Path) -> node::Options {
@@ -143,7 +147,7 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         warn(common.json, warning);
     }
     // Now, because an upgrade may replace the file later.
-    let program = shim::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
+    let program = procfs::own_program().unwrap_or_else(|_| PathBuf::from("skep"));
     let mut docker_socket = None;
     run::run(common, args, |options, while_waiting| {
         let data_dir = options.data_dir.clone();
@@ -153,7 +157,7 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         if !choice.docker {
             remove_earlier_containers(&data_dir)?;
         }
-        if !choice.process && (!choice.docker || shim::has_processes(&data_dir)) {
+        if !choice.process && (!choice.docker || shim::layout::has_processes(&data_dir)) {
             stop_earlier_processes(&program, &data_dir, choice.docker)?;
         }
         let pages = args.ui.then(|| status_page(&options)).transpose()?;
@@ -161,7 +165,7 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         let tasks =
             node::Options { pages, is_advertise_guessed, ..flags.options(processes, discovery.clone(), api.path()) };
         let daemon = api.start_node(options, tasks, discovery, while_waiting)?;
-        if !choice.docker && shim::has_containers(&data_dir) {
+        if !choice.docker && shim::layout::has_containers(&data_dir) {
             shim.notify(shim::Call::Retain(BTreeSet::new()));
         }
         Ok(daemon)
@@ -191,18 +195,18 @@ fn remove_earlier_containers(data_dir: &Path) -> Result<(), Failure> {
 
 /// As [`remove_earlier_containers`], for processes. Also ends the shim.
 fn stop_earlier_processes(program: &Path, data_dir: &Path, needs_shim: bool) -> Result<(), Failure> {
-    if !shim::has_state(data_dir) && shim::unavailable_reason(data_dir).is_none() {
+    if !shim::layout::has_state(data_dir) && shim::layout::unavailable_reason(data_dir).is_none() {
         return Ok(());
     }
     let _lock = node::lock_data_dir(data_dir)?;
-    shim::forget_unavailable_reason(data_dir);
-    if shim::has_state(data_dir) {
+    shim::layout::forget_unavailable_reason(data_dir);
+    if shim::layout::has_state(data_dir) {
         info!("stopping the tasks of an earlier start, because the node runs without the process executor");
         let mut command = Command::new(program);
         command.args(["shim", "--stop", "--data-dir"]).arg(data_dir).env_clear().stdin(Stdio::null());
         match command.output() {
             // Else every start would stop the shim for them.
-            Ok(output) if output.status.success() && needs_shim => shim::forget_processes(data_dir),
+            Ok(output) if output.status.success() && needs_shim => shim::layout::forget_processes(data_dir),
             Ok(output) if output.status.success() => {}
             Ok(output) => warn!("{}", String::from_utf8_lossy(&output.stderr).trim()),
             Err(error) => warn!("cannot run `skep shim --stop`: {error}"),
@@ -237,7 +241,7 @@ fn stop_all(data_dir: &Path) -> std::io::Result<()> {
     let data_dir = std::path::absolute(data_dir)?;
     shim::stop(&data_dir).and(removed)?;
     if !docker::has_records(&data_dir) {
-        shim::remove_firewall(&data_dir);
+        firewall::remove(&Layout::of(&data_dir).network());
     }
     Ok(())
 }

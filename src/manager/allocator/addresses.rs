@@ -3,13 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use super::networks::{
-    self, INGRESS_ID, NODE_ADDRESS_OPTION, balanced_networks, lacks_addresses, overlays_of, parse_address,
-    virtual_ips_of,
-};
+use super::networks::{self, INGRESS_ID, NODE_ADDRESS_OPTION, balanced_networks, lacks_addresses, virtual_ips_of};
 use super::pool::Pool;
 use crate::base::types::object::{Network, NetworkAttachment, Service, Task, TaskState, TaskStatus, VirtualIp};
 use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::network::{overlays_of, parse_address};
 use crate::base::types::{Kind, NodeId, ObjectId, Operation, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};

@@ -12,8 +12,10 @@ use crate::base::types::object::{
     Annotations, Driver, Meta, Network, NetworkAttachment, NetworkSpec, ResolutionMode, Service, Task, TaskSpec,
     VirtualIp,
 };
-use crate::base::types::workload::network::{HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION};
-use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::base::types::workload::PROCESS_EXECUTOR;
+use crate::base::types::workload::network::{
+    HOST_NETWORK, HOST_NETWORK_ID, OVERLAY_DRIVER, VXLAN_ID_OPTION, overlays_of, parse_address,
+};
 use crate::base::types::{Code, Expect, Kind, ObjectId, Operation, Status};
 use crate::consensus::store::State;
 
@@ -93,12 +95,6 @@ pub fn vxlan_id(network: &Network) -> Option<u32> {
     network.driver_state.as_ref()?.options.get(VXLAN_ID_OPTION)?.parse().ok()
 }
 
-/// The attachments that need an address. Only containers have one: a process uses its node's network.
-pub fn overlays_of(task: &Task) -> impl Iterator<Item = &NetworkAttachment> {
-    let is_overlay = |it: &&NetworkAttachment| it.network_id != HOST_NETWORK_ID;
-    task.networks.iter().filter(is_overlay).filter(|_| task.spec.executor() == DOCKER_EXECUTOR)
-}
-
 /// Whether a task cannot start before the allocator has seen it.
 pub fn lacks_addresses(task: &Task) -> bool {
     overlays_of(task).any(|attachment| attachment.addresses.is_empty())
@@ -117,11 +113,6 @@ pub fn virtual_ips_of(service: &Service) -> &[VirtualIp] {
 /// Those of [`balanced_networks`] on which it has none yet.
 pub fn without_virtual_ip(service: &Service) -> impl Iterator<Item = ObjectId> {
     balanced_networks(service).filter(|id| virtual_ips_of(service).iter().all(|it| it.network_id != *id))
-}
-
-/// An address with or without a prefix length.
-pub fn parse_address(text: &str) -> Option<Ipv4Addr> {
-    text.split('/').next()?.parse().ok()
 }
 
 /// The task's address and its node's, once they are allocated.

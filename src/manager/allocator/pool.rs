@@ -5,9 +5,10 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use super::networks::{parse_address, subnet};
+use super::networks::subnet;
 use crate::base::types::NodeId;
 use crate::base::types::object::Network;
+use crate::base::types::workload::network::parse_address;
 
 /// What is held, counted: all tasks of a node hold that node's address.
 #[derive(Debug, Default)]

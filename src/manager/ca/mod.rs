@@ -63,6 +63,7 @@ use crate::base::types::object::{
     self, Availability, CaSettings, Certificate, Cluster, IssuanceState, JoinTokens, MembershipState, Node,
     NodeDescription, Sensitive,
 };
+pub use crate::base::types::session::{FORGOTTEN, is_forgotten};
 use crate::base::types::{ChangeId, ClusterId, Code, Kind, NodeId, Object, Role, Status, Timestamp};
 use crate::consensus::store::State;
 
@@ -131,15 +132,6 @@ fn node_of(state: &State, node_id: NodeId) -> Option<&Node> {
 pub fn is_waiting(status: &Status) -> bool {
     status.code == Code::Unavailable && [APPROVAL, NOT_ISSUED].iter().any(|words| status.message.contains(words))
 }
-
-/// Whether a request for a certificate is so old that nobody knows what became of it: under its id it will never get another
-/// answer.
-pub fn is_forgotten(status: &Status) -> bool {
-    status.message == FORGOTTEN
-}
-
-/// What a request is told for which [`is_forgotten`].
-pub const FORGOTTEN: &str = "the request is too old to tell whether it was carried out";
 
 const APPROVAL: &str = "waits until a person approves it";
 const NOT_ISSUED: &str = "is not issued yet";

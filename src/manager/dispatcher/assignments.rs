@@ -15,13 +15,12 @@ use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
 use crate::base::codec::envelope;
 use crate::base::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
-use crate::base::types::workload::Route;
-use crate::base::types::workload::docker_socket;
-use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
+use crate::base::types::workload::{Route, docker_socket};
 use crate::base::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
 use crate::consensus::store::{Cursor, State, Store};
-use crate::manager::allocator::networks::{lacks_addresses, overlays_of};
+use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::controller::Changed;
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.

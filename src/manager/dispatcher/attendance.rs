@@ -1,4 +1,4 @@
-//! What a manager knows first-hand of who is there, and what the leader has been told. [`super::presence`] draws the conclusions.
+//! What a manager knows first-hand of who is there, and what the leader has been told. [`crate::manager::dispatcher::presence`] draws the conclusions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -88,7 +88,7 @@ impl Attendance {
         }
     }
 
-    /// On the leader, after a linearizable read: promises not to declare the node down for [`super::presence::LEASE`].
+    /// On the leader, after a linearizable read: promises not to declare the node down for [`crate::base::types::session::LEASE`].
     pub(crate) fn grant_lease(&self, store: &Store, node_id: NodeId) -> Result<(), Status> {
         let is_open = {
             let mut lists = self.lists();

@@ -7,11 +7,11 @@ use crate::base::template::{Context, NodeFields};
 use crate::base::types::object::{ContainerSpec, Node, NodeDescription, Runtime, Service, Task, TaskState};
 use crate::base::types::workload::DOCKER_EXECUTOR;
 use crate::base::types::workload::network::{
-    EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService,
+    EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService, overlays_of, parse_address,
 };
 use crate::base::types::{Kind, Object, ObjectId, Selector};
 use crate::consensus::store::State;
-use crate::manager::allocator::networks::{self, overlays_of, parse_address};
+use crate::manager::allocator::networks;
 use crate::manager::constraint::host;
 use crate::manager::controller::Changed;
 use crate::manager::settings::Settings;

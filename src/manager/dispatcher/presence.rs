@@ -16,12 +16,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use super::attendance::{Attendance, Place};
 use crate::base::codec::digest128;
 use crate::base::types::object::{Node, NodeState};
+use crate::base::types::session::LEASE;
+pub use crate::base::types::session::{MISSED, VOUCH};
 use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::term::{Effect, Event, MAX_UNDER_WAY, Service};
+
+pub use super::attendance::{Attendance, Place};
 
 mod monotonic;
 #[cfg(test)]
@@ -31,19 +34,9 @@ mod transitions;
 pub(crate) use monotonic::MonotonicPresence;
 use transitions::Transitions;
 
-/// The default heartbeat period, as in SwarmKit.
-pub const VOUCH: Duration = Duration::from_secs(5);
-/// A worker that was not vouched for in so many rounds one after another is down. One whose manager lost its power notices
-/// after 15 seconds, looks for another, and that one may have spoken a moment before and again a round later: 28 seconds.
-pub const MISSED: u32 = 6;
-
 /// A node with two sessions for so many rounds of the default period is two machines. One that was moved to another address leaves a
 /// session behind that lasts a minute at most.
 const SHARED: u32 = 18;
-
-/// A node that was granted a lease is not marked down for so long, also by the next leader. It does not depend on the heartbeat
-/// period, which can be shortened while a lease lasts.
-pub(crate) const LEASE: Duration = Duration::from_secs(3);
 
 /// After a recovery a worker waits a minute for its former managers, counted from when it noticed their loss. It is not marked down
 /// for so long after the start of a term, or after it last connected.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::base::sys::metrics::Gauge;
 use crate::base::types::object::{TaskState, TaskStatus};
 use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::status::bounded;
 use crate::base::types::workload::wire::StatusBatch;
 use crate::base::types::{Code, NodeId, ObjectId, Status};
 use crate::consensus::store::State;
@@ -64,16 +65,6 @@ impl StatusInbox {
     }
 }
 
-/// A status whose texts are short and printable. Tasks choose them, and they are stored on every manager and shown on terminals.
-pub fn bounded(mut status: TaskStatus) -> TaskStatus {
-    let container_id = status.container.iter_mut().map(|container| &mut container.container_id);
-    for text in [&mut status.message, &mut status.error].into_iter().chain(container_id) {
-        *text = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_TEXT_CHARS).collect();
-    }
-    status.ports.iter_mut().for_each(|port| port.name.clear());
-    status
-}
-
 /// The controller that empties a [`StatusInbox`].
 #[derive(Debug)]
 pub struct StatusWriter {
@@ -115,6 +106,5 @@ impl Controller for StatusWriter {
     }
 }
 
-const MAX_TEXT_CHARS: usize = 1000;
 /// A service has at most as many.
 const MAX_PORTS: usize = 256;

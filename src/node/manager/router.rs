@@ -9,7 +9,7 @@ use crate::base::codec::envelope;
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, Call, IssueRequest, Query};
-use crate::base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status};
+use crate::base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status, session};
 use crate::consensus::store::{News, State, Store};
 use crate::manager::ca::{self, Decision, Gate, Wish};
 use crate::manager::control::{self, Control};
@@ -127,7 +127,7 @@ fn issued(state: &State, caller: &Caller, request: &IssueRequest, outcome: &Outc
         Outcome::Forgotten => Step::Refuse(Status {
             // Asking again, here or elsewhere, gives the same answer.
             hopeless: true,
-            ..Status::new(Code::Unknown, ca::FORGOTTEN).with_hint("try again with a new request")
+            ..Status::new(Code::Unknown, session::FORGOTTEN).with_hint("try again with a new request")
         }),
     }
 }

@@ -80,7 +80,7 @@ fn newest<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
 
 /// Executors that report the wrong cause.
 mod broken {
-    use super::super::broken::running;
+    use super::super::tests::running;
     use super::*;
     use crate::simulation::spec::{Program, Spec};
     use crate::simulation::world::World;

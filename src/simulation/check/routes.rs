@@ -42,7 +42,7 @@ impl Routes {
 const DRAIN_MS: u64 = 2000;
 
 mod broken {
-    use super::super::broken::running;
+    use super::super::tests::running;
     use super::*;
     use crate::base::types::object::PublishMode;
     use crate::simulation::spec::Spec;

@@ -52,7 +52,7 @@ fn without_ids(spec: &TaskSpec) -> TaskSpec {
 }
 
 mod broken {
-    use super::super::broken::running;
+    use super::super::tests::running;
     use super::*;
     use crate::simulation::spec::{GIB, Spec};
 

@@ -167,7 +167,7 @@ const QUIET_MS: u64 = 10_000;
 
 /// A leader whose waits run on the wall clock.
 mod broken {
-    use super::super::broken::running;
+    use super::super::tests::running;
     use crate::simulation::spec::{Program, Spec};
     use crate::simulation::world::{DOWN_AFTER_MS, World};
 

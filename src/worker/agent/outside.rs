@@ -12,8 +12,8 @@ use crate::base::sys::queue::{Received, Receiver};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, Call, Hello, IssueRequest, ReportRequest, SessionItem, SessionRequest};
 use crate::base::types::object::NodeDescription;
+use crate::base::types::session::{MISSED, VOUCH};
 use crate::base::types::{Code, Lineage, NodeId, Revision, Status};
-use crate::manager::dispatcher::presence::{MISSED, VOUCH};
 use crate::transport::client::{Client, ClientError, Session};
 
 /// Connecting, and one call, may take so long.

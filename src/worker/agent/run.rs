@@ -11,8 +11,7 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, IssueRequest, ReportRequest, SessionItem};
 use crate::base::types::object::{Availability, NodeDescription, Sensitive};
-use crate::base::types::{ChangeId, Code, NodeId, Revision, Status};
-use crate::manager::ca;
+use crate::base::types::{ChangeId, Code, NodeId, Revision, Status, session};
 
 /// How the agent hears of the swarm's wishes, and reaches who can fulfil its own.
 pub trait Swarm: Send {
@@ -177,7 +176,9 @@ impl<S: Swarm> Runner<S> {
         match effect {
             // With the revision that the refusal came with, a new request is not too old.
             Effect::Renew => {
-                match self.renew().or_else(|status| if ca::is_forgotten(&status) { self.renew() } else { Err(status) })
+                match self
+                    .renew()
+                    .or_else(|status| if session::is_forgotten(&status) { self.renew() } else { Err(status) })
                 {
                     Ok(identity) => {
                         let role = identity.role.name();

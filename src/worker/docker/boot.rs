@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::record::Record;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::ContainerStatus;
-use crate::worker::shim;
+use crate::worker::linux::procfs;
 
 /// The present run of the machine.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Boot {
 
 impl Boot {
     pub fn current() -> Self {
-        Self { id: shim::boot_id(), began_ms: wall_ms().saturating_sub(uptime_ms()) }
+        Self { id: procfs::boot_id(), began_ms: wall_ms().saturating_sub(uptime_ms()) }
     }
 
     /// Whether a record is from an earlier boot.

@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::base::http::{Body, Query, Request, Response, encode_path};
+use crate::base::sys::error::describe;
 use crate::transport::client::connect_unix;
-use crate::worker::shim::describe;
 
 /// An engine that has answered.
 #[derive(Clone, Debug)]

@@ -19,7 +19,8 @@ use crate::base::types::object::TaskState;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
-use crate::worker::shim::{ProcessExecutor, ShimHandle};
+use crate::worker::process::ProcessExecutor;
+use crate::worker::shim::ShimHandle;
 
 /// Runs the tasks whose image is not `host` as containers, on the node's Docker or Podman engine.
 ///

@@ -6,9 +6,9 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::engine::{Engine, text};
-use super::pool::lock;
 use crate::base::sys::time::wall_ms;
-use crate::worker::shim::HealthCheck;
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::pool::lock;
 
 /// Part of a task's record, so a new field needs a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -37,7 +37,6 @@ mod logs;
 mod monitor;
 mod mounts;
 mod networks;
-mod pool;
 mod probe;
 mod pull;
 mod read_only_socket;

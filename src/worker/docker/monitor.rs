@@ -125,7 +125,7 @@ impl Monitor {
             if table.is_detached {
                 return;
             }
-            if table.engine.is_none() && shim::has_containers(&shared.node.data_dir) {
+            if table.engine.is_none() && shim::layout::has_containers(&shared.node.data_dir) {
                 let live = table.entries.iter().filter(|(_, entry)| is_live(entry));
                 shared.shim.notify(Call::Retain(live.map(|(id, _)| *id).collect()));
             }

@@ -13,7 +13,8 @@ use crate::base::http::{Frame, Request};
 use crate::base::sys::queue::Latest;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::ObjectId;
-use crate::worker::shim::{Call, ContainerProcess, HealthCheck, ShimHandle};
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::shim::{Call, ContainerProcess, ShimHandle};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {

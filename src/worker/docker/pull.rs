@@ -8,12 +8,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::engine::{Engine, EngineError, text};
-use super::pool::{Limits, Pool, lock};
 use super::task::Step;
 use crate::base::http::{Query, Request};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::{ContainerSpec, Sensitive};
 use crate::base::types::{ObjectId, base64};
+use crate::worker::executor::pool::{Limits, Pool, lock};
 
 pub struct Pulls {
     pub pool: Pool,

@@ -22,7 +22,7 @@ pub fn apply<'a>(step: &Step<'_>, task: &Task, spec: &'a ContainerSpec) -> Resul
         return Ok(Cow::Borrowed(spec));
     }
     let data_dir = &step.shared.node.data_dir;
-    let own = [step.engine.socket.clone(), shim::api_socket(data_dir, false)];
+    let own = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, false)];
     let sockets = USUAL_PATHS.iter().map(PathBuf::from).chain(own).chain(step.shared.api_socket.clone()).collect();
     let (protected, mut spec) = (Protected { sockets, data_dir }, spec.clone());
     for mount in &mut spec.mounts {

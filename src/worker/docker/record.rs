@@ -17,7 +17,8 @@ use super::networks::Member;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::TaskState;
 use crate::base::types::{NodeId, ObjectId};
-use crate::worker::shim::{HealthCheck, Status};
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::status::{Status, next_timestamp};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -97,10 +98,7 @@ impl Record {
         let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message.as_str(), error);
         if is_new {
             (status.state, status.message, status.error) = (state, message, error.to_owned());
-            // It must differ from the recent ones, but must not stay ahead after the clock was set back.
-            let now_ms = wall_ms();
-            let is_recent = (now_ms..now_ms + 1000).contains(&status.time_ms);
-            status.time_ms = if is_recent { status.time_ms + 1 } else { now_ms };
+            status.time_ms = next_timestamp(status.time_ms, wall_ms());
         }
         is_new
     }

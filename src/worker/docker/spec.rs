@@ -12,8 +12,11 @@ use crate::base::types::object::{
     Apparmor, ContainerSpec, HealthConfig, Isolation, PortConfig, Privileges, Protocol, PublishMode, Seccomp, Task,
 };
 use crate::base::types::workload::network::HOST_NETWORK;
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::spec::resource_variables;
+use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
 use crate::worker::executor::{Launch, NodeInfo};
-use crate::worker::shim::{DEFAULT_STOP_GRACE_MS, HealthCheck, Reservation, resource_variables};
+use crate::worker::shim::Reservation;
 
 pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
 pub const DATA_DIR_LABEL: &str = "skep.data-dir";

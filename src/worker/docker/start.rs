@@ -15,13 +15,14 @@ use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
 use super::{create, read_only_socket, volumes, warnings};
 use crate::base::http::encode_path;
+use crate::base::sys::error::describe;
 use crate::base::types::object::{ContainerSpec, FileTarget, PublishMode, Runtime, Seccomp, TaskState};
 use crate::base::types::workload::docker_socket;
 use crate::base::types::workload::network::HOST_NETWORK;
+use crate::worker::executor::spec::FileSpec;
+use crate::worker::executor::stop::{DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN};
 use crate::worker::executor::{Launch, NodeInfo};
-use crate::worker::shim::{
-    self, Answer, ApiTarget, Call, DEFAULT_STOP_GRACE_MS, FileSpec, Needs, Reservation, describe,
-};
+use crate::worker::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
 
 /// Why a task does not start now.
 #[derive(Debug)]
@@ -225,7 +226,7 @@ pub fn api_inodes(node: &NodeInfo) -> [Option<u64>; 2] {
 }
 
 fn api_inode(node: &NodeInfo, is_read_only: bool) -> Option<u64> {
-    std::fs::metadata(shim::api_socket(&node.data_dir, is_read_only)).ok().map(|socket| socket.ino())
+    std::fs::metadata(shim::layout::api_socket(&node.data_dir, is_read_only)).ok().map(|socket| socket.ino())
 }
 
 pub fn unwritable(error: std::io::Error) -> Obstacle {
@@ -233,6 +234,4 @@ pub fn unwritable(error: std::io::Error) -> Obstacle {
 }
 
 const WAIT_POLL: Duration = Duration::from_millis(250);
-/// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
-const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
 const SHIM_TIMEOUT: Duration = Duration::from_secs(15);

@@ -10,13 +10,13 @@ use super::engine::{Engine, EngineError};
 use super::health::HealthEvents;
 use super::log_limits::LogLimits;
 use super::networks::Networks;
-use super::pool::{Limits, Pool, lock};
 use super::pull::Pulls;
 use super::record::{Record, Records};
 use super::task::{Next, Order, Step, Task};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
+use crate::worker::executor::pool::{Limits, Pool, lock};
 use crate::worker::executor::{NodeInfo, Reporter};
 use crate::worker::shim::ShimHandle;
 

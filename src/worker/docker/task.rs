@@ -18,9 +18,9 @@ use crate::base::types::object::{ContainerStatus, TaskState};
 use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
-use crate::worker::shim::{
-    Answer, Call, ContainerProcess, DEFAULT_STOP_GRACE_MS, Health, Reservation, WAITING_FOR_HEALTH,
-};
+use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
+use crate::worker::executor::stop::{DEFAULT_STOP_GRACE_MS, LONGEST_DRAIN};
+use crate::worker::shim::{Answer, Call, ContainerProcess, Reservation};
 
 pub struct Task {
     pub id: ObjectId,
@@ -487,7 +487,6 @@ const STOPPED_FROM_OUTSIDE: &str = "its container was stopped from outside";
 /// At a shutdown, systemd signals Podman's containers and this daemon at the same time, and Podman has no event for that. The
 /// wait leaves the verdict to the next boot. Podman's `stop` may also come after its `die`.
 const PODMAN_EXIT_DELAY: Duration = Duration::from_secs(1);
-const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// In case the event of a container's end is lost.
 const STOP_POLL: Duration = Duration::from_secs(2);

@@ -11,9 +11,8 @@ use serde_json::Value;
 use super::health::{ContainerHealth, HealthEvent, HealthStatus};
 use super::table::Shared;
 use crate::base::types::object::TaskState;
-use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::network::{Overlay, parse_address};
 use crate::base::types::{NodeId, ObjectId};
-use crate::manager::allocator::networks::parse_address;
 
 /// A handle to the node's executor.
 #[derive(Clone)]

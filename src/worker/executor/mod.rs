@@ -22,6 +22,11 @@ use crate::base::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 
 mod exposure;
+pub(crate) mod health;
+pub(crate) mod pool;
+pub(crate) mod spec;
+pub(crate) mod status;
+pub(crate) mod stop;
 
 pub(crate) use exposure::{Exposure, without_covered};
 

@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use super::Layout;
-use super::budget::Shares;
 use super::calls::ApiTarget;
+use super::layout::Layout;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::docker_socket::READ_ONLY_MARK;
 use crate::transport::client::connect_unix;
+use crate::worker::linux::budget::Shares;
 
 #[derive(Debug)]
 pub struct ApiSocket {

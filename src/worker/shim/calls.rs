@@ -4,17 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::executor::ShimHandle;
-use super::spec::FileSpec;
-use crate::base::sys::metrics::Gauge;
-use crate::base::sys::queue::{Received, Sender, bounded};
-use crate::base::sys::time::monotonic;
+use crate::base::sys::queue::Sender;
 use crate::base::types::ObjectId;
 use crate::base::types::object::PortConfig;
+use crate::worker::executor::spec::FileSpec;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -121,29 +117,13 @@ impl Calls {
         }
     }
 
-    fn push(&mut self, call: Call, caller: Option<Sender<Result<Answer, String>>>) -> u64 {
+    pub fn cancel(&mut self, number: u64) {
+        self.waiting.remove(&number);
+    }
+
+    pub fn push(&mut self, call: Call, caller: Option<Sender<Result<Answer, String>>>) -> u64 {
         self.newest += 1;
         self.waiting.insert(self.newest, Waiting { call, caller });
         self.newest
-    }
-}
-
-impl ShimHandle {
-    /// Makes a call and waits for its answer. Starts a shim if none runs.
-    pub fn call(&self, call: Call, timeout: Duration) -> Result<Answer, String> {
-        let (caller, answer) = bounded(1, Gauge::default());
-        let number = self.post(|pending| pending.calls.push(call, Some(caller))).ok_or("the node has no shim")?;
-        match answer.recv_until(monotonic() + timeout) {
-            Received::Item(answer) => answer,
-            Received::TimedOut | Received::Closed => {
-                self.post(|pending| pending.calls.waiting.remove(&number));
-                Err(self.unavailable_reason().unwrap_or_else(|| "the shim does not answer".to_owned()))
-            }
-        }
-    }
-
-    /// Makes a call without waiting. Calls reach the shim in order.
-    pub fn notify(&self, call: Call) {
-        self.post(|pending| pending.calls.push(call, None));
     }
 }

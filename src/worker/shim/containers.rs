@@ -12,16 +12,19 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::api_socket::ApiSocket;
-use super::budget::{Budget, Shares};
 use super::calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
-use super::connections::ConnectionScanner;
-use super::ports::TaskPorts;
+use super::layout::Layout;
 use super::protocol::Settings;
 use super::record::Origin;
-use super::spec::FileSpec;
-use super::{Layout, describe, directories, spawn};
+use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
+use crate::base::types::object::PortConfig;
+use crate::worker::executor::spec::FileSpec;
+use crate::worker::linux::budget::{Budget, Shares};
+use crate::worker::linux::{directories, spawn};
+use crate::worker::network::connections::ConnectionScanner;
+use crate::worker::network::ports::TaskPorts;
 
 #[derive(Debug)]
 pub struct Containers {
@@ -97,8 +100,8 @@ impl Containers {
         released.into_iter().for_each(|id| self.release(id, ports));
     }
 
-    pub const fn reservations(&self) -> &BTreeMap<ObjectId, Reservation> {
-        &self.reservations
+    pub fn ports(&self) -> impl Iterator<Item = (ObjectId, &[PortConfig])> {
+        self.reservations.iter().map(|(task, reservation)| (*task, reservation.ports.as_slice()))
     }
 
     /// The containers that must get no traffic.

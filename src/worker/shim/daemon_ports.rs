@@ -5,10 +5,11 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
+use super::layout::Layout;
 use super::protocol::{Connection, Request};
-use super::{Layout, proxy};
 use crate::base::sys::time::monotonic;
 use crate::transport::client::connect_unix;
+use crate::worker::network::proxy;
 
 /// Returns when the daemon can bind `listeners`, as far as its shim is concerned. The caller holds the lock of the data
 /// directory. A failure shows when the daemon binds.

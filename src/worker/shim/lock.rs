@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use super::procfs;
+use crate::worker::linux::procfs;
 
 #[derive(Debug)]
 pub struct Lock {

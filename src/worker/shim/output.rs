@@ -14,12 +14,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytesize::ByteSize;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 
-use super::describe;
 use super::logs::{self, LogWriter};
-use super::user::Credentials;
+use crate::base::sys::error::describe;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::process::Rotation;
 use crate::base::types::workload::{LogLine, LogStream};
+use crate::worker::linux::user::Credentials;
 
 #[derive(Debug)]
 pub struct Output {

@@ -5,18 +5,18 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use super::cannot_write;
-use super::cgroup::Cgroup;
-use super::directories::{CONFIGS, Directories, SECRETS};
+use super::layout::cannot_write;
 use super::output::Output;
-use super::pid_file::{Role, Slot};
-use super::ports::TaskPorts;
 use super::protocol::Settings;
 use super::record::Record;
-use super::spawn::{Environment, spawn};
 use super::spec::ProcessSpec;
-use super::user::{Accounts, Credentials};
 use crate::base::sys::time::monotonic;
+use crate::worker::linux::cgroup::Cgroup;
+use crate::worker::linux::directories::{CONFIGS, Directories, SECRETS};
+use crate::worker::linux::pid_file::{Role, Slot};
+use crate::worker::linux::spawn::{Environment, spawn};
+use crate::worker::linux::user::{Accounts, Credentials};
+use crate::worker::network::ports::TaskPorts;
 
 /// Starts the task whose directory is `dir`, and returns its pid and its output. `record` names all that was set up, also
 /// after an error, which says why the task is rejected.
@@ -29,7 +29,7 @@ pub fn start(
 ) -> Result<(i32, Option<Output>), String> {
     let accounts = Accounts::load();
     let credentials = accounts.credentials(&spec.user, &spec.groups)?;
-    record.directories = Directories::choose(spec)?;
+    record.directories = Directories::choose(spec.has_files())?;
     record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
     (record.cgroup, record.limits_warning) = Cgroup::create(spec.id, &spec.limits);
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
@@ -41,7 +41,7 @@ pub fn start(
         .map_err(|error| cannot_write("write the task's record", &error))?;
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 
-    record.directories.create(spec, &environment.credentials, &accounts)?;
+    record.directories.create(&spec.secrets, &spec.configs, &environment.credentials, &accounts)?;
     let (output, streams) = streams(spec, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
     Ok((spawn(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))

@@ -4,12 +4,13 @@ use std::io::{self, PipeReader, Read as _};
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use super::cgroup::Cgroup;
-use super::health::HealthCheck;
-use super::pid_file::{self, Role, Slot};
-use super::spawn::{self, Environment};
-use super::{describe, procfs};
+use crate::base::sys::error::describe;
 use crate::base::sys::time::Instant;
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::linux::cgroup::Cgroup;
+use crate::worker::linux::pid_file::{self, Role, Slot};
+use crate::worker::linux::procfs;
+use crate::worker::linux::spawn::{self, Environment};
 
 #[derive(Debug)]
 pub struct Probe {

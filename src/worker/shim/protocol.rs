@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use super::calls::{Answer, Call};
-use super::record::Status;
 use super::spec::ProcessSpec;
 use crate::base::types::workload::{ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Exposure;
+use crate::worker::executor::status::Status;
+use crate::worker::network::state::Peers;
 
 pub const VERSION: u32 = 1;
 
@@ -52,18 +53,6 @@ pub struct Settings {
     pub exposure: Exposure,
     #[serde(default)]
     pub peers: Peers,
-}
-
-/// The addresses and host names of the swarm's nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Peers {
-    /// The daemon has not heard from a manager yet, so the shim keeps those that it has.
-    #[default]
-    Unchanged,
-    /// Its manager does not name them.
-    Unknown,
-    Known(Vec<String>),
 }
 
 /// From the shim to the daemon.

@@ -14,16 +14,16 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use super::cgroup::Cgroup;
-use super::directories::Directories;
-use super::health::HealthCheck;
-use super::procfs::{self, ProcessId};
-use super::spawn::Environment;
 use crate::base::sys::time::wall_ms;
-use crate::base::types::Timestamp;
-use crate::base::types::object::{ContainerStatus, PortConfig, TaskState, TaskStatus};
+use crate::base::types::object::{ContainerStatus, TaskState, TaskStatus};
 use crate::base::types::workload::process::{Rotation, signal_name};
 use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::status::{Status, next_timestamp};
+use crate::worker::linux::cgroup::Cgroup;
+use crate::worker::linux::directories::Directories;
+use crate::worker::linux::procfs::{self, ProcessId};
+use crate::worker::linux::spawn::Environment;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -58,17 +58,6 @@ pub struct Origin {
     pub boot_id: String,
     device: u64,
     inode: u64,
-}
-
-/// A [`TaskStatus`] that can be read from JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
-    pub time_ms: u64,
-    pub state: TaskState,
-    pub message: String,
-    pub error: String,
-    pub process: Option<ContainerStatus>,
-    pub ports: Vec<PortConfig>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,25 +177,6 @@ impl Origin {
     }
 }
 
-impl Status {
-    pub fn rejected(error: String) -> Self {
-        Self {
-            time_ms: wall_ms(),
-            state: TaskState::Rejected,
-            message: "rejected".to_owned(),
-            error,
-            ..Self::default()
-        }
-    }
-}
-
-impl From<Status> for TaskStatus {
-    fn from(status: Status) -> Self {
-        let Status { time_ms, state, message, error, process, ports } = status;
-        Self { timestamp: Timestamp(time_ms), state, message, error, container: process, ports, ..Self::default() }
-    }
-}
-
 impl Exit {
     /// As a shell reports it; -1 if it is not known.
     const fn code(self) -> i32 {
@@ -227,11 +197,6 @@ impl std::fmt::Display for Exit {
             Self::Reboot => f.write_str(ENDED_BY_REBOOT),
         }
     }
-}
-
-/// A timestamp that differs from the recent ones. After a step back it follows the clock, and does not stay ahead of it.
-const fn next_timestamp(last_ms: u64, now_ms: u64) -> u64 {
-    if now_ms <= last_ms && last_ms - now_ms < 1000 { last_ms + 1 } else { now_ms }
 }
 
 const VERSION: u32 = 1;

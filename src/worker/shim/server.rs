@@ -17,22 +17,23 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
-use super::budget::{Budget, Claim, Pool};
 use super::calls::{Answer, Call};
 use super::containers::Containers;
-use super::firewall::Firewall;
-use super::guard::Guard;
+use super::layout::Layout;
 use super::lock::Lock;
-use super::networks::Networks;
-use super::peers::{Report, Silence};
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
-use super::proxy::Proxy;
 use super::record::StopCause;
 use super::supervisor::Supervisor;
-use super::{Layout, procfs, spawn, user};
 use crate::base::sys::limits::{allow_open_files, forbid_core_dumps};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::ProxyCounts;
+use crate::worker::linux::budget::{Budget, Claim, Pool};
+use crate::worker::linux::guard::Guard;
+use crate::worker::linux::{procfs, spawn, user};
+use crate::worker::network::driver::Networks;
+use crate::worker::network::firewall::Firewall;
+use crate::worker::network::peers::{Report, Silence};
+use crate::worker::network::proxy::Proxy;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ServeOptions {
@@ -168,7 +169,7 @@ impl Server {
             signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
         }
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
-        let networks = Networks::start(layout.clone())?;
+        let networks = Networks::start(layout.network())?;
         let waker = Arc::new(Waker::new(poll.registry(), PROXY)?);
         // If waking fails, the next tick does the work.
         let wake = move || drop(waker.wake());
@@ -178,7 +179,7 @@ impl Server {
         let containers = Containers::recover(layout.clone(), supervisor.ports())?;
         let mut server = Self {
             proxy: Proxy::new(layout.routes(), budget, wake.clone()),
-            firewall: Firewall::recover(layout.clone(), containers.reservations().iter(), wake),
+            firewall: Firewall::recover(layout.network(), containers.ports(), wake),
             containers,
             guards: BTreeMap::new(),
             peers: Report::new(layout.unreachable()),
@@ -417,7 +418,7 @@ impl Server {
         match (request, &daemon.settings) {
             (Request::Configure(settings), _) => {
                 self.proxy.configure(settings.listen_ip, &settings.exposure);
-                self.firewall.configure(&settings);
+                self.firewall.configure(settings.node, &settings.exposure, &settings.peers);
                 daemon.settings = Some(settings);
                 self.supervisor.set_has_daemon(true);
             }

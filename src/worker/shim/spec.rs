@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::cgroup::Limits;
-use super::health::HealthCheck;
 use crate::base::types::ObjectId;
-use crate::base::types::object::{FileTarget, GenericResource, PortConfig, PublishMode, Sensitive, Task, Ulimit};
+use crate::base::types::object::{GenericResource, PortConfig, PublishMode, Task, Ulimit};
 use crate::base::types::workload::process::{Rotation, signal_number};
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, resource_variables};
+use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
 use crate::worker::executor::{Launch, NodeInfo, TaskFile};
+use crate::worker::linux::cgroup::Limits;
+use crate::worker::linux::procfs::TASK_ID_VARIABLE;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -35,16 +38,6 @@ pub struct ProcessSpec {
     pub secrets: Vec<FileSpec>,
     pub configs: Vec<FileSpec>,
 }
-
-/// A secret or a config.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct FileSpec {
-    pub target: FileTarget,
-    pub data: Sensitive,
-}
-
-/// Every process of a task inherits this variable, unless it clears its environment.
-pub const TASK_ID_VARIABLE: &str = "SKEP_TASK_ID";
 
 impl ProcessSpec {
     /// The error says why the task is rejected.
@@ -78,6 +71,10 @@ impl ProcessSpec {
             configs: files(&launch.configs),
         })
     }
+
+    pub fn has_files(&self) -> bool {
+        !self.secrets.is_empty() || !self.configs.is_empty()
+    }
 }
 
 fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<String, String> {
@@ -101,22 +98,6 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
     env.extend(resource_variables(task));
     env
 }
-
-/// The variables that name a task's generic resources, as in Docker.
-pub fn resource_variables(task: &Task) -> impl Iterator<Item = (String, String)> {
-    let mut resources = BTreeMap::<String, Vec<String>>::new();
-    for resource in &task.assigned_generic_resources {
-        let (kind, value) = match resource {
-            GenericResource::Discrete { kind, value } => (kind, value.to_string()),
-            GenericResource::Named { kind, value } => (kind, value.clone()),
-        };
-        resources.entry(format!("DOCKER_RESOURCE_{}", kind.to_uppercase())).or_default().push(value);
-    }
-    resources.into_iter().map(|(name, values)| (name, values.join(",")))
-}
-
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-pub const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
 
 #[cfg(test)]
 mod tests {

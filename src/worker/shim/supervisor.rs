@@ -8,16 +8,18 @@ use std::time::Duration;
 use mio::{Registry, Token};
 use rustix::process::{Pid, Signal, WaitOptions};
 
-use super::budget::Pool;
-use super::connections::ConnectionScanner;
-use super::ports::TaskPorts;
+use super::layout::Layout;
 use super::protocol::Settings;
-use super::record::{Exit, Origin, Status, StopCause};
+use super::record::{Exit, Origin, StopCause};
 use super::spec::ProcessSpec;
 use super::task::{Context, Task};
-use super::{Layout, directories, procfs, spawn};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
+use crate::worker::executor::status::Status;
+use crate::worker::linux::budget::Pool;
+use crate::worker::linux::{directories, procfs, spawn};
+use crate::worker::network::connections::ConnectionScanner;
+use crate::worker::network::ports::TaskPorts;
 
 /// Lower tokens belong to the server.
 const FIRST_TASK_TOKEN: usize = 8;

@@ -1,32 +1,34 @@
 //! The life of one task in the shim, from its start or recovery to its terminal status.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fs, io};
 
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::process::{Pid, PidfdFlags};
 
-use super::budget::{self, Claim, Pool};
-use super::connections::ConnectionScanner;
-use super::guard::Guard;
-use super::health::{Health, WAITING_FOR_HEALTH};
+use super::layout::{Layout, cannot_write};
 use super::output::Output;
-use super::pid_file::{self, Role};
-use super::ports::TaskPorts;
+use super::prepare;
 use super::probe::{self, Probe};
 use super::protocol::Settings;
 use super::record::{Exit, Origin, Record, StopCause};
 use super::spec::ProcessSpec;
-use super::{Layout, cannot_write, directories, prepare, procfs, spawn};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerStatus, Protocol, PublishMode, TaskState};
+use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
+use crate::worker::executor::stop::{LONGEST_DRAIN, SHORTEST_DRAIN};
+use crate::worker::linux::budget::{self, Claim, Pool};
+use crate::worker::linux::guard::Guard;
+use crate::worker::linux::pid_file::{self, Role};
+use crate::worker::linux::{directories, procfs, spawn};
+use crate::worker::network::connections::ConnectionScanner;
+use crate::worker::network::ports::TaskPorts;
 
 /// What all tasks share.
 #[derive(Debug)]
@@ -115,9 +117,11 @@ impl Task {
 
     pub fn start(spec: &ProcessSpec, token: Token, settings: &Settings, context: &mut Context) -> Self {
         let mut task = Self::new(spec.id, token, context);
-        let has_files = !spec.secrets.is_empty() || !spec.configs.is_empty();
-        task.claim =
-            context.descriptors.claim(descriptors(spec.rotation.is_some(), has_files, spec.health_check.is_some()));
+        task.claim = context.descriptors.claim(descriptors(
+            spec.rotation.is_some(),
+            spec.has_files(),
+            spec.health_check.is_some(),
+        ));
         let started = fs::create_dir(&task.dir)
             .map_err(|error| cannot_write("create the task's directory", &error))
             .and_then(|()| task.claim.as_ref().ok_or_else(budget::exhausted))
@@ -493,8 +497,5 @@ fn descriptors(has_log: bool, has_files: bool, has_health_check: bool) -> usize 
     3 * usize::from(has_log) + 1 + usize::from(has_files) + usize::from(has_health_check)
 }
 
-/// Time for the other nodes to drop a task. They learn of its stop at about the same time as this node.
-const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
-const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 const ADOPTION_POLL: Duration = Duration::from_millis(250);

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use crate::base::sys::time::Instant;
-use crate::manager::dispatcher::presence::LEASE;
+use crate::base::types::session::LEASE;
 
 /// What to send. The number comes back with the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

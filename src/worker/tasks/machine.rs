@@ -14,12 +14,10 @@ use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::object::{Task, TaskState, TaskStatus};
 use crate::base::types::workload::Route;
-use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::status::STOPPED_FOR_SHUTDOWN;
+use crate::base::types::workload::network::{Overlay, overlays_of};
+use crate::base::types::workload::status::{STOPPED_FOR_SHUTDOWN, bounded};
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
-use crate::manager::allocator::networks::overlays_of;
-use crate::manager::dispatcher::status::bounded;
 use crate::worker::executor::{Launch, Reports};
 
 /// Executors are named by their place in the list that the machine was made with.

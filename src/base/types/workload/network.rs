@@ -4,7 +4,8 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::Network;
+use super::DOCKER_EXECUTOR;
+use crate::base::types::object::{Network, NetworkAttachment, Task};
 use crate::base::types::{NodeId, ObjectId};
 
 /// The driver of networks that span nodes.
@@ -128,4 +129,15 @@ pub enum EndpointState {
     Ready,
     /// It is being stopped. It is still reachable, and gets no new connections.
     Stopping,
+}
+
+/// The attachments that need an address. Only containers have one: a process uses its node's network.
+pub(crate) fn overlays_of(task: &Task) -> impl Iterator<Item = &NetworkAttachment> {
+    let is_overlay = |it: &&NetworkAttachment| it.network_id != HOST_NETWORK_ID;
+    task.networks.iter().filter(is_overlay).filter(|_| task.spec.executor() == DOCKER_EXECUTOR)
+}
+
+/// An address with or without a prefix length.
+pub(crate) fn parse_address(text: &str) -> Option<Ipv4Addr> {
+    text.split('/').next()?.parse().ok()
 }

@@ -30,3 +30,15 @@ impl TaskStatus {
         self.state == TaskState::Failed && self.error.starts_with(OUT_OF_MEMORY)
     }
 }
+
+/// A status whose texts are short and printable. Tasks choose them, and they are stored on every manager and shown on terminals.
+pub(crate) fn bounded(mut status: TaskStatus) -> TaskStatus {
+    let container_id = status.container.iter_mut().map(|container| &mut container.container_id);
+    for text in [&mut status.message, &mut status.error].into_iter().chain(container_id) {
+        *text = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_TEXT_CHARS).collect();
+    }
+    status.ports.iter_mut().for_each(|port| port.name.clear());
+    status
+}
+
+const MAX_TEXT_CHARS: usize = 1000;

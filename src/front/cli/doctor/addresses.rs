@@ -12,6 +12,8 @@ use crate::manager::allocator::links;
 use crate::manager::constraint::host;
 use crate::node::PortNotes;
 use crate::transport::client::Client;
+use crate::worker::network::firewall;
+use crate::worker::shim::layout::Layout;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AddressFacts {
@@ -33,7 +35,7 @@ impl AddressFacts {
         let mut facts = Self {
             absent_ips: notes.absent_ips(),
             notes,
-            firewall_error: crate::worker::shim::firewall_error(dir),
+            firewall_error: firewall::error(&Layout::of(dir).network()),
             ..Self::default()
         };
         let Some(mut client) = manager.and_then(|socket| Client::local(socket, timeout).ok()) else { return facts };

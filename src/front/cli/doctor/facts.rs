@@ -255,8 +255,8 @@ fn look_at(path: &Path, running: bool) -> DirFacts {
         facts.damage = damage(path);
     }
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
-    facts.executor_error = crate::worker::shim::unavailable_reason(path);
-    facts.unreachable_peers = crate::worker::shim::unreachable_peers(path);
+    facts.executor_error = crate::worker::shim::layout::unavailable_reason(path);
+    facts.unreachable_peers = crate::worker::shim::layout::unreachable_peers(path);
     facts.engine = crate::worker::docker::engine_state(path);
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());

@@ -13,7 +13,7 @@ use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
 use crate::worker::docker::monitor::own_task;
 use crate::worker::docker::spec::NODE_ID_LABEL;
 use crate::worker::executor::NodeInfo;
-use crate::worker::overlay::{Names, gateway_bridge, node_tag};
+use crate::worker::network::overlay::{Names, gateway_bridge, node_tag};
 
 /// The networks of one node.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use super::Member;
 use super::settings::NameSettings;
 use crate::base::types::ObjectId;
 use crate::base::types::object::{ContainerSpec, DnsConfig};
-use crate::worker::shim::networks::ResolvConf;
+use crate::worker::network::resolv_conf::ResolvConf;
 
 #[derive(Debug)]
 pub struct Files {

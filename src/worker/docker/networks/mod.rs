@@ -17,12 +17,12 @@ use serde_json::{Map, Value};
 
 use super::engine::{Engine, EngineError};
 use super::start::Obstacle;
+use crate::base::sys::error::describe;
 use crate::base::types::object::{ContainerSpec, NetworkAttachment};
-use crate::base::types::workload::network::{HOST_NETWORK, Overlay};
+use crate::base::types::workload::network::{HOST_NETWORK, Overlay, parse_address};
 use crate::base::types::{NodeId, ObjectId};
-use crate::manager::allocator::networks::parse_address;
 use crate::worker::executor::{Detach, NodeInfo};
-use crate::worker::shim::{ShimHandle, describe};
+use crate::worker::shim::ShimHandle;
 
 mod bridges;
 mod files;

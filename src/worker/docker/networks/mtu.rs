@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::base::types::workload::network::MTU_OPTION;
 use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
-use crate::worker::overlay;
+use crate::worker::network::overlay;
 
 /// The least of `dockerd --mtu`, the links with one of the node's `own` addresses, and the links of default routes.
 pub fn usable(engine: &Engine, own: &[IpAddr]) -> Result<u32, EngineError> {

@@ -17,10 +17,10 @@ use super::files;
 use crate::base::http::Request;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::worker::docker::engine::{Engine, EngineError};
-use crate::worker::docker::pool::lock;
 use crate::worker::executor::NodeInfo;
-use crate::worker::overlay::node_tag;
-use crate::worker::shim::networks::ResolvConf;
+use crate::worker::executor::pool::lock;
+use crate::worker::network::overlay::node_tag;
+use crate::worker::network::resolv_conf::ResolvConf;
 
 /// `None` where the engine follows the host's `/etc/resolv.conf`. It is kept in a file, so a new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,15 +21,15 @@ use super::settings::NameSettings;
 use super::{Member, Networks, bridges, files};
 use crate::base::http::encode_path;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::base::types::object::DnsConfig;
 use crate::base::types::workload::network::Overlay;
 use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
-use crate::worker::docker::pool::lock;
 use crate::worker::docker::start::Obstacle;
 use crate::worker::docker::view::EngineNetworks;
-use crate::worker::shim::describe;
-use crate::worker::shim::networks::ResolvConf;
+use crate::worker::executor::pool::lock;
+use crate::worker::network::resolv_conf::ResolvConf;
 
 impl Networks {
     /// Connects a standalone container, for a task with `Runtime::Attachment`.

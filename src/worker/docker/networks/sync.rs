@@ -13,16 +13,19 @@ use std::time::Duration;
 use super::bridges::{self, Bridge, Bridges};
 use super::settings::Settings;
 use super::{Member, mtu};
+use crate::base::sys::error::describe;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::docker::engine::{Engine, EngineError};
-use crate::worker::docker::pool::lock;
 use crate::worker::docker::start::Obstacle;
+use crate::worker::executor::pool::lock;
 use crate::worker::executor::{Detach, NodeInfo};
-use crate::worker::shim::networks::{Container, NetworkErrors, NetworkState, NetworksClient, Resolver};
-use crate::worker::shim::{Call, ShimHandle, describe};
+use crate::worker::network::driver::NetworksClient;
+use crate::worker::network::state::{Container, NetworkErrors, NetworkState, Resolver};
+use crate::worker::shim::layout::Layout;
+use crate::worker::shim::{Call, ShimHandle};
 
 #[derive(Debug)]
 pub struct Shared {
@@ -78,7 +81,7 @@ impl Shared {
             node: node.id,
             listen_ip: node.listen_ip,
             shim,
-            client: NetworksClient::new(&node.data_dir),
+            client: NetworksClient::new(Layout::of(&node.data_dir).network()),
             state: Mutex::default(),
             changed: Condvar::new(),
             engine_turn: Mutex::default(),

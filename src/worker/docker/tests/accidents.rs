@@ -88,7 +88,7 @@ fn a_record_without_a_boot_id_is_ended_only_if_it_is_old_and_its_container_is_go
     it.engine.change(|state| state.is_down = false);
     assert_eq!(it.reach(3, TaskState::Failed), ENDED_BY_REBOOT);
     for number in [2, 4] {
-        it.until(|it| it.saved(number)["record"]["boot_id"] == crate::worker::shim::boot_id());
+        it.until(|it| it.saved(number)["record"]["boot_id"] == crate::worker::linux::procfs::boot_id());
         it.engine.change(|state| state.exit(&name(number), 0));
         it.reach(number, TaskState::Complete);
     }

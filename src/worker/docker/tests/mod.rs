@@ -23,7 +23,8 @@ use crate::base::sys::wake::Wake;
 use crate::base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
-use crate::worker::shim::ProcessExecutor;
+use crate::worker::process::ProcessExecutor;
+
 use mock::{MockContainer, MockEngine};
 
 /// An executor, and what the task manager would know of it.

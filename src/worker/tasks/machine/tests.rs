@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::types::object::Task;
-use crate::manager::dispatcher::presence::LEASE;
+use crate::base::types::session::LEASE;
 
 const TASK: ObjectId = ObjectId(1);
 

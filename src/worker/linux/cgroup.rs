@@ -1,0 +1,267 @@
+//! Limits on memory, CPU and processes, through cgroups below the shim's own.
+//!
+//! Only a task with limits gets a cgroup, because moving a process into one takes several times as long as starting it.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::procfs;
+use crate::base::sys::error::describe;
+use crate::base::types::ObjectId;
+use crate::base::types::object::ResourceRequirements;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    memory_bytes: Option<u64>,
+    /// Swap on top of the memory. `None` means as much again, as in Docker; a negative number means no limit.
+    swap_bytes: Option<i64>,
+    swappiness: Option<u64>,
+    nano_cpus: Option<u64>,
+    pids: Option<u64>,
+}
+
+/// The cgroups of one task: one in version 2, one for each controller in version 1.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Cgroup {
+    dirs: Vec<(Version, PathBuf)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Version {
+    V1,
+    V2,
+}
+
+impl Limits {
+    pub fn new(resources: Option<&ResourceRequirements>, pids_limit: i64) -> Self {
+        let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
+        let limits = resources.and_then(|resources| resources.limits.as_ref());
+        Self {
+            memory_bytes: limits.and_then(|limits| positive(limits.memory_bytes)),
+            swap_bytes: resources.and_then(|resources| resources.swap_bytes),
+            swappiness: resources.and_then(|resources| resources.memory_swappiness?.try_into().ok()),
+            nano_cpus: limits.and_then(|limits| positive(limits.nano_cpus)),
+            pids: limits.and_then(|limits| positive(limits.pids)).or(positive(pids_limit)),
+        }
+    }
+
+    fn controllers(&self) -> impl Iterator<Item = &'static str> {
+        let limits = [("memory", self.memory_bytes), ("cpu", self.nano_cpus), ("pids", self.pids)];
+        limits.into_iter().filter_map(|(controller, limit)| limit.map(|_| controller))
+    }
+
+    /// The files of a controller to write, in order. The first is required; a kernel may lack the others.
+    fn settings(&self, controller: &str, version: Version) -> Vec<(&'static str, Option<u64>)> {
+        let swap = self.swap_bytes.map_or(self.memory_bytes, |swap| swap.try_into().ok());
+        // Microseconds in each of the kernel's default periods of 100 ms. It takes no less than a millisecond.
+        let quota = self.nano_cpus.map(|nano_cpus| (nano_cpus / 10_000).max(1000));
+        match (controller, version) {
+            ("memory", Version::V1) => vec![
+                ("memory.limit_in_bytes", self.memory_bytes),
+                ("memory.memsw.limit_in_bytes", self.memory_bytes.zip(swap).map(|(memory, swap)| memory + swap)),
+                ("memory.swappiness", self.swappiness),
+            ],
+            ("memory", Version::V2) => vec![("memory.max", self.memory_bytes), ("memory.swap.max", swap)],
+            ("cpu", Version::V1) => vec![("cpu.cfs_quota_us", quota)],
+            ("cpu", Version::V2) => vec![("cpu.max", quota)],
+            _ => vec![("pids.max", self.pids)],
+        }
+    }
+}
+
+impl Cgroup {
+    /// Creates what the limits need. The text says which limits are not enforced and why; it is empty if all are.
+    pub fn create(task: ObjectId, limits: &Limits) -> (Self, String) {
+        let mut cgroup = Self::default();
+        let failures: Vec<(&str, String)> = (limits.controllers())
+            .filter_map(|controller| Some((controller, cgroup.add(task, controller, limits).err()?)))
+            .collect();
+        let controllers: Vec<&str> = failures.iter().map(|(controller, _)| *controller).collect();
+        let warning =
+            failures.first().map(|(_, why)| format!("limits are not enforced ({}): {why}", controllers.join(", ")));
+        (cgroup, warning.unwrap_or_default())
+    }
+
+    fn add(&mut self, task: ObjectId, controller: &str, limits: &Limits) -> Result<(), String> {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        let (version, parent) = locate(controller, &read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
+            .ok_or("no cgroup file system is mounted")?;
+        if version == Version::V2 {
+            enable(&parent, controller)?;
+        }
+        let entry = (version, parent.join(format!("skep-task-{task}")));
+        let dir = &entry.1;
+        if !self.dirs.contains(&entry) {
+            fs::create_dir(dir)
+                .map_err(|error| format!("cannot create a cgroup in {}: {}", parent.display(), describe(&error)))?;
+            self.dirs.push(entry.clone());
+        }
+        for (index, (file, value)) in limits.settings(controller, version).into_iter().enumerate() {
+            match value.map(|value| write(&dir.join(file), &value.to_string())) {
+                Some(Err(error)) if index == 0 || error.kind() != io::ErrorKind::NotFound => {
+                    return Err(format!("cannot write {file}: {}", describe(&error)));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The files that a process with one thread writes `0` to, to enter the cgroups.
+    pub fn open(&self) -> io::Result<Vec<File>> {
+        let file = |version| if version == Version::V1 { "tasks" } else { "cgroup.procs" };
+        self.dirs.iter().map(|(version, dir)| File::options().write(true).open(dir.join(file(*version)))).collect()
+    }
+
+    pub fn processes(&self) -> Vec<i32> {
+        self.dirs.iter().flat_map(|(_, dir)| processes(dir)).collect()
+    }
+
+    /// Whether the kernel has killed a process here for lack of memory.
+    pub fn was_out_of_memory(&self) -> bool {
+        self.dirs.iter().any(|(version, dir)| {
+            let file = if *version == Version::V1 { "memory.oom_control" } else { "memory.events" };
+            let text = fs::read_to_string(dir.join(file)).unwrap_or_default();
+            text.lines().filter_map(|line| line.strip_prefix("oom_kill ")).any(|count| count != "0")
+        })
+    }
+
+    pub fn remove(self) {
+        for (_, dir) in self.dirs {
+            if let Some(error) = fs::remove_dir(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+                warn!("cannot delete the cgroup {}: {error}", dir.display());
+            }
+        }
+    }
+}
+
+/// The directory in which the cgroups of tasks are created for a controller.
+fn locate(controller: &str, own_cgroups: &str, mountinfo: &str) -> Option<(Version, PathBuf)> {
+    let has_controller = |list: &str| list.split(',').any(|name| name == controller);
+    let memberships = || own_cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let (version, path) = match memberships().find(|(controllers, _)| has_controller(controllers)) {
+        Some((_, path)) => (Version::V1, Path::new(path)),
+        None => (Version::V2, Path::new(memberships().find(|(controllers, _)| controllers.is_empty())?.1)),
+    };
+    let path = if version == Version::V2 && path.ends_with(LEAF) { path.parent()? } else { path };
+    mountinfo.lines().find_map(|line| {
+        let (mount, source) = line.split_once(" - ")?;
+        let is_match = match source.split(' ').collect::<Vec<_>>()[..] {
+            ["cgroup", _, options] => version == Version::V1 && has_controller(options),
+            ["cgroup2", ..] => version == Version::V2,
+            _ => false,
+        };
+        let mut fields = mount.split(' ').skip(3);
+        let (root, mount_point) = (fields.next()?, fields.next()?);
+        is_match.then_some((version, Path::new(mount_point).join(path.strip_prefix(root).ok()?)))
+    })
+}
+
+/// Enables a version 2 controller for the children of `parent`. Such a cgroup may hold no process unless it is the root,
+/// so the shim and its tasks move to a leaf first. Other processes are never moved.
+fn enable(parent: &Path, controller: &str) -> Result<(), String> {
+    let lists = |file: &str| {
+        fs::read_to_string(parent.join(file))
+            .is_ok_and(|list| list.split_ascii_whitespace().any(|name| name == controller))
+    };
+    if lists("cgroup.subtree_control") {
+        return Ok(());
+    }
+    if !lists("cgroup.controllers") {
+        return Err(format!("the cgroup {} has no {controller} controller", parent.display()));
+    }
+    let failed = |error: io::Error| format!("cannot change the cgroup {}: {}", parent.display(), describe(&error));
+    let is_root = !parent.join("cgroup.type").exists();
+    let move_members = || {
+        let members = if is_root { Vec::new() } else { processes(parent) };
+        if members.iter().any(|pid| !procfs::is_in_own_tree(*pid) && procfs::stat(*pid).is_some()) {
+            return Err(
+                "the shim shares its cgroup with other processes; skep-shim.service gives it its own".to_owned()
+            );
+        }
+        for pid in members {
+            fs::create_dir_all(parent.join(LEAF)).map_err(failed)?;
+            // The process may have ended. Any other failure shows when the controller is enabled.
+            let _ = write(&parent.join(LEAF).join("cgroup.procs"), &pid.to_string());
+        }
+        Ok(())
+    };
+    let enable = || write(&parent.join("cgroup.subtree_control"), &format!("+{controller}"));
+    enable_when_empty(move_members, enable)?.map_err(failed)
+}
+
+/// A task may fork between the listing and its own move. The child stays behind, and the kernel answers `EBUSY`.
+fn enable_when_empty(
+    mut move_members: impl FnMut() -> Result<(), String>,
+    mut enable: impl FnMut() -> io::Result<()>,
+) -> Result<io::Result<()>, String> {
+    let mut passes = 0;
+    loop {
+        move_members()?;
+        passes += 1;
+        match enable() {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && passes < MOVE_PASSES => {}
+            result => return Ok(result),
+        }
+    }
+}
+
+fn processes(dir: &Path) -> Vec<i32> {
+    let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
+    text.lines().filter_map(|pid| pid.parse().ok()).collect()
+}
+
+fn write(path: &Path, value: &str) -> io::Result<()> {
+    File::options().write(true).open(path)?.write_all(value.as_bytes())
+}
+
+/// In version 2, the cgroup of the shim and of the tasks without limits.
+const LEAF: &str = "skep-shim";
+const MOVE_PASSES: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_get_cgroups_below_that_of_the_shim() {
+        let mounts =
+            "1 0 0:1 /box /cg/cpu rw shared:1 - cgroup cgroup rw,cpu,cpuacct\n2 0 0:2 / /cg/all rw - cgroup2 none rw";
+        let check = |controller, own| locate(controller, own, mounts);
+        let hybrid = "2:cpuset:/\n1:cpu,cpuacct:/box/a\n0::/b";
+        assert_eq!(check("cpu", hybrid), Some((Version::V1, "/cg/cpu/a".into())));
+        assert_eq!(check("memory", hybrid), Some((Version::V2, "/cg/all/b".into())));
+        assert_eq!(check("pids", "0::/b/skep-shim"), Some((Version::V2, "/cg/all/b".into())));
+        assert_eq!(check("cpu", "1:cpu:/elsewhere"), None);
+    }
+
+    #[test]
+    fn processes_that_appear_during_the_move_are_moved_too() {
+        let is_enabled = |generations: usize| {
+            let left = std::cell::Cell::new(generations);
+            let move_members = || {
+                left.set(left.get() - 1);
+                Ok(())
+            };
+            let enable = || if left.get() == 0 { Ok(()) } else { Err(io::ErrorKind::ResourceBusy.into()) };
+            matches!(enable_when_empty(move_members, enable), Ok(Ok(())))
+        };
+        assert_eq!([1, 3, usize::MAX].map(is_enabled), [true, true, false]);
+    }
+
+    #[test]
+    fn limits_are_written_in_the_units_of_each_version() {
+        let limits = Limits { memory_bytes: Some(100), nano_cpus: Some(500_000_000), ..Limits::default() };
+        assert_eq!(limits.controllers().collect::<Vec<_>>(), ["memory", "cpu"]);
+        assert_eq!(limits.settings("cpu", Version::V2), [("cpu.max", Some(50_000))]);
+        assert_eq!(limits.settings("memory", Version::V1)[1], ("memory.memsw.limit_in_bytes", Some(200)));
+        let unlimited_swap = Limits { swap_bytes: Some(-1), ..limits };
+        assert_eq!(
+            unlimited_swap.settings("memory", Version::V2),
+            [("memory.max", Some(100)), ("memory.swap.max", None)]
+        );
+    }
+}

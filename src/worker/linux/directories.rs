@@ -1,0 +1,118 @@
+//! The directories of a task outside the data directory: its scratch directory, and its secrets and configs.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::Access;
+use serde::{Deserialize, Serialize};
+
+use super::user::{Accounts, Credentials};
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::error::describe;
+use crate::base::sys::tree;
+use crate::worker::executor::spec::FileSpec;
+
+/// The names are random, because other users can write to the parent directories.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Directories {
+    pub scratch: Option<PathBuf>,
+    /// On a tmpfs. Contains `secrets` and `configs`.
+    pub files: Option<PathBuf>,
+}
+
+/// For a shim that cannot write to `/run`.
+pub const SHARED_MEMORY: &str = "/dev/shm";
+pub const SECRETS: &str = "secrets";
+pub const CONFIGS: &str = "configs";
+
+impl Directories {
+    /// Chooses the paths, so that they can be recorded before they exist.
+    pub fn choose(has_files: bool) -> Result<Self, String> {
+        let scratch = ["/var/tmp", "/tmp"].into_iter().find(|dir| is_writable(dir));
+        let scratch = scratch.ok_or("cannot create a scratch directory: neither /var/tmp nor /tmp is writable")?;
+        Ok(Self { scratch: Some(random_name(scratch)), files: has_files.then(choose_on_tmpfs).transpose()? })
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.scratch.iter().chain(&self.files).map(PathBuf::as_path)
+    }
+
+    pub fn create(
+        &self,
+        secrets: &[FileSpec],
+        configs: &[FileSpec],
+        owner: &Credentials,
+        accounts: &Accounts,
+    ) -> Result<(), String> {
+        let failed = |dir: &Path, error| format!("cannot create {}: {}", dir.display(), describe(&error));
+        for dir in self.paths() {
+            DirBuilder::new().mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
+        }
+        if let Some(root) = &self.files {
+            for (name, files) in [(SECRETS, secrets), (CONFIGS, configs)] {
+                let dir = root.join(name);
+                let created =
+                    fs::create_dir(&dir).and_then(|()| fs::set_permissions(&dir, Permissions::from_mode(0o755)));
+                created.map_err(|error| failed(&dir, error))?;
+                for file in files {
+                    write_file(&dir, file, owner, accounts)
+                        .map_err(|why| format!("cannot write {:?} in the task's {name}: {why}", file.target.name))?;
+                }
+            }
+        }
+        // Last, so that the task's user cannot put links in the way of the writes above.
+        self.paths()
+            .try_for_each(|dir| chown(dir, Some(owner.uid), Some(owner.gid)).map_err(|error| failed(dir, error)))
+    }
+
+    /// Deletes the secrets and configs, and an empty scratch directory. Returns a scratch directory that has contents,
+    /// which may take long to delete.
+    pub fn remove(self) -> Option<PathBuf> {
+        if let Some(files) = &self.files {
+            remove_tree(files);
+        }
+        self.scratch.filter(|dir| fs::remove_dir(dir).is_err_and(|error| error.kind() != io::ErrorKind::NotFound))
+    }
+}
+
+/// A path for a new directory of secrets and configs.
+pub fn choose_on_tmpfs() -> Result<PathBuf, String> {
+    let is_tmpfs = |dir: &str| rustix::fs::statfs(dir).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
+    let tmpfs = ["/run", SHARED_MEMORY].into_iter().find(|dir| is_writable(dir) && is_tmpfs(dir));
+    Ok(random_name(tmpfs.ok_or("cannot write secrets and configs: neither /run nor /dev/shm is a writable tmpfs")?))
+}
+
+fn is_writable(dir: &str) -> bool {
+    rustix::fs::access(dir, Access::WRITE_OK).is_ok()
+}
+
+fn random_name(parent: &str) -> PathBuf {
+    Path::new(parent).join(format!("skep-task-{:032x}", OsEntropy.next_u128()))
+}
+
+/// Deletes a directory, except what is mounted in it. A failure is logged.
+pub fn remove_tree(dir: &Path) {
+    if let Err(error) = tree::remove(dir) {
+        warn!("cannot delete {}: {error}", dir.display());
+    }
+}
+
+fn write_file(dir: &Path, file: &FileSpec, owner: &Credentials, accounts: &Accounts) -> Result<(), String> {
+    let target = &file.target;
+    let name = Path::new(&target.name).file_name().ok_or("the target has no file name")?;
+    // Clients send 0 when the user gave no owner.
+    let uid = if matches!(target.uid.as_str(), "" | "0") { owner.uid } else { accounts.uid(&target.uid)? };
+    let gid = if matches!(target.gid.as_str(), "" | "0") { owner.gid } else { accounts.gid(&target.gid)? };
+    let mut created = File::create_new(dir.join(name)).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => "another target has the same file name".to_owned(),
+        _ => describe(&error),
+    })?;
+    created.write_all(&file.data.0).map_err(|error| describe(&error))?;
+    created.set_permissions(Permissions::from_mode(target.mode & 0o777)).map_err(|error| describe(&error))?;
+    fchown(&created, Some(uid), Some(gid))
+        .map_err(|error| format!("cannot set its owner to {uid}:{gid}: {}", describe(&error)))
+}
+
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;

@@ -1,0 +1,25 @@
+//! The mechanisms of Linux that a task is built from.
+//!
+//! Not here: the life of a task (`shim`), and anything about networks (`network`).
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `budget` | the shares of a process's descriptors |
+//! | `procfs` | what `/proc` says about processes |
+//! | `user` | users and groups |
+//! | `cgroup` | limits on memory, CPU and processes |
+//! | `directories` | scratch directories, and the files of secrets and configs |
+//! | `guard` | keeps the system's cleaners away from those directories |
+//! | `pid_file` | the file in which a new process names itself |
+//! | `spawn` | `fork` and `exec`, signals, inherited descriptors |
+
+pub mod budget;
+pub mod cgroup;
+pub mod directories;
+pub mod guard;
+pub mod pid_file;
+pub mod procfs;
+pub mod spawn;
+pub mod user;

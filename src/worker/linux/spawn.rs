@@ -1,0 +1,264 @@
+//! Starts the processes of tasks, and takes over inherited descriptors. All of the shim's unsafe code is here.
+
+#![allow(unsafe_code)]
+
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::process::{Gid, Resource, Rlimit, Uid, getrlimit, setrlimit};
+use rustix::thread::{CapabilitySet, CapabilitySets};
+use serde::{Deserialize, Serialize};
+
+use super::cgroup::Cgroup;
+use super::pid_file::Slot;
+use super::user::Credentials;
+use crate::base::sys::error::describe;
+use crate::base::types::object::Ulimit;
+use crate::base::types::workload::process::{LAST_SIGNAL, ULIMITS, check_ulimits};
+
+/// What a task's main process and its probes start with.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Environment {
+    pub variables: BTreeMap<String, String>,
+    pub dir: PathBuf,
+    pub credentials: Credentials,
+    pub ulimits: Vec<Ulimit>,
+    pub oom_score_adj: i64,
+    pub no_new_privileges: bool,
+    /// The task publishes a port below 1024 in host mode.
+    #[serde(default)]
+    pub binds_low_port: bool,
+}
+
+/// Starts a process in a session of its own, as a child subreaper, and returns its pid. The caller reaps it.
+/// The process names itself in `slot` before it executes its program.
+pub fn spawn(
+    argv: &[String],
+    environment: &Environment,
+    cgroup: &Cgroup,
+    output: [OwnedFd; 2],
+    slot: Option<Slot>,
+) -> Result<i32, String> {
+    let (program, args) = argv.split_first().ok_or("the command is empty")?;
+    let setup = Setup::new(environment, cgroup, slot)?;
+    let [stdout, stderr] = output;
+    let mut command = Command::new(program);
+    command.args(args).env_clear().envs(&environment.variables).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
+    // SAFETY: `Setup::apply` only makes system calls on data that was prepared before the fork. It neither allocates nor locks.
+    unsafe { command.pre_exec(move || setup.apply()) };
+    match command.spawn() {
+        Ok(child) => Ok(child.id().cast_signed()),
+        Err(error) => Err(explain(&error, program, environment)),
+    }
+}
+
+/// Sends a signal, which may be a real-time one, to a single process. A process that is gone is no error.
+pub fn kill(pid: i32, signal: i32) {
+    if pid > 0 {
+        // SAFETY: the call takes no pointer.
+        unsafe { libc::kill(pid, signal) };
+    }
+}
+
+/// Takes the descriptors above standard error that this process was started with.
+pub fn inherited_descriptors() -> Vec<OwnedFd> {
+    let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let numbers: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    let take = |number: RawFd| {
+        // SAFETY: Rust opens descriptors with FD_CLOEXEC, so an open one without the flag was inherited and has no owner.
+        // Setting the flag keeps it from being taken twice.
+        unsafe {
+            let is_inherited = libc::fcntl(number, libc::F_GETFD) == 0;
+            (is_inherited && libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0)
+                .then(|| OwnedFd::from_raw_fd(number))
+        }
+    };
+    numbers.into_iter().filter(|number| *number > libc::STDERR_FILENO).filter_map(take).collect()
+}
+
+/// Duplicates the descriptor `number`, which the user has named. Unless it is a standard stream, child processes no
+/// longer inherit it.
+pub fn duplicate_descriptor(number: u32) -> io::Result<File> {
+    let number = RawFd::try_from(number).map_err(|_| io::Error::from_raw_os_error(libc::EBADF))?;
+    // SAFETY: the calls take no pointer, and fail if `number` is not open. The duplicate is new, so it has no other owner.
+    unsafe {
+        let duplicate = libc::fcntl(number, libc::F_DUPFD_CLOEXEC, libc::STDERR_FILENO + 1);
+        if duplicate == -1 {
+            return Err(io::Error::last_os_error());
+        }
+        if number > libc::STDERR_FILENO {
+            libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC);
+        }
+        Ok(File::from_raw_fd(duplicate))
+    }
+}
+
+/// Takes standard input, and puts `/dev/null` in its place.
+pub fn take_stdin() -> io::Result<OwnedFd> {
+    let taken = rustix::io::fcntl_dupfd_cloexec(io::stdin(), libc::STDERR_FILENO + 1)?;
+    let null = File::open("/dev/null")?;
+    // SAFETY: both descriptors are open, and standard input stays open.
+    match unsafe { libc::dup2(null.as_raw_fd(), libc::STDIN_FILENO) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(taken),
+    }
+}
+
+/// Unblocks all signals in the calling thread. A signal mask is inherited across `exec`.
+pub fn unblock_signals() {
+    // SAFETY: all zeroes are a valid `sigset_t`, and the pointers are valid during the calls.
+    unsafe {
+        let mut set: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&raw mut set);
+        libc::pthread_sigmask(libc::SIG_SETMASK, &raw const set, std::ptr::null_mut());
+    }
+}
+
+/// What the child does between `fork` and `exec`.
+struct Setup {
+    slot: Option<Slot>,
+    cgroup_files: Vec<File>,
+    limits: Vec<(Resource, Rlimit)>,
+    oom_score_adj: String,
+    /// Without privileges a score cannot go below the inherited minimum. That fails a task only if it asked for a score.
+    needs_oom_score_adj: bool,
+    credentials: Option<(Uid, Gid, Vec<Gid>)>,
+    dir: CString,
+    no_new_privileges: bool,
+    /// The process keeps `CAP_NET_BIND_SERVICE`, which the shim has.
+    binds_low_port: bool,
+}
+
+/// The child can report only one number, so the step that failed goes in the bits above the error number.
+#[derive(Clone, Copy)]
+enum Step {
+    Session = 1,
+    Record,
+    Cgroup,
+    OomScore,
+    Limits,
+    User,
+    Directory,
+}
+
+const STEP_SHIFT: u32 = 16;
+const BIND: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
+
+impl Setup {
+    fn new(environment: &Environment, cgroup: &Cgroup, slot: Option<Slot>) -> Result<Self, String> {
+        let Credentials { uid, gid, groups } = &environment.credentials;
+        let groups = groups.as_ref().map(|groups| groups.iter().copied().map(Gid::from_raw).collect());
+        Ok(Self {
+            slot,
+            cgroup_files: cgroup.open().map_err(|error| format!("cannot open the cgroup: {}", describe(&error)))?,
+            limits: limits(&environment.ulimits)?,
+            oom_score_adj: environment.oom_score_adj.to_string(),
+            needs_oom_score_adj: environment.oom_score_adj != 0,
+            credentials: groups.map(|groups| (Uid::from_raw(*uid), Gid::from_raw(*gid), groups)),
+            dir: CString::new(environment.dir.as_os_str().as_bytes())
+                .map_err(|_| "the working directory contains a NUL byte")?,
+            no_new_privileges: environment.no_new_privileges,
+            binds_low_port: environment.binds_low_port
+                && *uid != 0
+                && rustix::thread::capabilities(None).is_ok_and(|own| own.permitted.contains(BIND)),
+        })
+    }
+
+    fn apply(&self) -> io::Result<()> {
+        let failed = |step: Step| {
+            move |errno: rustix::io::Errno| {
+                io::Error::from_raw_os_error(((step as i32) << STEP_SHIFT) | errno.raw_os_error())
+            }
+        };
+        // Not through libc, which refuses the signals that it reserves, although `posix_spawn` leaves them ignored.
+        let (default_action, mask_bytes) = ([0_u64; 8], LAST_SIGNAL as usize / 8);
+        for signal in (1..=LAST_SIGNAL).map(libc::c_long::from) {
+            // SAFETY: the array is larger than the kernel's `sigaction`, in which all zeroes mean `SIG_DFL`. The old action
+            // is not asked for. A signal that cannot be changed returns an error.
+            unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default_action.as_ptr(), 0_usize, mask_bytes) };
+        }
+        rustix::process::setsid().map_err(failed(Step::Session))?;
+        rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(failed(Step::Session))?;
+        self.slot.iter().try_for_each(Slot::fill).map_err(failed(Step::Record))?;
+        rustix::process::umask(Mode::from_raw_mode(0o022));
+        for file in &self.cgroup_files {
+            rustix::io::write(file, b"0").map_err(failed(Step::Cgroup))?;
+        }
+        let adjusted = rustix::fs::open(c"/proc/self/oom_score_adj", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())
+            .and_then(|file| rustix::io::write(file, self.oom_score_adj.as_bytes()));
+        if self.needs_oom_score_adj {
+            adjusted.map_err(failed(Step::OomScore))?;
+        }
+        for (resource, limit) in &self.limits {
+            setrlimit(*resource, *limit).map_err(failed(Step::Limits))?;
+        }
+        if self.binds_low_port {
+            rustix::thread::set_keep_capabilities(true).map_err(failed(Step::User))?;
+        }
+        // The child has one thread, so these calls change the whole process.
+        if let Some((uid, gid, groups)) = &self.credentials {
+            rustix::thread::set_thread_groups(groups).map_err(failed(Step::User))?;
+            rustix::thread::set_thread_res_gid(*gid, *gid, *gid).map_err(failed(Step::User))?;
+            rustix::thread::set_thread_res_uid(*uid, *uid, *uid).map_err(failed(Step::User))?;
+        }
+        // Fails only on kernels that have no ambient capabilities.
+        let _ = rustix::thread::clear_ambient_capability_set();
+        if self.binds_low_port {
+            let only = CapabilitySets { effective: BIND, permitted: BIND, inheritable: BIND };
+            rustix::thread::set_capabilities(None, only).map_err(failed(Step::User))?;
+            rustix::thread::configure_capability_in_ambient_set(BIND, true).map_err(failed(Step::User))?;
+        }
+        if self.no_new_privileges {
+            rustix::thread::set_no_new_privs(true).map_err(failed(Step::User))?;
+        }
+        rustix::process::chdir(self.dir.as_c_str()).map_err(failed(Step::Directory))
+    }
+}
+
+fn explain(error: &io::Error, program: &str, environment: &Environment) -> String {
+    let Some(number) = error.raw_os_error() else { return format!("cannot run {program:?}: {error}") };
+    let cause = io::Error::from_raw_os_error(number & ((1 << STEP_SHIFT) - 1));
+    let uid = environment.credentials.uid;
+    let steps = [
+        (Step::Session, "start a session".to_owned()),
+        (Step::Record, "write its pid to the data directory".to_owned()),
+        (Step::Cgroup, "enter the cgroup".to_owned()),
+        (Step::OomScore, format!("set oom_score_adj to {}", environment.oom_score_adj)),
+        (Step::Limits, "set the ulimits".to_owned()),
+        (Step::User, format!("change to uid {uid}")),
+        (Step::Directory, format!("enter the working directory {:?} as uid {uid}", environment.dir)),
+    ];
+    match (steps.iter().find(|(step, _)| *step as i32 == number >> STEP_SHIFT), cause.kind()) {
+        (Some((_, attempt)), _) => format!("cannot {attempt}: {}", describe(&cause)),
+        (None, io::ErrorKind::NotFound) if !program.contains('/') => {
+            format!("cannot run {program:?}: command not found in PATH")
+        }
+        (None, io::ErrorKind::PermissionDenied) => format!("cannot run {program:?} as uid {uid}: {}", describe(&cause)),
+        (None, _) => format!("cannot run {program:?}: {}", describe(&cause)),
+    }
+}
+
+/// Every limit of a task: as its spec says, or else the default, as far as the shim's hard limit allows.
+fn limits(ulimits: &[Ulimit]) -> Result<Vec<(Resource, Rlimit)>, String> {
+    check_ulimits(ulimits)?;
+    let limit = |(name, resource, default): (&str, Resource, Option<u64>)| {
+        let limit = match ulimits.iter().rfind(|ulimit| ulimit.name == name) {
+            // A negative number means no limit.
+            Some(ulimit) => Rlimit { current: ulimit.soft.try_into().ok(), maximum: ulimit.hard.try_into().ok() },
+            None => {
+                let maximum = getrlimit(resource).maximum;
+                Rlimit { current: default.into_iter().chain(maximum).min(), maximum }
+            }
+        };
+        (resource, limit)
+    };
+    Ok(ULIMITS.map(limit).to_vec())
+}

@@ -1,0 +1,185 @@
+//! The user and the groups of a task, from `/etc/passwd` and `/etc/group`.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::process::{Gid, Uid, getegid, geteuid};
+use rustix::thread::CapabilitySet;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credentials {
+    pub uid: u32,
+    pub gid: u32,
+    /// The supplementary groups. `None` if the shim is not root, and the task keeps the shim's credentials.
+    pub groups: Option<Vec<u32>>,
+}
+
+/// The node's users and groups, and who the shim is.
+#[derive(Debug)]
+pub struct Accounts {
+    passwd: String,
+    group: String,
+    own_uid: u32,
+    own_gid: u32,
+    own_groups: Vec<u32>,
+}
+
+impl Accounts {
+    pub fn load() -> Self {
+        let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+        Self {
+            passwd: read("/etc/passwd"),
+            group: read("/etc/group"),
+            own_uid: geteuid().as_raw(),
+            own_gid: getegid().as_raw(),
+            own_groups: rustix::process::getgroups().unwrap_or_default().iter().map(|gid| gid.as_raw()).collect(),
+        }
+    }
+
+    /// Resolves `USER`, `USER:GROUP` or the default, with further groups.
+    pub fn credentials(&self, spec: &str, further: &[String]) -> Result<Credentials, String> {
+        let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
+        let uid = match user {
+            "" if self.own_uid != 0 => self.own_uid,
+            "" => self.uid("nobody").unwrap_or(NOBODY),
+            user => self.uid(user)?,
+        };
+        let gid = (!group.is_empty()).then(|| self.gid(group)).transpose()?;
+        let mut groups = further.iter().map(|group| self.gid(group)).collect::<Result<Vec<_>, _>>()?;
+        if self.own_uid != 0 {
+            let is_own = |gid: &u32| *gid == self.own_gid || self.own_groups.contains(gid);
+            if uid != self.own_uid || gid.is_some_and(|gid| gid != self.own_gid) {
+                return Err(format!(
+                    "cannot run as user {spec:?}: this node runs without root, as uid {}",
+                    self.own_uid
+                ));
+            }
+            if let Some((_, name)) = groups.iter().zip(further).find(|(gid, _)| !is_own(gid)) {
+                return Err(format!("cannot add group {name:?}: this node runs without root"));
+            }
+            return Ok(Credentials { uid, gid: self.own_gid, groups: None });
+        }
+        let entry = self.passwd_entry(uid);
+        if let (Some(entry), None) = (&entry, gid) {
+            let memberships = rows(&self.group, 4).filter(|row| row[3].split(',').any(|member| member == entry[0]));
+            groups.extend(memberships.filter_map(|row| number(row[2])));
+        }
+        // Docker gives an unknown uid the group 0. On the node's own file system that would open root's files.
+        let gid = gid.or_else(|| number(entry?[3])).unwrap_or(NOBODY);
+        groups.push(gid);
+        groups.sort_unstable();
+        groups.dedup();
+        Ok(Credentials { uid, gid, groups: Some(groups) })
+    }
+
+    pub fn uid(&self, user: &str) -> Result<u32, String> {
+        lookup(&self.passwd, user).ok_or_else(|| format!("user {user:?} is not in this node's /etc/passwd"))
+    }
+
+    pub fn gid(&self, group: &str) -> Result<u32, String> {
+        lookup(&self.group, group).ok_or_else(|| format!("group {group:?} is not in this node's /etc/group"))
+    }
+
+    pub fn home(&self, uid: u32) -> Option<PathBuf> {
+        self.passwd_entry(uid).map(|entry| entry[5].into())
+    }
+
+    fn passwd_entry(&self, uid: u32) -> Option<Vec<&str>> {
+        rows(&self.passwd, 6).find(|row| number(row[2]) == Some(uid))
+    }
+}
+
+/// Whether this process could start tasks as their users. The error says why not.
+pub fn check_privileges() -> Result<(), String> {
+    if super::procfs::stat(super::procfs::own_pid()).is_none() {
+        return Err("/proc is not mounted".to_owned());
+    }
+    if !geteuid().is_root() {
+        return Ok(());
+    }
+    let effective = rustix::thread::capabilities(None).map_or(CapabilitySet::all(), |sets| sets.effective);
+    let needed = [
+        (CapabilitySet::SETUID, "CAP_SETUID"),
+        (CapabilitySet::SETGID, "CAP_SETGID"),
+        (CapabilitySet::CHOWN, "CAP_CHOWN"),
+        (CapabilitySet::KILL, "CAP_KILL"),
+        (CapabilitySet::DAC_OVERRIDE, "CAP_DAC_OVERRIDE"),
+    ];
+    let missing: Vec<&str> =
+        needed.iter().filter(|(set, _)| !effective.contains(*set)).map(|(_, name)| *name).collect();
+    if !missing.is_empty() {
+        return Err(format!("root cannot run tasks as other users without {}", missing.join(", ")));
+    }
+    let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+    match map.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        [_, _, "1"] => Err("root cannot run tasks as other users: its user namespace has no other user".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+/// Makes root act as the owner of `dir`. Records name files to delete and processes to kill, so root must not follow
+/// those that another user wrote. The process must have only one thread.
+pub fn become_owner_of(dir: &Path) -> io::Result<()> {
+    let metadata = fs::metadata(dir)?;
+    let (uid, gid) = (Uid::from_raw(metadata.uid()), Gid::from_raw(metadata.gid()));
+    if geteuid().is_root() && !uid.is_root() {
+        rustix::thread::set_thread_groups(&[])?;
+        rustix::thread::set_thread_res_gid(gid, gid, gid)?;
+        rustix::thread::set_thread_res_uid(uid, uid, uid)?;
+    }
+    Ok(())
+}
+
+fn rows(table: &str, min_columns: usize) -> impl Iterator<Item = Vec<&str>> {
+    table.lines().map(|line| line.split(':').collect::<Vec<_>>()).filter(move |row| row.len() >= min_columns)
+}
+
+fn lookup(table: &str, name: &str) -> Option<u32> {
+    number(name).or_else(|| number(rows(table, 3).find(|row| row[0] == name)?[2]))
+}
+
+/// The system calls take the largest number to mean "no change", which would leave a task root.
+fn number(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|id| *id != u32::MAX)
+}
+
+const NOBODY: u32 = 65_534;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(own_uid: u32, user: &str, groups: &[&str]) -> Result<(u32, u32, Option<Vec<u32>>), String> {
+        let accounts = Accounts {
+            passwd: "root:x:0:0::/root:/bin/sh\nbroken\nweb:x:33:34::/srv:/bin/sh\nnobody:x:99:98::/:\n".to_owned(),
+            group: "web:x:34:\nlogs:x:4:other,web\ndisk:x:6:\n".to_owned(),
+            own_uid,
+            own_gid: 34,
+            own_groups: vec![4],
+        };
+        let groups: Vec<String> = groups.iter().map(|group| (*group).to_owned()).collect();
+        accounts.credentials(user, &groups).map(|found| (found.uid, found.gid, found.groups))
+    }
+
+    #[test]
+    fn root_runs_a_task_as_its_user_or_as_nobody() {
+        assert_eq!(check(0, "", &[]), Ok((99, 98, Some(vec![98]))));
+        assert_eq!(check(0, "web", &["disk"]), Ok((33, 34, Some(vec![4, 6, 34]))));
+        assert_eq!(check(0, "33:disk", &[]), Ok((33, 6, Some(vec![6]))));
+        assert_eq!(check(0, "1234", &[]), Ok((1234, NOBODY, Some(vec![NOBODY]))));
+        for user in ["ghost", "web:ghost", "4294967295", "-1"] {
+            assert!(check(0, user, &[]).is_err(), "{user}");
+        }
+    }
+
+    #[test]
+    fn without_root_only_the_own_user_and_groups_are_accepted() {
+        assert_eq!(check(33, "", &[]), Ok((33, 34, None)));
+        assert_eq!(check(33, "web:web", &["logs"]), Ok((33, 34, None)));
+        for (user, groups) in [("root", &[][..]), ("web:disk", &[]), ("", &["disk"])] {
+            assert!(check(33, user, groups).is_err_and(|error| error.contains("without root")), "{user}");
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! Which names exist, and which container sees them. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+
+use super::upstream::Upstream;
+use super::{OWN_LOOPBACK, PORT, Place, RESOLVER};
+use crate::base::types::ObjectId;
+use crate::base::types::workload::network::{EndpointState, Overlay};
+use crate::worker::network::overlay::{Hosts, Names};
+use crate::worker::network::state::{NetworkState, Resolver};
+
+#[derive(Debug, Default)]
+pub struct Zone {
+    networks: BTreeMap<ObjectId, Network>,
+    /// The node's containers on overlays, by network and address.
+    tasks: BTreeMap<(ObjectId, Ipv4Addr), View>,
+    /// Those that run, by their namespace.
+    containers: BTreeMap<PathBuf, View>,
+    places: BTreeSet<Place>,
+}
+
+/// What one container sees.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub client: Client,
+    /// The first network that has a name answers for it.
+    networks: Vec<ObjectId>,
+    pub forwarding: Arc<Forwarding>,
+    /// It is a standalone container whose start is not known yet, so its other names have no server.
+    pub is_starting: bool,
+}
+
+/// Who has a share of the look-ups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Client {
+    Task(ObjectId),
+    /// A standalone container, by its first task.
+    Standalone(ObjectId),
+    Unknown,
+}
+
+/// Where the names go that are not on a container's networks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Forwarding {
+    pub servers: Vec<Upstream>,
+    /// The servers in the host's `/etc/resolv.conf` follow.
+    pub then_host: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Record<'a> {
+    Addresses(&'a BTreeSet<Ipv4Addr>),
+    /// The name of an address.
+    Pointer(&'a str),
+    /// The name belongs to the container's networks and has nothing behind it now.
+    Missing,
+}
+
+#[derive(Debug)]
+struct Network {
+    /// `.NAME` in lower case.
+    suffix: String,
+    subnet: Ipv4Net,
+    addresses: Addresses,
+    pointers: BTreeMap<Ipv4Addr, String>,
+}
+
+/// By name, in lower case.
+type Addresses = BTreeMap<String, BTreeSet<Ipv4Addr>>;
+
+impl Zone {
+    pub fn new(state: &NetworkState, hosts: &Hosts) -> Self {
+        let mut zone = Self::default();
+        let mut memberships: BTreeMap<ObjectId, Vec<(&Overlay, Ipv4Addr)>> = BTreeMap::new();
+        for overlay in &state.overlays {
+            let Some(address) = overlay.address_of(state.node) else { continue };
+            let namespace = Names::new(state.node, overlay.id).path();
+            zone.places.insert(Place::Overlay { network: overlay.id, namespace, address });
+            zone.networks.insert(overlay.id, Network::new(overlay, hosts));
+            for endpoint in overlay.endpoints.iter().filter(|endpoint| endpoint.node == state.node) {
+                memberships.entry(endpoint.task).or_default().push((overlay, endpoint.address));
+            }
+        }
+        let mut standalone = BTreeMap::<(Option<&PathBuf>, Option<&String>), Vec<_>>::new();
+        for (task, memberships) in memberships {
+            let container = state.containers.get(&task);
+            let key = match (state.resolvers.get(&task), container.and_then(|it| it.standalone.as_ref())) {
+                (Some(Resolver::Engine { namespace }), _) => (Some(namespace), None),
+                (_, Some(id)) => (None, Some(id)),
+                (_, None) => {
+                    let overlays: Vec<&Overlay> = memberships.iter().map(|(overlay, _)| *overlay).collect();
+                    let view = View::new(Client::Task(task), forwarding(state, task, &overlays));
+                    let first = container.and_then(|it| it.first_network);
+                    zone.add(view, &memberships, container.and_then(|it| it.namespace.as_ref()), first);
+                    continue;
+                }
+            };
+            standalone.entry(key).or_default().extend(memberships.into_iter().map(|it| (task, it)));
+        }
+        for ((namespace, _), attachments) in standalone {
+            let engine = |namespace: &PathBuf| Upstream {
+                address: (RESOLVER, PORT).into(),
+                link: None,
+                from: Some((namespace.clone(), OWN_LOOPBACK.into())),
+            };
+            let forwarding = Forwarding { servers: Vec::from_iter(namespace.map(engine)), then_host: false };
+            let view = View::new(Client::Standalone(attachments[0].0), forwarding);
+            let memberships = Vec::from_iter(attachments.into_iter().map(|(_, membership)| membership));
+            zone.add(View { is_starting: namespace.is_none(), ..view }, &memberships, namespace, None);
+        }
+        zone
+    }
+
+    /// For servers on other ports than 53.
+    #[cfg(test)]
+    pub fn forwarding_to(mut self, forwarding: Forwarding) -> Self {
+        self.tasks.values_mut().for_each(|view| view.forwarding = Arc::new(forwarding.clone()));
+        self
+    }
+
+    pub fn places(&self) -> &BTreeSet<Place> {
+        &self.places
+    }
+
+    pub fn is_standalone(&self, place: &Place) -> bool {
+        let Place::Container { namespace } = place else { return false };
+        self.containers.get(namespace).is_some_and(|view| matches!(view.client, Client::Standalone(_)))
+    }
+
+    /// `None` for a client that is not one of the node's containers.
+    pub fn view(&self, place: &Place, client: IpAddr) -> Option<&View> {
+        match (place, client) {
+            (Place::Overlay { network, .. }, IpAddr::V4(client)) => self.tasks.get(&(*network, client)),
+            (Place::Overlay { .. }, IpAddr::V6(_)) => None,
+            (Place::Container { namespace }, _) => self.containers.get(namespace),
+        }
+    }
+
+    /// `name` is in lower case, without the final dot. `None` if it is not on the view's networks.
+    pub fn find(&self, view: &View, name: &str) -> Option<Record<'_>> {
+        let mut networks = view.networks.iter().filter_map(|id| self.networks.get(id));
+        if let Some(address) = reversed_address(name) {
+            let network = networks.find(|network| network.subnet.contains(&address))?;
+            return Some(network.pointers.get(&address).map_or(Record::Missing, |name| Record::Pointer(name)));
+        }
+        let mut found = networks.clone().filter_map(|network| network.get(name)).peekable();
+        found.peek()?;
+        if let Some(addresses) = found.find(|addresses| !addresses.is_empty()) {
+            return Some(Record::Addresses(addresses));
+        }
+        // An alias such as `shop.example.org` hides the public name only while something is behind it.
+        let has_suffix = networks.any(|it| !it.addresses.contains_key(name) && it.get(name).is_some());
+        let is_private = !name.contains('.') || name.starts_with("tasks.") || has_suffix;
+        is_private.then_some(Record::Missing)
+    }
+
+    /// The network that a query arrives on answers first. In the container's own namespace `first` does.
+    fn add(
+        &mut self,
+        view: View,
+        memberships: &[(&Overlay, Ipv4Addr)],
+        namespace: Option<&PathBuf>,
+        first: Option<ObjectId>,
+    ) {
+        let starting_with = |first: Option<ObjectId>| {
+            let mut networks = Vec::from_iter(memberships.iter().map(|(overlay, _)| overlay.id));
+            networks.sort_by_key(|network| Some(*network) != first);
+            View { networks, ..view.clone() }
+        };
+        for (overlay, address) in memberships {
+            self.tasks.insert((overlay.id, *address), starting_with(Some(overlay.id)));
+        }
+        if let Some(namespace) = namespace {
+            self.places.insert(Place::Container { namespace: namespace.clone() });
+            self.containers.insert(namespace.clone(), starting_with(first));
+        }
+    }
+}
+
+impl View {
+    fn new(client: Client, forwarding: Forwarding) -> Self {
+        Self { client, networks: Vec::new(), forwarding: Arc::new(forwarding), is_starting: false }
+    }
+
+    /// Whether the names outside its networks do not exist for it.
+    pub fn is_closed(&self) -> bool {
+        self.forwarding.servers.is_empty() && !self.forwarding.then_host && !self.is_starting
+    }
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Task(task) => write!(formatter, "task {task}"),
+            Self::Standalone(task) => write!(formatter, "the standalone container of task {task}"),
+            Self::Unknown => formatter.write_str("an unknown client"),
+        }
+    }
+}
+
+impl Network {
+    fn new(overlay: &Overlay, hosts: &Hosts) -> Self {
+        let suffix = format!(".{}", overlay.name.to_ascii_lowercase());
+        // Each hides the names of those before it: a task's host name may also be that of its successor or its service.
+        let [mut of_stopping, mut of_tasks, mut of_services] = <[Addresses; 3]>::default();
+        let add = |names: &mut Addresses, name: &str, found: &[Ipv4Addr]| {
+            names.entry(name.to_ascii_lowercase()).or_default().extend(found);
+        };
+        let mut pointers = BTreeMap::new();
+        let mut by_service: BTreeMap<Option<ObjectId>, Vec<(Ipv4Addr, EndpointState)>> = BTreeMap::new();
+        for endpoint in &overlay.endpoints {
+            by_service.entry(endpoint.service).or_default().push((endpoint.address, endpoint.state));
+            let names = if endpoint.state == EndpointState::Stopping { &mut of_stopping } else { &mut of_tasks };
+            endpoint.names.iter().for_each(|name| add(names, name, &[endpoint.address]));
+            if let Some(name) = endpoint.names.first() {
+                pointers.insert(endpoint.address, format!("{name}{suffix}"));
+            }
+        }
+        for service in &overlay.services {
+            let is_listed = |state: EndpointState| {
+                state == EndpointState::Ready || (service.lists_unready && state == EndpointState::Starting)
+            };
+            let containers = by_service.remove(&Some(service.id)).unwrap_or_default().into_iter();
+            let containers = containers.filter_map(|(address, state)| is_listed(state).then_some(address));
+            let processes = service.process_hosts.iter().filter_map(|host| match hosts.get(host)? {
+                IpAddr::V4(address) => Some(*address),
+                IpAddr::V6(_) => None,
+            });
+            let tasks: Vec<Ipv4Addr> = containers.chain(processes).collect();
+            for name in &service.names {
+                let found = if service.virtual_ip.is_some() { service.virtual_ip.as_slice() } else { &tasks };
+                add(&mut of_services, name, found);
+                add(&mut of_services, &format!("tasks.{name}"), &tasks);
+            }
+        }
+        let mut addresses = of_stopping;
+        addresses.extend(of_tasks);
+        // A task must resolve its peers before any of them is ready.
+        for (name, found) in of_services {
+            if !found.is_empty() || !addresses.contains_key(&name) {
+                addresses.insert(name, found);
+            }
+        }
+        Self { suffix, subnet: overlay.net(), addresses, pointers }
+    }
+
+    /// A name may be followed by the network's name.
+    fn get(&self, name: &str) -> Option<&BTreeSet<Ipv4Addr>> {
+        self.addresses.get(name).or_else(|| self.addresses.get(name.strip_suffix(&self.suffix)?))
+    }
+}
+
+/// The servers of the task's spec, or else the engine's, or else the host's. A server on one of its overlays is asked from
+/// there. A task without a route out must not reach the outside through DNS either.
+fn forwarding(state: &NetworkState, task: ObjectId, overlays: &[&Overlay]) -> Forwarding {
+    let container = state.containers.get(&task);
+    let has_way_out = overlays.iter().any(|it| !it.internal) || container.is_some_and(|it| it.publishes_ports);
+    let locate = |server: Upstream| {
+        let is_on = |overlay: &&&Overlay| matches!(server.address.ip(), IpAddr::V4(it) if overlay.net().contains(&it));
+        let overlay = overlays.iter().find(is_on).filter(|_| !server.address.ip().is_loopback());
+        let from =
+            overlay.and_then(|it| Some((Names::new(state.node, it.id).path(), it.address_of(state.node)?.into())));
+        (has_way_out || from.is_some()).then_some(Upstream { from, ..server })
+    };
+    let own: Vec<String> = match (container, state.resolvers.get(&task)) {
+        (Some(container), _) => container.nameservers.clone(),
+        (None, Some(Resolver::Servers(servers))) => servers.iter().map(IpAddr::to_string).collect(),
+        (None, _) => Vec::new(),
+    };
+    let mut servers = Vec::new();
+    for server in own.iter().filter_map(|text| Upstream::parse(text)).filter(|it| it.address.ip() != RESOLVER) {
+        // As in Swarm, a loopback address is the container's. If nothing listens there, the host's was meant.
+        if let Some(namespace) = container.and_then(|it| it.namespace.clone())
+            && server.address.ip().is_loopback()
+        {
+            servers.push(Upstream { from: Some((namespace, server.address.ip())), ..server.clone() });
+        }
+        servers.extend(locate(server));
+    }
+    if !servers.iter().all(|server| server.address.ip().is_loopback()) {
+        return Forwarding { servers, then_host: false };
+    }
+    let of_engine: Vec<Upstream> = state.nameservers.iter().filter_map(|text| Upstream::parse(text)).collect();
+    let then_host = has_way_out && of_engine.is_empty();
+    servers.extend(of_engine.into_iter().filter_map(locate));
+    Forwarding { servers, then_host }
+}
+
+/// The address in a name such as `4.3.2.1.in-addr.arpa`.
+fn reversed_address(name: &str) -> Option<Ipv4Addr> {
+    let reversed: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
+    Some(Ipv4Addr::from_bits(reversed.to_bits().swap_bytes()))
+}

@@ -1,0 +1,50 @@
+//! Resolves the hosts that overlays name.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, ToSocketAddrs as _};
+
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::types::workload::network::Overlay;
+use crate::worker::network::overlay::Hosts;
+
+/// Only the first look-up of a name blocks. A name keeps its last address while it cannot be resolved.
+#[derive(Debug, Default)]
+pub struct HostCache {
+    names: BTreeSet<String>,
+    addresses: Hosts,
+    refreshed: Latest<Hosts>,
+    refresher: Option<Thread>,
+}
+
+impl HostCache {
+    /// The addresses of the hosts of these overlays. Other hosts are forgotten.
+    pub fn resolve(&mut self, overlays: &[Overlay]) -> &Hosts {
+        let nodes = overlays.iter().flat_map(|overlay| &overlay.nodes).map(|node| &node.host);
+        let processes = overlays.iter().flat_map(|overlay| &overlay.services).flat_map(|it| &it.process_hosts);
+        let names: BTreeSet<String> = nodes.chain(processes).cloned().collect();
+        self.addresses.extend(self.refreshed.take().unwrap_or_default());
+        self.addresses.extend(look_up(names.difference(&self.names)));
+        self.addresses.retain(|name, _| names.contains(name));
+        self.names = names;
+        &self.addresses
+    }
+
+    /// Looks the names up again in the background.
+    pub fn refresh(&mut self) {
+        let names: Vec<String> = self.names.iter().filter(|name| name.parse::<IpAddr>().is_err()).cloned().collect();
+        if !names.is_empty() && self.refresher.as_ref().is_none_or(Thread::is_finished) {
+            let refreshed = self.refreshed.clone();
+            let refresh = move || {
+                refreshed.put(look_up(names.iter()));
+            };
+            self.refresher = thread::spawn("hosts", refresh).ok();
+        }
+    }
+}
+
+/// Takes the lowest address of a name, so that IPv4 is preferred and all nodes agree.
+fn look_up<'a>(names: impl Iterator<Item = &'a String>) -> Hosts {
+    let address = |name: &str| (name, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min();
+    names.filter_map(|name| Some((name.clone(), address(name)?))).collect()
+}

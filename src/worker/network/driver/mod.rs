@@ -1,0 +1,84 @@
+//! The shim's part in overlay networks: it has the privileges to build them, and it outlives the daemon to serve DNS.
+//!
+//! The daemon sends the whole [`NetworkState`] through [`NetworksClient`], on a socket of its own because each call waits
+//! for the kernel. A connection carries one JSON request and one JSON answer. The `networks` thread keeps the state in a
+//! file, applies it, and repairs it from time to time.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::files::StateFiles;
+use super::state::{NetworkErrors, NetworkState};
+use crate::base::types::NodeId;
+use crate::base::types::workload::network::Overlay;
+use crate::transport::client::connect_unix;
+
+mod gateway;
+mod hosts;
+mod preference;
+mod probes;
+mod run;
+
+pub use run::Networks;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Request {
+    Probe { node: NodeId, overlay: Overlay },
+    Apply(NetworkState),
+}
+
+/// The daemon's end. Its calls block; an `io::Error` means that no shim has answered.
+#[derive(Clone, Debug)]
+pub struct NetworksClient {
+    files: StateFiles,
+}
+
+impl NetworksClient {
+    pub const fn new(files: StateFiles) -> Self {
+        Self { files }
+    }
+
+    /// The MTU that an overlay will have, or what the node lacks to build it.
+    pub fn probe(&self, node: NodeId, overlay: &Overlay) -> io::Result<Result<u32, String>> {
+        self.call(&Request::Probe { node, overlay: overlay.clone() })
+    }
+
+    /// Returns when the kernel and DNS match the state.
+    pub fn apply(&self, state: &NetworkState) -> io::Result<NetworkErrors> {
+        self.call(&Request::Apply(state.clone()))
+    }
+
+    /// Whether a shim has overlays, or had them when it was killed.
+    pub fn has_state(&self) -> bool {
+        self.files.networks().exists()
+    }
+
+    fn call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {
+        let stream = connect_unix(&self.files.networks_socket(), PATIENCE)?;
+        send(&stream, request)?;
+        receive(&stream)
+    }
+}
+
+fn send(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.write_all(&serde_json::to_vec(message)?)?;
+    stream.shutdown(Shutdown::Write)
+}
+
+fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<T> {
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut bytes = Vec::new();
+    stream.take(MAX_MESSAGE_BYTES).read_to_end(&mut bytes)?;
+    Ok(serde_json::from_slice(&bytes)?)
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Room for a million containers.
+const MAX_MESSAGE_BYTES: u64 = 1 << 28;

@@ -1,0 +1,266 @@
+//! The `networks` thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::AsFd as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::event::PollFlags;
+
+use super::gateway::GatewayRules;
+use super::hosts::HostCache;
+use super::preference::{self, Target, Verdicts};
+use super::probes::Probes;
+use super::{Request, receive, send};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::sys::wake::Wake;
+use crate::worker::network::dns::{Dns, Place, Zone};
+use crate::worker::network::files::StateFiles;
+use crate::worker::network::overlay::{self, Kernel};
+use crate::worker::network::peers::Silence;
+use crate::worker::network::state::{NetworkErrors, NetworkState, Resolver};
+
+/// The handle of the thread.
+#[derive(Debug)]
+pub struct Networks {
+    shared: Arc<Shared>,
+    thread: Option<Thread>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    wake: Wake,
+    is_in_use: AtomicBool,
+    must_clear: AtomicBool,
+    must_stop: AtomicBool,
+    silences: Mutex<BTreeSet<Silence>>,
+}
+
+impl Networks {
+    /// Serves the state in the file, and listens for the daemon.
+    pub fn start(files: StateFiles) -> io::Result<Self> {
+        // An earlier shim's socket. If it cannot be deleted, `bind` says so.
+        let _ = fs::remove_file(files.networks_socket());
+        let listener = UnixListener::bind(files.networks_socket())?;
+        listener.set_nonblocking(true)?;
+        let saved = fs::read(files.networks()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let state: NetworkState = saved.unwrap_or_default();
+        let shared = Arc::new(Shared {
+            wake: Wake::new()?,
+            is_in_use: AtomicBool::new(!state.overlays.is_empty()),
+            must_clear: AtomicBool::new(false),
+            must_stop: AtomicBool::new(false),
+            silences: Mutex::default(),
+        });
+        let runner = Runner {
+            files,
+            shared: shared.clone(),
+            kernel: Kernel::new(state.node),
+            state,
+            hosts: HostCache::default(),
+            dns: None,
+            gateway: GatewayRules::default(),
+            probes: None,
+            verdicts: Verdicts::new(),
+            errors: NetworkErrors::new(),
+            check_at: monotonic(),
+        };
+        Ok(Self { shared, thread: Some(thread::spawn("networks", move || runner.run(&listener))?) })
+    }
+
+    pub fn is_in_use(&self) -> bool {
+        self.shared.is_in_use.load(Ordering::SeqCst)
+    }
+
+    /// The nodes that do not answer.
+    pub fn silences(&self) -> BTreeSet<Silence> {
+        self.shared.silences.lock().expect("no code panics while it holds this lock").clone()
+    }
+
+    /// Removes all overlays, and deletes the file.
+    pub fn clear(&self) {
+        self.shared.must_clear.store(true, Ordering::SeqCst);
+        self.shared.wake.wake();
+    }
+
+    /// Removes all overlays, and waits for that.
+    pub fn stop(&mut self) {
+        self.shared.must_stop.store(true, Ordering::SeqCst);
+        self.shared.wake.wake();
+        if self.thread.take().is_some_and(|thread| !thread.join(STOP_PATIENCE)) {
+            warn!("the overlay networks were not removed in time");
+        }
+    }
+}
+
+struct Runner {
+    files: StateFiles,
+    shared: Arc<Shared>,
+    state: NetworkState,
+    kernel: Kernel,
+    hosts: HostCache,
+    /// Started with the first overlay.
+    dns: Option<Dns>,
+    gateway: GatewayRules,
+    /// Runs while there are other nodes to probe.
+    probes: Option<Probes>,
+    verdicts: Verdicts,
+    errors: NetworkErrors,
+    check_at: Instant,
+}
+
+impl Runner {
+    fn run(mut self, listener: &UnixListener) {
+        if self.state.overlays.is_empty() {
+            self.forget();
+        } else {
+            // Containers are waiting for names, and the kernel's state is probably intact.
+            self.serve_names(&self.state.clone());
+        }
+        loop {
+            let must_stop = self.shared.must_stop.load(Ordering::SeqCst);
+            if self.shared.must_clear.swap(false, Ordering::SeqCst) || must_stop {
+                self.replace(NetworkState { node: self.state.node, ..NetworkState::default() });
+            }
+            if must_stop {
+                return;
+            }
+            if !self.state.overlays.is_empty() && monotonic() >= self.check_at {
+                self.hosts.refresh();
+                self.kernel.recheck();
+                self.gateway.recheck();
+                self.check_at = monotonic() + CHECK_INTERVAL;
+                self.apply();
+            }
+            if let Some(verdicts) = self.probes.as_ref().and_then(Probes::take) {
+                self.verdicts = verdicts;
+                self.apply();
+            }
+            let timeout = match self.check_at.since(monotonic()) {
+                _ if self.state.overlays.is_empty() => IDLE,
+                left if self.kernel.awaits_bridge_filter() => left.min(RETRY_INTERVAL),
+                left => left,
+            };
+            if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
+                && let Err(error) = listener.accept().and_then(|(stream, _)| self.answer(&stream))
+            {
+                warn!("cannot answer a request about networks: {error}");
+            }
+        }
+    }
+
+    fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
+        if crate::base::sys::credentials::of_peer(stream)?.uid != rustix::process::geteuid() {
+            return Err(io::Error::other("it is from another user"));
+        }
+        match receive(stream)? {
+            Request::Probe { node, overlay } => {
+                let hosts = HostCache::default().resolve(std::slice::from_ref(&overlay)).clone();
+                send(stream, &overlay::check_requirements().and_then(|()| overlay::mtu(&overlay, node, &hosts)))
+            }
+            Request::Apply(state) => {
+                if state.node != self.state.node {
+                    self.replace(NetworkState { node: self.state.node, ..NetworkState::default() });
+                    self.kernel = Kernel::new(state.node);
+                }
+                self.replace(state);
+                send(stream, &self.errors)
+            }
+        }
+    }
+
+    /// The file is written before anything is built and deleted after everything is removed, so a shim that is killed
+    /// leaves nothing that its successor does not know of.
+    fn replace(&mut self, state: NetworkState) {
+        let before = std::mem::replace(&mut self.state, state);
+        if self.state.overlays.is_empty() {
+            if !before.overlays.is_empty() {
+                self.apply();
+                self.forget();
+            }
+        } else if before != self.state {
+            self.shared.is_in_use.store(true, Ordering::SeqCst);
+            self.save().unwrap_or_else(|error| warn!("cannot save the networks: {error}"));
+            self.apply();
+        }
+    }
+
+    fn apply(&mut self) {
+        let (hosts, mut state) = (self.hosts.resolve(&self.state.overlays), self.state.clone());
+        let targets = preference::targets(state.node, &state.overlays, hosts, &self.verdicts);
+        state.overlays.iter_mut().for_each(|overlay| preference::prefer_reachable(overlay, hosts, &self.verdicts));
+        let kernel_errors = self.kernel.apply(&state.overlays, hosts);
+        let mut errors = self.serve_names(&state);
+        errors.extend(kernel_errors);
+        self.gateway.apply(&state);
+        for overlay in &state.overlays {
+            self.kernel.end_connections(overlay.id, &preference::abandoned(overlay, &self.verdicts));
+        }
+        self.probe(targets);
+        for (id, error) in errors.iter().filter(|(id, error)| self.errors.get(id) != Some(error)) {
+            warn!("overlay or attachment {id}: {error}");
+        }
+        if !errors.is_empty() {
+            self.check_at = self.check_at.min(monotonic() + RETRY_INTERVAL);
+        }
+        self.errors = errors;
+    }
+
+    fn probe(&mut self, targets: BTreeMap<Target, Silence>) {
+        self.verdicts.retain(|target, _| targets.contains_key(target));
+        if targets.is_empty() {
+            self.probes = None;
+        } else {
+            match self.probes.take().map_or_else(|| Probes::start(self.shared.wake.clone()), Ok) {
+                Ok(probes) => self.probes.insert(probes).set(self.state.node, targets.keys().copied().collect()),
+                Err(error) => warn!("cannot probe the other nodes of the overlays: {error}"),
+            }
+        }
+        let silences = targets.into_iter().filter_map(|(target, it)| self.verdicts.contains_key(&target).then_some(it));
+        *self.shared.silences.lock().expect("no code panics while it holds this lock") = silences.collect();
+    }
+
+    fn serve_names(&mut self, state: &NetworkState) -> NetworkErrors {
+        let dns = match self.dns.take().map_or_else(Dns::start, Ok) {
+            Ok(dns) => self.dns.insert(dns),
+            Err(error) => {
+                return state.overlays.iter().map(|it| (it.id, format!("cannot serve DNS: {error}"))).collect();
+            }
+        };
+        let mut errors = NetworkErrors::new();
+        for (place, error) in dns.serve(Zone::new(state, self.hosts.resolve(&state.overlays))) {
+            match place {
+                Place::Overlay { network, .. } => drop(errors.insert(network, error)),
+                Place::Container { namespace } => {
+                    let resolver = Resolver::Engine { namespace };
+                    let tasks = state.resolvers.iter().filter(|(_, other)| **other == resolver);
+                    errors.extend(tasks.map(|(task, _)| (*task, error.clone())));
+                }
+            }
+        }
+        errors
+    }
+
+    fn save(&self) -> io::Result<()> {
+        let temporary = self.files.networks().with_extension("new");
+        fs::write(&temporary, serde_json::to_vec(&self.state)?)?;
+        fs::rename(&temporary, self.files.networks())
+    }
+
+    fn forget(&mut self) {
+        self.dns = None;
+        // There may be no file.
+        let _ = fs::remove_file(self.files.networks());
+        self.shared.is_in_use.store(false, Ordering::SeqCst);
+    }
+}
+
+/// How often the kernel's state is checked, and host names are resolved again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const IDLE: Duration = Duration::from_secs(3600);

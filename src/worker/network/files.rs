@@ -1,0 +1,27 @@
+//! The files in which the network's parts keep their state for the next shim.
+
+use std::path::PathBuf;
+
+#[derive(Clone, Debug)]
+pub struct StateFiles {
+    /// The shim's directory.
+    pub root: PathBuf,
+}
+
+impl StateFiles {
+    pub fn firewall(&self) -> PathBuf {
+        self.root.join("firewall")
+    }
+
+    pub fn firewall_error(&self) -> PathBuf {
+        self.root.join("firewall.error")
+    }
+
+    pub fn networks(&self) -> PathBuf {
+        self.root.join("networks")
+    }
+
+    pub fn networks_socket(&self) -> PathBuf {
+        self.root.join("networks.socket")
+    }
+}

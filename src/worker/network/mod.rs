@@ -1,0 +1,33 @@
+//! The data path of a node: published ports, overlay networks and names.
+//!
+//! The shim runs all of it, so traffic flows while the daemon is down.
+//!
+//! Not here: who gets which address or published port (`allocator`), and an engine's own networks (`docker`).
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `files` | where the other parts keep their state |
+//! | `state` | what the daemon wants of the node's networks |
+//! | `resolv_conf` | the format of resolv.conf(5) |
+//! | `ports` | chooses the ports that tasks listen on |
+//! | `connections` | whether a task's ports still have connections |
+//! | `peers` | which other nodes this node reaches |
+//! | `overlay` | builds overlays in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
+//! | `dns` | the DNS server of containers |
+//! | `proxy` | serves the published ports |
+//! | `firewall` | keeps the task ports of containers to the swarm's nodes |
+//! | `driver` | the thread that makes `overlay` and `dns` match the `state`, and its client |
+
+pub mod connections;
+pub mod dns;
+pub mod driver;
+pub mod files;
+pub mod firewall;
+pub mod overlay;
+pub mod peers;
+pub mod ports;
+pub mod proxy;
+pub mod resolv_conf;
+pub mod state;

@@ -1,0 +1,213 @@
+//! The kernel's side of overlay networks: VXLAN between nodes, and the virtual addresses of services.
+//!
+//! ```text
+//!  containers -- skb* ------ skp* ==|== patch -- br0 -- skv* ~~ UDP 4789 ~~ other nodes
+//!                the engine's       |   a namespace for each network and node: the node's address,
+//!                bridge, without    |   the virtual addresses, their nft rules and the DNS sockets
+//!                an address         |
+//! ```
+//!
+//! The host has no address and no route on an overlay, so the overlay's subnet may overlap the host's own networks. The
+//! VXLAN device floods to the network's other nodes and learns from their answers. It therefore needs no container's MAC
+//! address, which some engines draw at random.
+//!
+//! [`Kernel::apply`] makes the kernel match a list of overlays. `plan` decides what to run, and `system` runs `ip`,
+//! `bridge` and `nft`. The caller needs root, and may block for as long as those programs take.
+//!
+//! Not here: the engine's bridge (`docker`), names (`dns`), and addresses (`allocator`).
+//!
+//! Invariants: the host's firewall guards a VXLAN id for as long as its device exists. All state is in the kernel and
+//! outlives this process; a new [`Kernel`] adopts what is intact without disturbing traffic. Every name contains a hash of
+//! the node's id, so nodes that share a machine leave each other alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::{NodeId, ObjectId};
+
+mod conntrack;
+mod names;
+mod plan;
+mod system;
+#[cfg(test)]
+mod tests;
+
+pub use names::{Names, gateway_bridge, node_tag};
+use plan::{Contents, Plan};
+use system::Link;
+pub use system::{check_requirements, has_chain, in_namespace, is_namespace, links, nft};
+
+/// The addresses of the hosts that overlays name.
+pub type Hosts = BTreeMap<String, IpAddr>;
+
+/// The overlays of one node in the kernel.
+#[derive(Debug)]
+pub struct Kernel {
+    node: NodeId,
+    /// The host's links; `None` if they must be read again.
+    links: Option<Vec<Link>>,
+    /// The firewall script that was last loaded; `None` if that is unknown.
+    guard: Option<String>,
+    applied: BTreeMap<ObjectId, Plan>,
+    /// `br_netfilter` was loaded when the namespaces were last configured.
+    has_bridge_filter: bool,
+}
+
+impl Kernel {
+    pub const fn new(node: NodeId) -> Self {
+        Self { node, links: None, guard: None, applied: BTreeMap::new(), has_bridge_filter: false }
+    }
+
+    /// Builds and updates these overlays, and removes the node's others. Returns why each overlay that failed did so.
+    pub fn apply(&mut self, overlays: &[Overlay], hosts: &Hosts) -> BTreeMap<ObjectId, String> {
+        let errors = self
+            .try_apply(overlays, hosts)
+            .unwrap_or_else(|error| overlays.iter().map(|overlay| (overlay.id, error.clone())).collect());
+        if !errors.is_empty() {
+            self.links = None;
+        }
+        errors
+    }
+
+    /// Makes the next [`Self::apply`] repair what others have deleted, as a reload of the host's firewall does.
+    pub fn recheck(&mut self) {
+        self.links = None;
+        if !system::has_chain(&names::guard_table(self.node), "input") {
+            self.guard = None;
+        }
+        self.configure_namespaces();
+    }
+
+    /// Whether `br_netfilter` is still to be loaded; if so, this must be called again soon. Docker loads the module when it
+    /// first needs it, and the module then turns itself on in every namespace, where it breaks virtual addresses.
+    pub fn awaits_bridge_filter(&mut self) -> bool {
+        if !self.has_bridge_filter && system::has_bridge_filter() {
+            self.configure_namespaces();
+        }
+        !self.has_bridge_filter
+    }
+
+    /// Forgets all connections through virtual addresses to these tasks. Another task resets each at its next packet.
+    pub fn end_connections(&self, overlay: ObjectId, tasks: &BTreeSet<Ipv4Addr>) {
+        if let Some(plan) = self.applied.get(&overlay).filter(|_| !tasks.is_empty()) {
+            delete_flows(&plan.names, |flow| flow.destination != flow.backend && tasks.contains(&flow.backend));
+        }
+    }
+
+    /// Includes the namespaces that an earlier process has built.
+    fn configure_namespaces(&mut self) {
+        self.has_bridge_filter = system::has_bridge_filter();
+        for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
+            // `apply` finds and reports a namespace that is broken.
+            let _ = in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS));
+        }
+    }
+
+    fn try_apply(&mut self, overlays: &[Overlay], hosts: &Hosts) -> Result<BTreeMap<ObjectId, String>, String> {
+        let has_new = overlays.iter().any(|overlay| !self.applied.contains_key(&overlay.id));
+        let links = self.links.take().filter(|_| !has_new).map_or_else(system::links, Ok)?;
+        let (mut plans, mut errors) = (BTreeMap::new(), BTreeMap::new());
+        for overlay in overlays {
+            match Plan::new(overlay, self.node, hosts, &links) {
+                Ok(plan) => drop(plans.insert(overlay.id, plan)),
+                Err(error) => drop(errors.insert(overlay.id, error)),
+            }
+        }
+        let intact: BTreeSet<Names> =
+            plans.values().filter(|plan| is_intact(plan, &links)).map(|plan| plan.names.clone()).collect();
+        self.applied.retain(|_, plan| intact.contains(&plan.names));
+        for names in system::namespaces().iter().filter_map(|name| Names::of_namespace(self.node, name)) {
+            if !intact.contains(&names) {
+                destroy(&names).unwrap_or_else(|error| warn!("cannot remove an overlay: {error}"));
+            }
+        }
+        let guard = plan::guard(self.node, plans.values());
+        if self.guard.take().is_none_or(|loaded| loaded != guard) {
+            nft(&guard)?;
+        }
+        self.guard = Some(guard);
+        // Links that are created below are missing from the list.
+        self.links = (intact.len() == plans.len()).then_some(links);
+        for (id, plan) in plans {
+            let created = if intact.contains(&plan.names) { Ok(()) } else { create(&plan) };
+            let before = self.applied.remove(&id);
+            match created.and_then(|()| update(&plan, before.as_ref())) {
+                Ok(()) => drop(self.applied.insert(id, plan)),
+                Err(error) => drop(errors.insert(id, error)),
+            }
+        }
+        Ok(errors)
+    }
+}
+
+/// The MTU of an overlay's containers on this node.
+pub fn mtu(overlay: &Overlay, node: NodeId, hosts: &Hosts) -> Result<u32, String> {
+    Ok(Plan::new(overlay, node, hosts, &system::links()?)?.container_mtu)
+}
+
+fn is_intact(plan: &Plan, links: &[Link]) -> bool {
+    plan.is_built(links) && system::is_namespace(&plan.names.path())
+}
+
+fn create(plan: &Plan) -> Result<(), String> {
+    let names = &plan.names;
+    // A patch without its namespace: the namespace's name was deleted while something kept it open.
+    system::attempt("ip", &format!("link delete dev {}\n", names.patch()));
+    system::ip(&format!("netns add {}\n", names.namespace()))?;
+    in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS))?;
+    system::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.bridge()), "1")])?;
+    system::ip(&plan.host_links())?;
+    in_namespace(&names.path(), || {
+        nft(&plan.arp_filter())?;
+        system::ip(&plan.inner_links())
+    })?;
+    system::ip(&plan.seal())
+}
+
+/// `before` is the plan that the namespace is known to match.
+fn update(plan: &Plan, before: Option<&Plan>) -> Result<(), String> {
+    if before == Some(plan) {
+        return Ok(());
+    }
+    let stale = plan.stale_entries(before);
+    system::attempt("bridge", &stale.host_bridge);
+    in_namespace(&plan.names.path(), || {
+        let contents = match before {
+            Some(before) => before.contents(),
+            None => {
+                Contents { addresses: system::addresses(plan::BRIDGE)?, peers: system::peers(&plan.names.vxlan())? }
+            }
+        };
+        system::bridge(&plan.peer_changes(&contents))?;
+        system::attempt("bridge", &stale.inner_bridge);
+        system::attempt("ip", &stale.neighbours);
+        if before.is_none_or(|before| before.backends != plan.backends) {
+            nft(&plan.balancer())?;
+        }
+        system::ip(&plan.address_changes(&contents))
+    })?;
+    if before.is_none_or(|before| plan.drops_backends(before)) {
+        delete_flows(&plan.names, |flow| plan.must_move(flow));
+    }
+    Ok(())
+}
+
+/// A failure does not fail the overlay, which still serves new flows.
+fn delete_flows(names: &Names, is_stale: impl Fn(conntrack::Flow) -> bool + Send) {
+    let delete = || conntrack::delete_flows(is_stale).map_err(|error| error.to_string());
+    if let Err(error) = in_namespace(&names.path(), delete) {
+        warn!(
+            "cannot delete conntrack entries, so steady UDP flows stay with tasks that are gone: {error}; \
+             the kernel needs the module nf_conntrack_netlink"
+        );
+    }
+}
+
+fn destroy(names: &Names) -> Result<(), String> {
+    // The kernel frees a namespace later, or never if something holds it open. Its VXLAN id must be free at once. A
+    // namespace that was only half built lacks some of these.
+    let _ = in_namespace(&names.path(), || system::ip(&format!("link delete dev {}\n", names.vxlan())));
+    system::attempt("ip", &format!("link delete dev {}\n", names.patch()));
+    system::ip(&format!("netns delete {}\n", names.namespace()))
+}

@@ -1,0 +1,198 @@
+//! Probes the nodes that the proxy sends clients to, with TCP connection attempts to the ports of their tasks.
+//!
+//! An attempt is reset before its handshake is complete, so the task sees no connection. A refusal is an answer too: it
+//! shows that the node is there, and is all that a port of UDP can give.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry};
+use socket2::{Domain, Socket, Type};
+
+use super::Port;
+use super::run::Source;
+use super::tcp::Balancers;
+use crate::base::sys::time::Instant;
+use crate::base::types::object::Protocol;
+use crate::worker::linux::budget::{Claim, Pool};
+use crate::worker::network::peers::{Reachability, TICK};
+
+#[derive(Debug)]
+pub struct Probes {
+    registry: Registry,
+    descriptors: Pool,
+    peers: Reachability<IpAddr>,
+    hosts: BTreeMap<IpAddr, Host>,
+    /// When each published port last had a client. Every node has every route, so probing idle ones would make a swarm's
+    /// probes grow with the square of its size.
+    last_clients: BTreeMap<Port, Instant>,
+    attempts: BTreeMap<usize, Attempt>,
+    next_id: usize,
+    next_tick: Instant,
+    unreachable: BTreeSet<IpAddr>,
+}
+
+#[derive(Debug, Default)]
+struct Host {
+    is_local: bool,
+    /// The published ports that lead to it.
+    published: BTreeSet<Port>,
+    /// The ports of its tasks. They take turns, because one task with a full backlog is silent too.
+    ports: Vec<u16>,
+    probes: usize,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    socket: Socket,
+    host: IpAddr,
+    give_up: Instant,
+    _claim: Claim,
+}
+
+impl Probes {
+    pub fn new(registry: Registry, descriptors: Pool) -> Self {
+        Self {
+            registry,
+            descriptors,
+            peers: Reachability::default(),
+            hosts: BTreeMap::new(),
+            last_clients: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            next_id: 0,
+            next_tick: Instant::default(),
+            unreachable: BTreeSet::new(),
+        }
+    }
+
+    /// [`Self::unreachable`] keeps the hosts that have no backend left until the next tick.
+    pub fn set_backends(&mut self, balancers: &Balancers) {
+        let before = std::mem::take(&mut self.hosts);
+        for (port, balancer) in balancers {
+            for backend in balancer.all() {
+                let host = self.hosts.entry(backend.ip()).or_insert_with_key(|ip| match before.get(ip) {
+                    Some(known) => Host { is_local: known.is_local, probes: known.probes, ..Host::default() },
+                    None => Host { is_local: is_local(*ip), ..Host::default() },
+                });
+                host.published.insert(*port);
+                host.ports.push(backend.port());
+            }
+        }
+        self.last_clients.retain(|port, _| balancers.contains_key(port));
+        // A firewall that was opened for UDP alone drops the probes.
+        let has_only_udp = |host: &Host| host.published.iter().all(|(protocol, _)| *protocol == Protocol::Udp);
+        let remote = self.hosts.iter().filter(|(_, host)| !host.is_local);
+        self.peers.set_peers(remote.map(|(ip, host)| (*ip, has_only_udp(host))));
+    }
+
+    pub fn on_client(&mut self, port: Port, now: Instant) {
+        self.last_clients.insert(port, now);
+    }
+
+    pub const fn unreachable(&self) -> &BTreeSet<IpAddr> {
+        &self.unreachable
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let has_peers = !self.last_clients.is_empty() && self.hosts.values().any(|host| !host.is_local);
+        (has_peers || !self.unreachable.is_empty() || !self.attempts.is_empty()).then_some(self.next_tick)
+    }
+
+    pub fn on_ready(&mut self, id: usize) {
+        let Some(attempt) = self.attempts.remove(&id) else { return };
+        if attempt.socket.take_error().is_ok_and(|error| error.as_ref().is_none_or(is_refusal)) {
+            self.peers.on_answer(&attempt.host);
+        }
+    }
+
+    /// Returns whether [`Self::unreachable`] has changed.
+    pub fn on_time(&mut self, now: Instant) -> bool {
+        if now < self.next_tick {
+            return false;
+        }
+        self.next_tick = now + TICK;
+        self.attempts.retain(|_, attempt| now < attempt.give_up);
+        self.last_clients.retain(|_, time| now.since(*time) < IDLE);
+        let is_used = |host: &Host| host.published.iter().any(|port| self.last_clients.contains_key(port));
+        for host in self.peers.tick(|ip| self.hosts.get(ip).is_some_and(is_used)) {
+            self.probe(host, now);
+        }
+        let unreachable = self.peers.verdicts().into_keys().collect();
+        std::mem::replace(&mut self.unreachable, unreachable) != self.unreachable
+    }
+
+    fn probe(&mut self, ip: IpAddr, now: Instant) {
+        let Some(host) = self.hosts.get_mut(&ip) else { return };
+        host.probes += 1;
+        let address = SocketAddr::new(ip, host.ports[host.probes % host.ports.len()]);
+        // This node's lack of descriptors says nothing against the peer.
+        let Some((claim, socket)) = self.descriptors.claim(1).zip(open(address).ok()) else {
+            return self.peers.on_answer(&ip);
+        };
+        if socket.connect(&address.into()).is_err_and(|error| error.raw_os_error() != Some(libc::EINPROGRESS)) {
+            return;
+        }
+        let id = Source::next_id(&mut self.next_id, |id| self.attempts.contains_key(&id));
+        match self.registry.register(&mut SourceFd(&socket.as_raw_fd()), Source::Probe(id).token(), Interest::WRITABLE)
+        {
+            Ok(()) => {
+                drop(self.attempts.insert(id, Attempt { socket, host: ip, give_up: now + PATIENCE, _claim: claim }))
+            }
+            Err(_) => self.peers.on_answer(&ip),
+        }
+    }
+}
+
+/// Without quick acknowledgements Linux holds back the last packet of the handshake for 200 ms. Closing the socket before
+/// that sends a reset in its place. HAProxy's checks work this way.
+fn open(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    socket.set_tcp_quickack(false)?;
+    socket.set_linger(Some(Duration::ZERO))?;
+    Ok(socket)
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+}
+
+/// The kernel reaches one of its own addresses from that address. Nothing is sent.
+fn is_local(ip: IpAddr) -> bool {
+    let source = || {
+        let address = SocketAddr::new(ip, 9);
+        let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+        socket.connect(&address.into())?;
+        UdpSocket::from(socket).local_addr()
+    };
+    ip.is_loopback() || source().is_ok_and(|source| source.ip() == ip)
+}
+
+/// How long after its last client the nodes of a published port are probed.
+const IDLE: Duration = Duration::from_secs(60);
+/// The longest round trip that counts as an answer.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_task_sees_no_connection_of_a_probe() {
+        let is_unseen = || {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap();
+            open(address).unwrap().connect_timeout(&address.into(), Duration::from_secs(30)).unwrap();
+            let client = TcpStream::connect(address).unwrap();
+            listener.accept().unwrap().1 == client.local_addr().unwrap()
+        };
+        // A thread that is not scheduled for 200 ms completes the handshake.
+        assert!((0..10).any(|_| is_unseen()));
+    }
+}

@@ -1,0 +1,148 @@
+//! Moves the bytes of one direction of a TCP connection.
+//!
+//! Small messages are copied through a buffer that all connections share. Bulk data is spliced through a pipe, and never
+//! enters this process. A direction holds memory or a pipe only while its receiver is not ready, and reads nothing
+//! meanwhile: that is the back-pressure.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+
+use mio::net::TcpStream;
+use rustix::io::Errno;
+use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
+
+use crate::worker::linux::budget::{Claim, Pool};
+
+#[derive(Debug, Default)]
+pub struct Relay {
+    /// The source may have data, or have closed.
+    pub is_readable: bool,
+    /// Nothing more will be sent.
+    pub is_done: bool,
+    /// The last read filled the buffer.
+    is_bulk: bool,
+    unsent: Vec<u8>,
+    /// With the number of bytes in it.
+    pipe: Option<(Pipe, usize)>,
+}
+
+/// What all relays share.
+#[derive(Debug)]
+pub struct Buffers {
+    block: Vec<u8>,
+    pipes: Vec<Pipe>,
+    /// All pipes, spare or in use. Without a pipe, data is copied.
+    pool: Pool,
+}
+
+#[derive(Debug)]
+struct Pipe {
+    reader: OwnedFd,
+    writer: OwnedFd,
+    _claim: Claim,
+}
+
+impl Relay {
+    /// Sends `bytes` ahead of the source's data.
+    pub fn prepend(&mut self, bytes: Vec<u8>) {
+        self.unsent = bytes;
+    }
+
+    /// Moves data for one turn, and returns whether more can be moved at once. An error is the source's.
+    pub fn pump(&mut self, source: &TcpStream, sink: &TcpStream, buffers: &mut Buffers) -> io::Result<bool> {
+        for _ in 0..READS_PER_TURN {
+            if self.is_done || !self.flush(sink, buffers) || !self.is_readable {
+                return Ok(false);
+            }
+            self.is_bulk = self.is_bulk && self.splice_from(source, buffers)?;
+            if !self.is_bulk {
+                self.copy(source, sink, &mut buffers.block)?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn copy(&mut self, mut source: &TcpStream, mut sink: &TcpStream, block: &mut [u8]) -> io::Result<()> {
+        match source.read(block) {
+            Ok(0) => {
+                self.is_done = true;
+                // If the receiver is gone, the other direction finds that out.
+                let _ = sink.shutdown(Shutdown::Write);
+            }
+            Ok(count) => {
+                self.is_bulk = count == block.len();
+                // `flush` meets an error again.
+                let written = sink.write(&block[..count]).unwrap_or(0);
+                self.unsent = block[written..count].to_vec();
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_readable = false,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// False if nothing was moved. A plain read then tells the end of the stream from an empty socket, and gets past
+    /// urgent data, which stops `splice`.
+    fn splice_from(&mut self, source: &TcpStream, buffers: &mut Buffers) -> io::Result<bool> {
+        let Some(pipe) = buffers.take_pipe() else { return Ok(false) };
+        match splice(source, None, &pipe.writer, None, PIPE_BYTES, SpliceFlags::NONBLOCK) {
+            Ok(count @ 1..) => self.pipe = Some((pipe, count)),
+            Ok(0) | Err(Errno::AGAIN | Errno::INTR | Errno::INVAL | Errno::NOSYS) => buffers.return_pipe(pipe),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(self.pipe.is_some())
+    }
+
+    /// Returns whether all that was read has been sent. A receiver that is gone ends only this direction, because its
+    /// last answer may still be on the way back.
+    fn flush(&mut self, sink: &TcpStream, buffers: &mut Buffers) -> bool {
+        let result = self.try_flush(sink, buffers);
+        self.is_done |= result.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock);
+        result.is_ok()
+    }
+
+    fn try_flush(&mut self, mut sink: &TcpStream, buffers: &mut Buffers) -> io::Result<()> {
+        while !self.unsent.is_empty() {
+            let written = sink.write(&self.unsent)?;
+            self.unsent = self.unsent.split_off(written);
+        }
+        while let Some((pipe, count @ 1..)) = &mut self.pipe {
+            *count -= splice(&pipe.reader, None, sink, None, *count, SpliceFlags::NONBLOCK)?;
+        }
+        if let Some((pipe, _)) = self.pipe.take() {
+            buffers.return_pipe(pipe);
+        }
+        Ok(())
+    }
+}
+
+impl Buffers {
+    pub fn new(most_pipes: usize) -> Self {
+        Self { block: vec![0; BLOCK_BYTES], pipes: Vec::new(), pool: Pool::new(most_pipes) }
+    }
+
+    fn take_pipe(&mut self) -> Option<Pipe> {
+        self.pipes.pop().or_else(|| {
+            let claim = self.pool.claim(1)?;
+            let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
+            // A smaller pipe works too.
+            let _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
+            Some(Pipe { reader, writer, _claim: claim })
+        })
+    }
+
+    /// The pipe must be empty.
+    fn return_pipe(&mut self, pipe: Pipe) {
+        if self.pipes.len() < SPARE_PIPES {
+            self.pipes.push(pipe);
+        }
+    }
+}
+
+const BLOCK_BYTES: usize = 32 << 10;
+const PIPE_BYTES: usize = 512 << 10;
+const SPARE_PIPES: usize = 8;
+/// Then the other connections get their turn.
+const READS_PER_TURN: usize = 4;

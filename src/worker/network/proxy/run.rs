@@ -1,0 +1,327 @@
+//! The `proxy` thread: one event loop for all ports, connections and flows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd as _;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token, Waker};
+use socket2::Socket;
+
+use super::Port;
+use super::probes::Probes;
+use super::tcp::{Balancers, Connections};
+use super::udp::Flows;
+use crate::base::sys::metrics::{Counter, Gauge};
+use crate::base::sys::queue::Latest;
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+use crate::worker::linux::budget::Budget;
+
+/// A port to serve.
+#[derive(Debug)]
+pub struct Target {
+    /// One for each address, and at most 256.
+    pub sockets: Vec<Arc<Socket>>,
+    pub service: ObjectId,
+    pub proxy_protocol: Option<u8>,
+    pub backends: Vec<SocketAddr>,
+}
+
+/// What the thread counts. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Meters {
+    pub connections: Gauge,
+    pub flows: Gauge,
+    pub accepted: Counter,
+    pub failed: Counter,
+    /// Clients that were turned away for lack of room, since [`Self::take_refused`].
+    refused: Arc<Mutex<BTreeMap<Port, u64>>>,
+    unreachable: Arc<Mutex<BTreeSet<IpAddr>>>,
+}
+
+impl Meters {
+    pub fn refuse(&self, port: Port) {
+        *self.refused().entry(port).or_default() += 1;
+    }
+
+    pub fn take_refused(&self) -> BTreeMap<Port, u64> {
+        std::mem::take(&mut self.refused())
+    }
+
+    /// The hosts that do not answer probes.
+    pub fn unreachable(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
+        self.unreachable.lock().expect("no code panics while it holds this lock")
+    }
+
+    fn refused(&self) -> MutexGuard<'_, BTreeMap<Port, u64>> {
+        self.refused.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+pub struct Handle {
+    inbox: Latest<Order>,
+    waker: Waker,
+    thread: Thread,
+}
+
+enum Order {
+    Serve(BTreeMap<Port, Target>),
+    /// Accept no more, and end with the last connection.
+    Finish,
+}
+
+/// What a token stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Inbox,
+    /// With its place among the sockets of the port.
+    Listener(Port, u8),
+    Client(usize),
+    Backend(usize),
+    Flow(usize),
+    Probe(usize),
+}
+
+impl Handle {
+    pub fn start(meters: Meters, budget: &Budget, patience: Duration) -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
+        let inbox = Latest::default();
+        meters.unreachable().clear();
+        let server = Server {
+            inbox: inbox.clone(),
+            listeners: BTreeMap::new(),
+            balancers: Balancers::new(),
+            connections: Connections::new(poll.registry().try_clone()?, meters.clone(), budget, patience),
+            flows: Flows::new(poll.registry().try_clone()?, meters.clone(), budget.flows),
+            probes: Probes::new(poll.registry().try_clone()?, budget.descriptors.clone()),
+            ready: BTreeSet::new(),
+            stalled: BTreeSet::new(),
+            resume_at: Instant::default(),
+            is_finishing: false,
+            meters,
+            poll,
+        };
+        Ok(Self { inbox, waker, thread: thread::spawn("proxy", move || server.run())? })
+    }
+
+    pub fn send(&self, table: BTreeMap<Port, Target>) {
+        self.order(Order::Serve(table));
+    }
+
+    /// Waits for the open connections to end, at most for `patience`.
+    pub fn finish(self, patience: Duration) {
+        self.order(Order::Finish);
+        self.thread.join(patience);
+    }
+
+    fn order(&self, order: Order) {
+        self.inbox.put(order);
+        if let Err(error) = self.waker.wake() {
+            error!("cannot wake the proxy: {error}");
+        }
+    }
+}
+
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.thread.fmt(f)
+    }
+}
+
+impl Source {
+    pub const fn token(self) -> Token {
+        let (number, kind) = match self {
+            Self::Inbox => (0, 0),
+            Self::Listener((Protocol::Udp, port), place) => (((place as usize) << u16::BITS) | port as usize, 1),
+            Self::Listener((_, port), place) => (((place as usize) << u16::BITS) | port as usize, 2),
+            Self::Client(id) => (id, 3),
+            Self::Backend(id) => (id, 4),
+            Self::Flow(id) => (id, 5),
+            Self::Probe(id) => (id, 6),
+        };
+        Token((number << KIND_BITS) | kind)
+    }
+
+    const fn of(token: Token) -> Self {
+        let number = token.0 >> KIND_BITS;
+        match token.0 & ((1 << KIND_BITS) - 1) {
+            1 => Self::Listener((Protocol::Udp, number as u16), (number >> u16::BITS) as u8),
+            2 => Self::Listener((Protocol::Tcp, number as u16), (number >> u16::BITS) as u8),
+            3 => Self::Client(number),
+            4 => Self::Backend(number),
+            5 => Self::Flow(number),
+            6 => Self::Probe(number),
+            _ => Self::Inbox,
+        }
+    }
+
+    /// An id that fits a token. Ids count up, so that a late event does not reach a new connection.
+    pub fn next_id(counter: &mut usize, is_taken: impl Fn(usize) -> bool) -> usize {
+        loop {
+            *counter = (*counter + 1) & (usize::MAX >> KIND_BITS);
+            if !is_taken(*counter) {
+                return *counter;
+            }
+        }
+    }
+}
+
+struct Server {
+    poll: Poll,
+    inbox: Latest<Order>,
+    listeners: BTreeMap<(Port, u8), Arc<Socket>>,
+    balancers: Balancers,
+    connections: Connections,
+    flows: Flows,
+    probes: Probes,
+    /// Listeners and flows that may have more to read.
+    ready: BTreeSet<Source>,
+    /// Listeners whose clients wait in the backlog until `resume_at`, for lack of room or descriptors.
+    stalled: BTreeSet<Source>,
+    resume_at: Instant,
+    is_finishing: bool,
+    meters: Meters,
+}
+
+impl Server {
+    fn run(mut self) {
+        let mut events = Events::with_capacity(1024);
+        while !self.is_finishing || self.connections.count() > 0 {
+            let timeout = self.deadline().map(|deadline| deadline.since(monotonic()));
+            if let Err(error) = self.poll.poll(&mut events, timeout) {
+                assert!(error.kind() == io::ErrorKind::Interrupted, "the proxy cannot wait for its sockets: {error}");
+            }
+            let now = monotonic();
+            events.iter().for_each(|event| self.on_event(event, now));
+            if now >= self.resume_at {
+                self.ready.append(&mut self.stalled);
+            }
+            for source in std::mem::take(&mut self.ready) {
+                self.take_turn(source, now);
+            }
+            self.connections.on_time(&mut self.balancers, now);
+            self.flows.on_time(now);
+            if self.probes.on_time(now) {
+                self.prefer_reachable();
+            }
+            self.meters.connections.set(self.connections.count() as u64);
+            self.meters.flows.set(self.flows.count() as u64);
+        }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let ready = (!self.ready.is_empty()).then(Instant::default);
+        let stalled = (!self.stalled.is_empty()).then_some(self.resume_at);
+        let parts = [self.connections.deadline(), self.flows.deadline(), self.probes.deadline()];
+        [ready, stalled].into_iter().chain(parts).flatten().min()
+    }
+
+    fn on_event(&mut self, event: &Event, now: Instant) {
+        match Source::of(event.token()) {
+            Source::Inbox => match self.inbox.take() {
+                Some(Order::Serve(table)) => self.serve(table),
+                Some(Order::Finish) => {
+                    self.is_finishing = true;
+                    self.retain_listeners(|_, _| false);
+                }
+                None => {}
+            },
+            Source::Client(id) => self.connections.on_client(id, event, now),
+            Source::Backend(id) => self.connections.on_backend(id, event, &mut self.balancers, now),
+            Source::Probe(id) => self.probes.on_ready(id),
+            source => drop(self.ready.insert(source)),
+        }
+    }
+
+    /// Open connections are not touched, even if their port or their backend is gone.
+    fn serve(&mut self, table: BTreeMap<Port, Target>) {
+        self.retain_listeners(|(port, place), socket| {
+            let wanted = table.get(port).and_then(|target| target.sockets.get(usize::from(*place)));
+            wanted.is_some_and(|wanted| Arc::ptr_eq(wanted, socket))
+        });
+        self.balancers.retain(|port, _| table.contains_key(port));
+        for (port, Target { sockets, service, proxy_protocol, backends }) in table {
+            let balancer = self.balancers.entry(port).or_default();
+            (balancer.service, balancer.proxy_protocol) = (service, proxy_protocol);
+            balancer.set_backends(backends);
+            for (place, socket) in (0..=u8::MAX).zip(sockets) {
+                if self.listeners.contains_key(&(port, place)) {
+                    continue;
+                }
+                let token = Source::Listener(port, place).token();
+                match self.poll.registry().register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE) {
+                    Ok(()) => drop(self.listeners.insert((port, place), socket)),
+                    Err(error) => error!("cannot serve port {}: {error}", port.1),
+                }
+            }
+        }
+        self.probes.set_backends(&self.balancers);
+        if !self.probes.unreachable().is_empty() {
+            self.prefer_reachable();
+        }
+    }
+
+    fn prefer_reachable(&mut self) {
+        let unreachable = self.probes.unreachable();
+        self.balancers.values_mut().for_each(|balancer| balancer.leave_out(unreachable));
+        self.connections.doubt(unreachable, &self.balancers);
+        self.meters.unreachable().clone_from(unreachable);
+    }
+
+    fn retain_listeners(&mut self, is_kept: impl Fn(&(Port, u8), &Arc<Socket>) -> bool) {
+        self.listeners.retain(|port, socket| {
+            let is_kept = is_kept(port, socket);
+            if !is_kept {
+                // Fails only for a socket that is not registered.
+                let _ = self.poll.registry().deregister(&mut SourceFd(&socket.as_raw_fd()));
+            }
+            is_kept
+        });
+    }
+
+    fn take_turn(&mut self, source: Source, now: Instant) {
+        match (0..READS_PER_TURN).try_for_each(|_| self.read_one(source, now)) {
+            Ok(()) => drop(self.ready.insert(source)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotFound) => {}
+            Err(_) => {
+                if self.stalled.is_empty() {
+                    self.resume_at = now + STALL_PAUSE;
+                }
+                self.stalled.insert(source);
+            }
+        }
+    }
+
+    /// Takes one client or one datagram.
+    fn read_one(&mut self, source: Source, now: Instant) -> io::Result<()> {
+        match source {
+            Source::Flow(id) => {
+                let port = self.flows.port(id).ok_or(io::ErrorKind::NotFound)?;
+                self.probes.on_client(port, now);
+                self.flows.reply(id, self.balancers.get_mut(&port).ok_or(io::ErrorKind::NotFound)?, now)
+            }
+            Source::Listener(port, place) => {
+                self.probes.on_client(port, now);
+                let found = self.listeners.get(&(port, place)).zip(self.balancers.get_mut(&port));
+                let (listener, balancer) = found.ok_or(io::ErrorKind::NotFound)?;
+                match port.0 {
+                    Protocol::Udp => self.flows.forward(listener, port, balancer, now),
+                    _ => self.connections.accept(listener, port, &mut self.balancers, now),
+                }
+            }
+            _ => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+}
+
+const KIND_BITS: usize = 3;
+const READS_PER_TURN: usize = 32;
+const STALL_PAUSE: Duration = Duration::from_millis(10);

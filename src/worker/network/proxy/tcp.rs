@@ -1,0 +1,338 @@
+//! The TCP connections of the proxy: finding a backend that accepts, and then relaying.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Interest, Registry};
+use rustc_hash::FxHashMap;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use socket2::{SockRef, Socket, TcpKeepalive};
+
+use super::balancer::Balancer;
+use super::relay::{Buffers, Relay};
+use super::run::{Meters, Source};
+use super::{Port, header};
+use crate::base::sys::time::Instant;
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+use crate::worker::linux::budget::{Budget, Permit, Shares};
+
+pub type Balancers = BTreeMap<Port, Balancer>;
+
+#[derive(Debug)]
+pub struct Connections {
+    registry: Registry,
+    connections: FxHashMap<usize, Connection>,
+    next_id: usize,
+    /// When each [`Search`] goes on.
+    timers: BTreeSet<(Instant, usize)>,
+    /// Connections that have used up their turn.
+    unfinished: BTreeSet<usize>,
+    shares: Shares<ObjectId>,
+    /// The connections that one side has closed, by service and by the time of their last event.
+    half_closed: BTreeSet<(ObjectId, Instant, usize)>,
+    /// Since when clients wait at a port whose service has its share.
+    waiting: BTreeMap<Port, Instant>,
+    patience: Duration,
+    buffers: Buffers,
+    meters: Meters,
+}
+
+#[derive(Debug)]
+struct Connection {
+    client: TcpStream,
+    backend: Option<TcpStream>,
+    /// Until a backend has accepted. Nothing is read from the client meanwhile, so another backend can always be tried.
+    search: Option<Search>,
+    upstream: Relay,
+    downstream: Relay,
+    /// Names the service.
+    permit: Permit<ObjectId>,
+    /// Its time in `half_closed`.
+    half_closed_at: Option<Instant>,
+    /// See [`Connections::doubt`].
+    is_doubted: bool,
+}
+
+#[derive(Debug)]
+struct Search {
+    port: Port,
+    client: SocketAddr,
+    /// The backend that is being connected to; `None` during a pause.
+    backend: Option<SocketAddr>,
+    timer: Instant,
+    connect_timeout: Duration,
+    give_up: Instant,
+}
+
+impl Connections {
+    pub fn new(registry: Registry, meters: Meters, budget: &Budget, patience: Duration) -> Self {
+        Self {
+            registry,
+            connections: FxHashMap::default(),
+            next_id: 0,
+            timers: BTreeSet::new(),
+            unfinished: BTreeSet::new(),
+            shares: Shares::new(budget.connections),
+            half_closed: BTreeSet::new(),
+            waiting: BTreeMap::new(),
+            patience,
+            buffers: Buffers::new(budget.pipes),
+            meters,
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.connections.len()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        if self.unfinished.is_empty() { self.timers.first().map(|(time, _)| *time) } else { Some(Instant::default()) }
+    }
+
+    /// Accepts one client, or makes room for one. With `QuotaExceeded` the client waits in the backlog.
+    pub fn accept(&mut self, listener: &Socket, port: Port, balancers: &mut Balancers, now: Instant) -> io::Result<()> {
+        let service = balancers.get(&port).ok_or(io::ErrorKind::NotFound)?.service;
+        let Some(permit) = self.shares.take(service) else { return self.make_room(listener, port, service, now) };
+        self.waiting.remove(&port);
+        let (socket, address) = listener.accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK)?;
+        let address = address.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+        let mut client = TcpStream::from_std(socket.into());
+        let id = Source::next_id(&mut self.next_id, |id| self.connections.contains_key(&id));
+        self.registry.register(&mut client, Source::Client(id).token(), Interest::READABLE | Interest::WRITABLE)?;
+        self.meters.accepted.add(1);
+        let search = Search {
+            port,
+            client: address,
+            backend: None,
+            timer: now,
+            connect_timeout: FIRST_CONNECT_TIMEOUT,
+            give_up: now + SEARCH_TIMEOUT,
+        };
+        let (upstream, downstream) = Default::default();
+        self.connections.insert(
+            id,
+            Connection {
+                client,
+                backend: None,
+                search: Some(search),
+                upstream,
+                downstream,
+                permit,
+                half_closed_at: None,
+                is_doubted: false,
+            },
+        );
+        self.try_next(id, balancers, now);
+        Ok(())
+    }
+
+    /// For a service that has its share. A half-closed connection may still get its answer, so it is given up only here, and
+    /// only after it has been idle. Clients that have waited for nothing are reset.
+    fn make_room(&mut self, listener: &Socket, port: Port, service: ObjectId, now: Instant) -> io::Result<()> {
+        if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&Timespec::default()))? == 0 {
+            self.waiting.remove(&port);
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let oldest = self.half_closed.range((service, Instant::default(), 0)..).next();
+        if let Some(&(_, _, id)) =
+            oldest.filter(|(owner, time, _)| *owner == service && now.since(*time) >= self.patience)
+        {
+            self.close(id, true);
+        } else if now.since(*self.waiting.entry(port).or_insert(now)) >= self.patience {
+            listener.accept()?.0.set_linger(Some(Duration::ZERO))?;
+            self.meters.accepted.add(1);
+        } else {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        self.meters.failed.add(1);
+        self.meters.refuse(port);
+        Ok(())
+    }
+
+    /// Keeps `half_closed` up to date.
+    fn note_event(&mut self, id: usize, has_closed: bool, now: Instant) {
+        let Some(Connection { permit, half_closed_at, .. }) = self.connections.get_mut(&id) else { return };
+        if has_closed || half_closed_at.is_some() {
+            if let Some(time) = half_closed_at.replace(now) {
+                self.half_closed.remove(&(*permit.client(), time, id));
+            }
+            self.half_closed.insert((*permit.client(), now, id));
+        }
+    }
+
+    pub fn on_client(&mut self, id: usize, event: &Event, now: Instant) {
+        self.note_event(id, event.is_read_closed(), now);
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        connection.upstream.is_readable |= event.is_readable() || event.is_error();
+        self.pump(id, event.is_error());
+    }
+
+    pub fn on_backend(&mut self, id: usize, event: &Event, balancers: &mut Balancers, now: Instant) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let Some(stream) = &connection.backend else { return };
+        connection.downstream.is_readable |= event.is_readable() || event.is_error();
+        if let Some(search) = &connection.search {
+            if !matches!(stream.take_error(), Ok(None)) {
+                return self.on_failure(id, AVOID_REFUSED, balancers, now);
+            }
+            // Not connected yet: the event was for an earlier attempt.
+            let Ok(backend) = stream.peer_addr() else { return };
+            if let Some(balancer) = balancers.get_mut(&search.port) {
+                balancer.on_success(backend);
+                if let Some(local) = balancer.proxy_protocol.and_then(|_| connection.client.local_addr().ok()) {
+                    connection.upstream.prepend(header::encode(
+                        balancer.proxy_protocol,
+                        Protocol::Tcp,
+                        search.client,
+                        local,
+                    ));
+                }
+            }
+            self.timers.remove(&(search.timer, id));
+            connection.search = None;
+        }
+        self.note_event(id, event.is_read_closed(), now);
+        self.pump(id, false);
+    }
+
+    pub fn on_time(&mut self, balancers: &mut Balancers, now: Instant) {
+        while let Some(&(_, id)) = self.timers.first().filter(|(time, _)| *time <= now) {
+            self.timers.pop_first();
+            match self.connections.get_mut(&id).and_then(|connection| connection.search.as_mut()) {
+                Some(search) if search.backend.is_some() => {
+                    // The backends may be far away, not dead.
+                    search.connect_timeout *= 2;
+                    self.on_failure(id, AVOID_SILENT, balancers, now);
+                }
+                _ => self.try_next(id, balancers, now),
+            }
+        }
+        for id in std::mem::take(&mut self.unfinished) {
+            self.pump(id, false);
+        }
+    }
+
+    /// Lets the kernel end the connections to unreachable backends that get no more clients, if they stay silent. Their
+    /// clients then reconnect to another task, and do not wait for minutes. A backend that is only overloaded keeps them.
+    pub fn doubt(&mut self, unreachable: &BTreeSet<IpAddr>, balancers: &Balancers) {
+        for Connection { backend: stream, is_doubted, .. } in self.connections.values_mut() {
+            let Some((stream, backend)) = stream.as_ref().and_then(|it| Some((it, it.peer_addr().ok()?))) else {
+                continue;
+            };
+            let is_given_up = |balancer: &Balancer| !balancer.contains(backend);
+            let is_left_out = unreachable.contains(&backend.ip()) && balancers.values().all(is_given_up);
+            // A backend that the managers have dropped is not probed, so nothing can clear it.
+            let is_known = || balancers.values().any(|balancer| balancer.all().binary_search(&backend).is_ok());
+            if is_left_out != *is_doubted && (is_left_out || is_known()) {
+                *is_doubted = is_left_out;
+                // The options fail only for a connection that has ended.
+                let _ = set_doubted(&SockRef::from(stream), is_left_out);
+            }
+        }
+    }
+
+    fn on_failure(&mut self, id: usize, avoid_for: Duration, balancers: &mut Balancers, now: Instant) {
+        let search = self.connections.get(&id).and_then(|connection| connection.search.as_ref());
+        if let Some((balancer, backend)) = search.and_then(|search| balancers.get_mut(&search.port).zip(search.backend))
+        {
+            balancer.avoid(backend, now + avoid_for);
+        }
+        self.try_next(id, balancers, now);
+    }
+
+    /// Connects to the next backend. If all have failed recently, pauses first.
+    fn try_next(&mut self, id: usize, balancers: &mut Balancers, now: Instant) {
+        let Some(Connection { search: Some(search), backend: stream, .. }) = self.connections.get_mut(&id) else {
+            return;
+        };
+        let Some(balancer) = balancers.get_mut(&search.port).filter(|_| now < search.give_up) else {
+            self.meters.failed.add(1);
+            return self.close(id, true);
+        };
+        let mut next = match search.backend {
+            Some(failed) => balancer.pick_elsewhere(now, failed.ip()),
+            None => balancer.pick_any(now),
+        };
+        *stream = None;
+        while let Some(backend) = next {
+            *stream = connect(backend, id, &self.registry).ok();
+            if stream.is_some() {
+                break;
+            }
+            balancer.avoid(backend, now + AVOID_REFUSED);
+            next = balancer.pick(now);
+        }
+        self.timers.remove(&(search.timer, id));
+        search.backend = next;
+        search.timer = now + if next.is_some() { search.connect_timeout } else { RETRY_PAUSE };
+        self.timers.insert((search.timer, id));
+    }
+
+    fn pump(&mut self, id: usize, has_client_failed: bool) {
+        let Some(Connection { client, backend: Some(backend), search: None, upstream, downstream, .. }) =
+            self.connections.get_mut(&id)
+        else {
+            if has_client_failed {
+                self.close(id, true);
+            }
+            return;
+        };
+        match (upstream.pump(client, backend, &mut self.buffers), downstream.pump(backend, client, &mut self.buffers)) {
+            (Err(_), _) | (_, Err(_)) => self.close(id, true),
+            _ if upstream.is_done && downstream.is_done => self.close(id, false),
+            _ if upstream.is_done && has_client_failed => self.close(id, true),
+            (Ok(false), Ok(false)) => {}
+            _ => drop(self.unfinished.insert(id)),
+        }
+    }
+
+    /// A reset is passed on as a reset, so that neither side takes a broken stream for a complete one.
+    fn close(&mut self, id: usize, is_reset: bool) {
+        let Some(connection) = self.connections.remove(&id) else { return };
+        if let Some(search) = &connection.search {
+            self.timers.remove(&(search.timer, id));
+        }
+        if let Some(time) = connection.half_closed_at {
+            self.half_closed.remove(&(*connection.permit.client(), time, id));
+        }
+        for stream in connection.backend.iter().chain([&connection.client]).filter(|_| is_reset) {
+            // The socket is closed either way.
+            let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
+        }
+    }
+}
+
+fn connect(backend: SocketAddr, id: usize, registry: &Registry) -> io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(backend)?;
+    configure(&SockRef::from(&stream))?;
+    registry.register(&mut stream, Source::Backend(id).token(), Interest::READABLE | Interest::WRITABLE)?;
+    Ok(stream)
+}
+
+/// Adds no delay of the proxy's own, and finds peers that have vanished.
+pub fn configure(socket: &Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL))
+}
+
+fn set_doubted(socket: &Socket, is_doubted: bool) -> io::Result<()> {
+    socket.set_tcp_user_timeout(is_doubted.then_some(DOUBT_TIMEOUT))?;
+    let at_once = TcpKeepalive::new().with_time(Duration::from_secs(1)).with_interval(DOUBT_TIMEOUT);
+    if is_doubted { socket.set_tcp_keepalive(&at_once) } else { configure(socket) }
+}
+
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a client waits for a backend that accepts: enough for a lone task to be replaced.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// Short, because a refusal costs little and the task may be about to listen.
+pub const AVOID_REFUSED: Duration = Duration::from_millis(250);
+const AVOID_SILENT: Duration = Duration::from_secs(5);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,0 +1,69 @@
+//! What the daemon tells the shim about the node's networks.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::{NodeId, ObjectId};
+
+/// What the shim must build and serve. A new field needs a default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkState {
+    pub node: NodeId,
+    /// The engine has a bridge for each.
+    pub overlays: Vec<Overlay>,
+    /// By task.
+    pub resolvers: BTreeMap<ObjectId, Resolver>,
+    /// By task. A daemon of version 0.1.0 sends none.
+    #[serde(default)]
+    pub containers: BTreeMap<ObjectId, Container>,
+    /// The DNS servers of a task that names none, as in resolv.conf(5). If there are none, the host's are asked.
+    #[serde(default)]
+    pub nameservers: Vec<String>,
+    /// What the node can carry, if the gateway network has a larger MTU.
+    #[serde(default)]
+    pub gateway_mtu: Option<u32>,
+}
+
+/// A container of this node on overlays.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Container {
+    /// The file of its network namespace, once it runs.
+    pub namespace: Option<PathBuf>,
+    /// The id of a standalone container, which has a task for each of its networks.
+    pub standalone: Option<String>,
+    /// The overlay that answers first for a name.
+    pub first_network: Option<ObjectId>,
+    /// The DNS servers of its spec, as in resolv.conf(5).
+    pub nameservers: Vec<String>,
+    pub publishes_ports: bool,
+}
+
+/// Who resolves the names that are not on a task's networks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Resolver {
+    /// The DNS servers of its spec, for a shim that does not know [`Container`].
+    Servers(Vec<IpAddr>),
+    /// The engine's resolver in the network namespace of a standalone container.
+    Engine { namespace: PathBuf },
+}
+
+/// Why overlays and attachments do not work, by the id of the network or the task.
+pub type NetworkErrors = BTreeMap<ObjectId, String>;
+
+/// The addresses and host names of the swarm's nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Peers {
+    /// The daemon has not heard from a manager yet, so the shim keeps those that it has.
+    #[default]
+    Unchanged,
+    /// Its manager does not name them.
+    Unknown,
+    Known(Vec<String>),
+}

@@ -1,0 +1,473 @@
+//! The daemon's side: a handle for the executors, and the thread that keeps the connection to the shim.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::ops::RangeInclusive;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use rustix::event::PollFlags;
+
+use super::calls::{Answer, Call, Calls};
+use super::layout::Layout;
+use super::liveness::{Liveness, Verdict};
+use super::lock::Lock;
+use super::logs;
+use super::protocol::{Connection, Event, Request, Settings, VERSION};
+use super::spec::ProcessSpec;
+use crate::base::sys::error::describe;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, bounded};
+use crate::base::sys::thread::{self, Thread};
+use crate::base::sys::time::monotonic;
+use crate::base::sys::wake::Wake;
+use crate::base::types::ObjectId;
+use crate::base::types::workload::{LogPage, LogPosition, Route};
+use crate::transport::client::connect_unix;
+use crate::worker::executor::status::Status;
+use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter};
+use crate::worker::linux::user;
+use crate::worker::network::state::Peers;
+
+/// The way to a node's shim, once its executor is attached. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ShimHandle(Arc<OnceLock<Attached>>);
+
+#[derive(Debug)]
+struct Attached {
+    layout: Layout,
+    mailbox: Arc<Mailbox>,
+    thread: Mutex<Option<Thread>>,
+}
+
+/// What the link has yet to send. It holds at most one order for each task of the node.
+#[derive(Debug)]
+struct Mailbox {
+    pending: Mutex<Pending>,
+    wake: Wake,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    calls: Calls,
+    orders: BTreeMap<ObjectId, Order>,
+    /// `None` until the managers have sent routes. Until then the shim keeps those that it has.
+    routes: Option<Vec<Route>>,
+    are_routes_sent: bool,
+    peers: Peers,
+    are_peers_sent: bool,
+    detach: Option<Detach>,
+}
+
+#[derive(Debug)]
+enum Order {
+    Start(Box<Launch>),
+    Stop,
+    Remove,
+}
+
+impl ShimHandle {
+    /// Starts the link. It runs `program shim` when a shim is needed and none answers.
+    pub fn attach(
+        &self,
+        node: &NodeInfo,
+        reporter: Reporter,
+        program: Option<PathBuf>,
+        task_ports: RangeInclusive<u16>,
+    ) -> io::Result<()> {
+        if self.0.get().is_some() {
+            return Err(io::Error::other("a process executor serves one node, once"));
+        }
+        let layout = Layout::of(&node.data_dir);
+        let mailbox = Arc::new(Mailbox { pending: Mutex::default(), wake: Wake::new()? });
+        let link = Link {
+            node: node.clone(),
+            layout: layout.clone(),
+            program,
+            settings: Settings {
+                listen_ip: node.listen_ip,
+                task_ports,
+                node: node.id,
+                exposure: node.exposure.clone(),
+                peers: Peers::Unchanged,
+            },
+            mailbox: mailbox.clone(),
+            reporter,
+            readiness: Readiness::Unknown,
+            is_shim_absent: false,
+            children: Vec::new(),
+        };
+        let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
+        self.0.get_or_init(|| Attached { layout, mailbox, thread });
+        Ok(())
+    }
+
+    pub fn start(&self, launch: Launch) {
+        self.post(|pending| {
+            pending.orders.entry(launch.task.id).or_insert_with(|| Order::Start(Box::new(launch)));
+        });
+    }
+
+    pub fn stop(&self, task: ObjectId) {
+        self.post(|pending| {
+            if !matches!(pending.orders.get(&task), Some(Order::Remove)) {
+                pending.orders.insert(task, Order::Stop);
+            }
+        });
+    }
+
+    pub fn remove(&self, task: ObjectId) {
+        self.post(|pending| drop(pending.orders.insert(task, Order::Remove)));
+    }
+
+    pub fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
+        let Some(attached) = self.0.get() else { return Ok(LogPage::default()) };
+        logs::read(&attached.layout.task(task), from, limit_bytes)
+    }
+
+    pub fn publish(&self, routes: &[Route]) {
+        self.post(|pending| (pending.routes, pending.are_routes_sent) = (Some(routes.to_vec()), false));
+    }
+
+    pub fn peers(&self, hosts: Option<&[String]>) {
+        let peers = hosts.map_or(Peers::Unknown, |hosts| Peers::Known(hosts.to_vec()));
+        self.post(|pending| (pending.peers, pending.are_peers_sent) = (peers, false));
+    }
+
+    pub fn detach(&self, detach: Detach) {
+        self.post(|pending| pending.detach = Some(detach));
+        if let Some(thread) = self.0.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
+            thread.join(DETACH_TIMEOUT);
+        }
+    }
+
+    /// Ends the link without waiting for it.
+    pub fn close(&self) {
+        self.post(|pending| pending.detach = pending.detach.or(Some(Detach::KeepTasks)));
+    }
+
+    /// Makes a call and waits for its answer. Starts a shim if none runs.
+    pub fn call(&self, call: Call, timeout: Duration) -> Result<Answer, String> {
+        let (caller, answer) = bounded(1, Gauge::default());
+        let number = self.post(|pending| pending.calls.push(call, Some(caller))).ok_or("the node has no shim")?;
+        match answer.recv_until(monotonic() + timeout) {
+            Received::Item(answer) => answer,
+            Received::TimedOut | Received::Closed => {
+                self.post(|pending| pending.calls.cancel(number));
+                Err(self.unavailable_reason().unwrap_or_else(|| "the shim does not answer".to_owned()))
+            }
+        }
+    }
+
+    /// Makes a call without waiting. Calls reach the shim in order.
+    pub fn notify(&self, call: Call) {
+        self.post(|pending| pending.calls.push(call, None));
+    }
+
+    /// `None` before the executor is attached.
+    fn post<T>(&self, change: impl FnOnce(&mut Pending) -> T) -> Option<T> {
+        let mailbox = &self.0.get()?.mailbox;
+        let result = change(&mut mailbox.lock());
+        mailbox.wake.wake();
+        Some(result)
+    }
+
+    fn unavailable_reason(&self) -> Option<String> {
+        self.0.get()?.layout.unavailable_reason()
+    }
+}
+
+impl Pending {
+    /// Turns the starts of tasks that no shim has seen into stops. These hold no secrets, and still need a shim, so the
+    /// executor stays unavailable until one works.
+    fn cancel_starts(&mut self, known: &BTreeSet<ObjectId>) {
+        for (id, order) in &mut self.orders {
+            if matches!(order, Order::Start(_)) && !known.contains(id) {
+                *order = Order::Stop;
+            }
+        }
+    }
+
+    fn needs_shim(&self) -> bool {
+        !self.orders.is_empty()
+            || !self.calls.is_empty()
+            || self.routes.as_ref().is_some_and(|routes| !routes.is_empty())
+    }
+}
+
+impl Mailbox {
+    fn lock(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().expect("no code panics while it holds this lock")
+    }
+}
+
+struct Link {
+    node: NodeInfo,
+    layout: Layout,
+    program: Option<PathBuf>,
+    settings: Settings,
+    mailbox: Arc<Mailbox>,
+    reporter: Reporter,
+    readiness: Readiness,
+    /// Nothing listened on the socket at the last attempt, and no shim has named its tasks since. So no shim has a request
+    /// that it has yet to carry out.
+    is_shim_absent: bool,
+    /// Shims that this daemon started and has not reaped.
+    children: Vec<Child>,
+}
+
+/// What the task manager was last told.
+#[derive(Debug, PartialEq, Eq)]
+enum Readiness {
+    Unknown,
+    /// Ready, without tasks and without a shim. No request has been lost.
+    Dormant,
+    Connected,
+    Unavailable {
+        reason: String,
+        inventory: Option<BTreeSet<ObjectId>>,
+    },
+}
+
+impl Link {
+    fn run(mut self) {
+        let mut failures = 0_u32;
+        loop {
+            self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+            let detach = self.mailbox.lock().detach;
+            if detach.is_some_and(|detach| detach == Detach::KeepTasks || !self.layout.has_state()) {
+                return;
+            }
+            let started = monotonic();
+            let reason = match self.connect() {
+                Ok(None) => {
+                    self.set_dormant();
+                    self.mailbox.wake.wait(None, IDLE);
+                    continue;
+                }
+                Ok(Some(connection)) => match self.converse(connection) {
+                    Ok(()) => return,
+                    Err(reason) => reason,
+                },
+                Err(reason) => reason,
+            };
+            failures = if monotonic().since(started) > LONGEST_PAUSE { 1 } else { failures.saturating_add(1) };
+            if failures > QUIET_FAILURES {
+                self.set_unavailable(reason);
+                if detach.is_some() {
+                    return;
+                }
+            }
+            self.pause(SHORTEST_PAUSE.saturating_mul(1 << failures.min(16)).min(LONGEST_PAUSE));
+        }
+    }
+
+    fn pause(&self, duration: Duration) {
+        let until = monotonic() + duration;
+        while monotonic() < until && self.mailbox.lock().detach != Some(Detach::KeepTasks) {
+            self.mailbox.wake.wait(None, until.since(monotonic()));
+        }
+    }
+
+    /// Connects to the shim, or starts one. `None` if no shim runs and none is needed.
+    fn connect(&mut self) -> Result<Option<Connection>, String> {
+        let connected = connect_unix(&self.layout.socket(), CONNECT_TIMEOUT);
+        self.is_shim_absent = connected
+            .as_ref()
+            .is_err_and(|error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused));
+        let stream = match (connected, self.program.clone()) {
+            (Ok(stream), _) => stream,
+            (Err(error), None) => {
+                return Err(format!("no shim answers at {}: {}", self.layout.socket().display(), describe(&error)));
+            }
+            (Err(_), Some(program)) => {
+                user::check_privileges()?;
+                if !self.mailbox.lock().needs_shim() && !self.layout.has_state() {
+                    return Ok(None);
+                }
+                self.start_shim(&program)
+                    .map_err(|error| format!("cannot start `{} shim`: {}", program.display(), describe(&error)))?
+            }
+        };
+        Connection::new(stream).map(Some).map_err(|error| format!("cannot use the shim's socket: {error}"))
+    }
+
+    /// The shim gets its first connection as standard input, so it never waits for a daemon that has died meanwhile.
+    fn start_shim(&mut self, program: &Path) -> io::Result<UnixStream> {
+        // The data directory itself is not made anew if somebody has deleted it.
+        fs::metadata(&self.node.data_dir)?;
+        self.layout.create()?;
+        let log = File::options().create(true).append(true).open(self.layout.log());
+        // On a full disk the shim must still stop tasks.
+        let log = log.map_or_else(|_| Stdio::null(), Stdio::from);
+        let (ours, theirs) = UnixStream::pair()?;
+        let mut command = Command::new(program);
+        command.args(["shim", "--connected", "--data-dir"]).arg(&self.node.data_dir).env_clear();
+        command.arg0(std::path::absolute(program)?).stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(log);
+        self.children.push(command.spawn()?);
+        Ok(ours)
+    }
+
+    /// Serves one connection until the node detaches. The error says why the connection ended before.
+    fn converse(&mut self, mut connection: Connection) -> Result<(), String> {
+        let log = self.layout.log();
+        let lost = |error: io::Error| format!("lost the shim: {}; see {}", describe(&error), log.display());
+        let mut liveness = Liveness::new(monotonic());
+        let (mut is_ready, mut is_stopping) = (false, false);
+        loop {
+            while let Some(event) = connection.receive().map_err(lost)? {
+                if liveness.on_message(monotonic()) && is_ready && !is_stopping {
+                    // A new connection begins with the shim's tasks, and voids the requests that it has not read.
+                    info!("the shim answers again");
+                    return Err("the shim has hung".to_owned());
+                }
+                is_stopping |= matches!(event, Event::Stopping);
+                if matches!(event, Event::Tasks(_)) {
+                    (is_ready, self.is_shim_absent) = (true, false);
+                    self.mailbox.lock().are_routes_sent = false;
+                    self.mailbox.lock().are_peers_sent = false;
+                    self.mailbox.lock().calls.on_connected();
+                    connection.queue(&Request::Configure(self.settings.clone()));
+                }
+                self.on_event(event)?;
+            }
+            flush(&mut connection).map_err(lost)?;
+            while is_ready && connection.is_flushed() {
+                let Some(request) = self.next_request() else { break };
+                connection.queue(&request);
+                flush(&mut connection).map_err(lost)?;
+                if matches!(request, Request::Clear) && connection.is_flushed() {
+                    return Ok(());
+                }
+            }
+            if self.mailbox.lock().detach == Some(Detach::KeepTasks) {
+                return Ok(());
+            }
+            // A shim that is stopping answers no call. Calls are numbered from 1, so nobody waits for this answer.
+            match liveness.on_time(monotonic()).filter(|_| !is_stopping) {
+                Some(Verdict::Ping) if is_ready => connection.queue(&Request::Call(0, Call::Ping)),
+                Some(Verdict::Hung) => self.set_unavailable(hung(Lock::pid(&self.layout.lock()))),
+                _ => {}
+            }
+            let interest = if connection.is_flushed() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
+            self.mailbox.wake.wait(Some((connection.as_fd(), interest)), liveness.check_at.since(monotonic()));
+        }
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<(), String> {
+        match event {
+            Event::Hello { version: VERSION, unavailable } => return unavailable.map_or(Ok(()), Err),
+            Event::Hello { version, .. } => {
+                return Err(format!("the shim speaks protocol version {version}, and this daemon version {VERSION}"));
+            }
+            Event::Tasks(tasks) if tasks.is_empty() && self.readiness == Readiness::Dormant => {
+                self.readiness = Readiness::Connected;
+            }
+            Event::Tasks(tasks) => self.set_ready(Readiness::Connected, tasks),
+            Event::ProxyCounts(counts) => self.reporter.proxy_counts(counts),
+            Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
+            Event::Status(id, status) => self.reporter.status(id, status.into()),
+            Event::Answer(number, answer) => self.mailbox.lock().calls.on_answer(number, answer),
+            Event::PortErrors(errors) => self.reporter.port_errors(errors),
+        }
+        Ok(())
+    }
+
+    fn next_request(&self) -> Option<Request> {
+        loop {
+            let mut pending = self.mailbox.lock();
+            if pending.detach == Some(Detach::RemoveTasks) {
+                return Some(Request::Clear);
+            }
+            if !std::mem::replace(&mut pending.are_peers_sent, true) && pending.peers != Peers::Unchanged {
+                return Some(Request::Configure(Settings { peers: pending.peers.clone(), ..self.settings.clone() }));
+            }
+            if !std::mem::replace(&mut pending.are_routes_sent, true)
+                && let Some(routes) = &pending.routes
+            {
+                return Some(Request::Publish(routes.clone()));
+            }
+            if let Some((number, call)) = pending.calls.next_unsent() {
+                return Some(Request::Call(number, call));
+            }
+            let (id, order) = pending.orders.pop_first()?;
+            drop(pending);
+            match order {
+                Order::Start(launch) => match ProcessSpec::new(&launch, &self.node) {
+                    Ok(spec) => return Some(Request::Start(Box::new(spec))),
+                    Err(error) => self.reporter.status(id, Status::rejected(error).into()),
+                },
+                Order::Stop => return Some(Request::Stop(id)),
+                Order::Remove => return Some(Request::Remove(id)),
+            }
+        }
+    }
+
+    fn set_dormant(&mut self) {
+        if self.readiness != Readiness::Dormant {
+            self.set_ready(Readiness::Dormant, BTreeMap::new());
+        }
+    }
+
+    fn set_ready(&mut self, readiness: Readiness, tasks: BTreeMap<ObjectId, Status>) {
+        self.readiness = readiness;
+        // The task manager repeats the starts that are still due. The lock is held so that no start comes in between.
+        let mut pending = self.mailbox.lock();
+        pending.orders.retain(|_, order| !matches!(order, Order::Start(_)));
+        self.reporter.recovered(tasks.into_iter().map(|(id, status)| (id, status.into())));
+        drop(pending);
+        super::layout::forget_unavailable_reason(&self.node.data_dir);
+    }
+
+    fn set_unavailable(&mut self, reason: String) {
+        // The disk may be the reason. The log has it then.
+        let has_directory = self.node.data_dir.exists() && self.layout.create().is_ok();
+        // A task has its directory before it has a process.
+        let inventory = (has_directory && self.is_shim_absent).then(|| self.layout.task_ids().ok()).flatten();
+        let inventory = inventory.map(BTreeSet::from_iter);
+        let readiness = Readiness::Unavailable { reason: reason.clone(), inventory: inventory.clone() };
+        if self.readiness == readiness {
+            return;
+        }
+        self.readiness = readiness;
+        warn!("this node cannot start processes: {reason}");
+        if has_directory {
+            let _ = fs::write(self.layout.unavailable(), &reason);
+        }
+        match inventory {
+            Some(tasks) => {
+                self.mailbox.lock().cancel_starts(&tasks);
+                self.reporter.unavailable_with_inventory(reason, tasks);
+            }
+            None => self.reporter.unavailable(reason),
+        }
+    }
+}
+
+fn hung(pid: Option<i32>) -> String {
+    let pid = pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
+    format!(
+        "{HUNG}; check the node's disk, resume the shim with `kill -CONT {pid}`, or replace it with `kill -KILL {pid}`"
+    )
+}
+
+/// A shim that has exited is no error here, so that its last statuses are still read.
+fn flush(connection: &mut Connection) -> io::Result<()> {
+    connection.flush().or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
+}
+
+/// Begins the reason of an executor whose shim hangs.
+pub(crate) const HUNG: &str = "the shim does not answer";
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(1);
+/// A shim that is being replaced fails a few attempts, and that is not worth a report.
+const QUIET_FAILURES: u32 = 4;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const IDLE: Duration = Duration::from_secs(3600);
