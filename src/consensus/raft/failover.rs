@@ -1,15 +1,15 @@
 //! Election timing: repeatable timeouts, and campaigns within milliseconds when the leader's process is gone.
 //!
-//! With CheckQuorum a follower ignores votes while it believes in its leader, so that a campaign right after the leader's
-//! death meets silence. A follower that sees every connection to the leader's process closed and its address refuse a
-//! redial therefore *forgets* the leader (safe: reads never rest on leases), waits its turn, and campaigns with PreVote.
-//! Turns are staggered by rank, because followers that campaign at once duel for a dozen ticks.
+//! With CheckQuorum, a follower ignores vote requests while it knows a leader, so a campaign right after the leader's
+//! death gets no answers. A follower therefore *forgets* the leader when all connections to the leader are closed and a
+//! redial is refused. This is safe because reads never rely on leases. The follower then waits for its turn and
+//! campaigns with PreVote. Turns are staggered by rank: simultaneous campaigns split the vote for a dozen ticks.
 //!
-//! Managers that find a majority again after none was there, because all of them started or because enough came back, know that
-//! nobody leads, or will hear of who does at once: they campaign in turns too, instead of waiting for a timeout.
+//! Managers also campaign in turns, without waiting for a timeout, when a majority becomes reachable after a start or
+//! an outage. At that point either there is no leader, or the leader makes contact at once.
 //!
-//! Candidates whose requests cross vote for themselves and refuse each other, and raft-rs has them wait for another
-//! timeout. Whoever is refused a vote and has not won about a turn later tries again, a few times before its next timeout.
+//! In a split vote (a *duel*), candidates vote for themselves and reject each other, and raft-rs waits for another
+//! timeout. Here a rejected candidate that has not won about a turn later retries, a few times per timeout.
 
 use std::time::Duration;
 
@@ -18,24 +18,25 @@ use crate::base::codec::digest128;
 use crate::base::sys::faults::{Fault, planted};
 use crate::base::sys::time::Instant;
 
-/// Campaigns that may follow one after the leader's death or a timeout, before the next timeout.
+/// Maximum retries of a campaign before the next election timeout.
 const DUELS: u8 = 3;
 
-/// The campaigns that do not wait for a timeout: after a leader's death, and after a lost duel.
+/// Schedules the campaigns that do not wait for a timeout: after a leader's death, and after a split vote.
 #[derive(Debug, Default)]
 pub struct Failover {
-    /// Forget a leader once per (term, leader).
+    /// The (term, leader) forgotten last. Each pair is forgotten only once.
     forgotten: Option<(u64, u64)>,
     campaign_at: Option<Instant>,
     /// See [`turn`], as of the last event.
     turn: Duration,
     duels_left: u8,
-    /// Why they began, unless it was a timeout.
+    /// Why the current series of campaigns began; `None` after a timeout.
     cause: Option<Cause>,
 }
 
 impl Failover {
-    /// The leader's process is gone. True when it must be forgotten; the campaign is due after `rank` turns.
+    /// Schedules a campaign in `rank` turns because the leader's process is gone. Returns true if the caller must
+    /// forget the leader.
     pub fn leader_died(&mut self, now: Instant, term: u64, leader: u64, rank: u32, turn: Duration) -> bool {
         if self.forgotten == Some((term, leader)) {
             return false;
@@ -45,8 +46,8 @@ impl Failover {
         true
     }
 
-    /// A majority is there again, and no leader is known. The campaign is due one turn later than after a death: whoever
-    /// leads is heard of by then.
+    /// Schedules a campaign because a majority is reachable again and no leader is known. The delay is one turn longer
+    /// than after a leader's death, so that an existing leader can make contact.
     pub fn majority_returned(&mut self, now: Instant, rank: u32, turn: Duration) {
         if self.campaign_at.is_none() && !planted(Fault::LeaderDeathUnnoticed) {
             self.begin(now + turn * (1 + rank), turn, Cause::MajorityBack);
@@ -69,14 +70,14 @@ impl Failover {
         self.cause = None;
     }
 
-    /// Why the campaign that is due is.
+    /// The cause of the scheduled campaign.
     pub fn cause(&self) -> Cause {
         self.cause.unwrap_or(Cause::Refused)
     }
 
-    /// Our request for votes was refused, most likely by another candidate. Other answers are still on their way, and so is
-    /// the first word of a leader that was just elected: for another round trip and another sync, a third of a turn, they
-    /// are waited for, and then for what `jitter` says.
+    /// Schedules a retry after a rejected vote request, most likely a split vote. Other votes, or a new leader's first
+    /// message, may still be in flight. The retry therefore waits a third of a turn (one round trip and one sync), plus
+    /// a delay derived from `jitter`.
     pub fn duel_lost(&mut self, now: Instant, turn: Duration, jitter: u64) {
         if planted(Fault::LostDuelWaits) {
             return;
@@ -91,13 +92,13 @@ impl Failover {
         }
     }
 
-    /// A leader is known again, or our vote is given away: no campaign.
+    /// Cancels the scheduled campaign: a leader is known, or this member has voted for another.
     pub fn cancel(&mut self) {
         self.campaign_at = None;
     }
 
-    /// Whether to campaign now. That campaign may come to nothing without a refusal too, so another one is due after it, if
-    /// there may be one: `jitter`, asked only then, spreads those of several candidates.
+    /// Whether to campaign now. A campaign can also fail without a rejection, so this schedules the next retry if any
+    /// is left. `jitter` is called only then, to spread the retries of different candidates.
     pub fn due(&mut self, now: Instant, jitter: impl FnOnce() -> u64) -> bool {
         if self.campaign_at.is_none_or(|at| at > now) {
             return false;
@@ -111,27 +112,27 @@ impl Failover {
         true
     }
 
-    /// When [`Failover::due`] must be asked.
+    /// When to call [`Failover::due`] next.
     pub const fn deadline(&self) -> Option<Instant> {
         self.campaign_at
     }
 }
 
-/// How long a follower waits before it campaigns after its leader's death, per rank: long enough for the one before it
-/// to win. `rtt_us` and `sync_us` are the slowest known.
+/// The delay per rank before a follower campaigns after its leader's death: long enough for the previous rank to win.
+/// `rtt_us` and `sync_us` are the slowest known values.
 ///
-/// It is also about how far retries of a lost duel are spread, so that the one that is first has mostly won before the next
+/// Retries after a split vote are spread over about the same time, so that one candidate usually wins before the next
 /// begins.
 pub fn turn(rtt_us: u64, sync_us: u64) -> Duration {
     Duration::from_millis(30).max(Duration::from_micros(3 * (rtt_us + sync_us))).min(Duration::from_secs(1))
 }
 
-/// An election timeout in ticks, from `ticks` up to twice as many (exclusive), the same for the same arguments.
+/// A deterministic election timeout in the range `ticks..2 * ticks`.
 pub fn election_timeout(seed: u64, id: u64, term: u64, role: u8, ticks: usize) -> usize {
     ticks + (spread(seed, id, term, role) % ticks as u64) as usize
 }
 
-/// The last election timeout and what it was for: it is set after every step, and made a few times in a term.
+/// Caches the election timeout, which is set after every step but changes only a few times per term.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Timeout {
     of: (u64, u8, usize),
@@ -139,7 +140,7 @@ pub struct Timeout {
 }
 
 impl Timeout {
-    /// [`election_timeout`], kept until one of its arguments changes. `seed` and `id` never do.
+    /// Returns [`election_timeout`], cached until an argument changes. `seed` and `id` must not change.
     pub fn get(&mut self, seed: u64, id: u64, term: u64, role: u8, ticks: usize) -> usize {
         if self.of != (term, role, ticks) || self.ticks == 0 {
             *self = Self { of: (term, role, ticks), ticks: election_timeout(seed, id, term, role, ticks) };
@@ -148,7 +149,7 @@ impl Timeout {
     }
 }
 
-/// A number that differs between members and terms and repeats with its arguments.
+/// A deterministic pseudo-random number that differs between members and terms.
 pub fn spread(seed: u64, id: u64, term: u64, salt: u8) -> u64 {
     if planted(Fault::SameElectionTimeouts) {
         return 0;

@@ -1,4 +1,4 @@
-//! Raft's messages on their way to the net thread: several in a frame, and one that is too long for it in parts.
+//! Packs Raft messages into frames for the net thread, and splits messages that exceed a frame.
 
 use std::collections::VecDeque;
 
@@ -12,8 +12,8 @@ use crate::base::types::NodeId;
 /// A frame of messages is sent when it is this long.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// A message as several, each of which has room in a frame. raft-rs joins the appends that one peer is sent in a turn, as many
-/// as may be on their way, and a follower that was behind would get nothing but messages too long to be sent.
+/// Splits a message into parts that each fit a frame. raft-rs merges all appends to a peer in one turn, up to the
+/// in-flight limit. Without splitting, every message to a lagging follower would be too long to send.
 fn parts(mut message: Message) -> impl Iterator<Item = Message> {
     let mut entries = VecDeque::new();
     if message.entries.iter().map(|entry| entry.data.len()).sum::<usize>() > FRAME_BYTES {
@@ -40,14 +40,15 @@ fn parts(mut message: Message) -> impl Iterator<Item = Message> {
     })
 }
 
-/// Encodes messages into as few frames as possible, in order per addressee; the addressees whose messages were dropped.
+/// Sends messages in as few frames as possible, in order per peer. Returns the peers whose messages were dropped.
 pub fn send_all(outlet: &dyn Outlet, messages: Vec<Outgoing>) -> Vec<NodeId> {
     let mut frames: Vec<(NodeId, bool, Vec<u8>)> = Vec::new();
     let mut dropped = Vec::new();
     for (to, message) in
         messages.into_iter().flat_map(|Outgoing { to, message }| parts(message).map(move |it| (to, it)))
     {
-        // Also an append without entries: it would overtake those that it follows, be refused, and have all of them sent again.
+        // An empty append is not urgent either: it would overtake earlier appends, be rejected, and cause them all to
+        // be resent.
         let urgent = !matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot);
         let open = frames.iter_mut().find(|(node, lane, body)| *node == to && *lane == urgent && !body.is_empty());
         let body = match open {
@@ -102,7 +103,7 @@ mod tests {
         assert_eq!(sent.len(), 6);
         assert!(sent.iter().flat_map(|part| part.entries.iter()).eq(&entries));
 
-        // What fits stays one, a heartbeat too.
+        // A message that fits is not split, nor is a heartbeat.
         joined.set_entries(entries[2..5].to_vec().into());
         assert_eq!(parts(joined.clone()).collect::<Vec<_>>(), [joined]);
         let heartbeat = Message { msg_type: MessageType::MsgHeartbeat, ..Message::default() };

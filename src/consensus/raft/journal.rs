@@ -1,7 +1,7 @@
-//! The last things that happened to raft, for whoever has to find out afterwards why.
+//! Recent Raft events, kept for diagnosis.
 //!
-//! The machine says what happened ([`Happened`]); the raft thread notes when. Small values of fixed size in a ring of
-//! fixed length (under 64 KiB), so that it is always on. No contents of entries, no addresses.
+//! The machine reports each event ([`Happened`]), and the raft thread adds the time. Events are small fixed-size values
+//! in a bounded ring (under 64 KiB), so the journal is always on. It holds no entry contents and no addresses.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -13,48 +13,48 @@ use crate::base::types::{Index, NodeId, RaftId, Term};
 /// Why a manager asked for votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// It heard nothing of a leader for too long.
+    /// The election timeout expired.
     Timeout,
-    /// It saw the leader's process gone.
+    /// The leader's process is gone.
     LeaderGone,
-    /// It was refused a vote, or heard nothing, after a timeout, and tries again.
+    /// A retry: the campaign that followed a timeout was rejected or got no answer.
     Refused,
-    /// A majority is there again, and no leader.
+    /// A majority is reachable again, and no leader is known.
     MajorityBack,
-    /// It is the only voter.
+    /// This manager is the only voter.
     Alone,
 }
 
-/// Something that happened.
+/// An event in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Happened {
-    /// Asked for votes.
+    /// This member asked for votes.
     Campaigned {
-        /// In the term after this one.
+        /// The term that it campaigned for.
         term: Term,
-        /// Why.
+        /// What triggered the campaign.
         cause: Cause,
     },
-    /// Leads.
+    /// This member became the leader.
     BecameLeader {
-        /// Of this term.
+        /// The term that it leads.
         term: Term,
     },
-    /// Follows a leader.
+    /// This member follows a leader.
     Follows {
-        /// This one.
+        /// The leader's Raft id.
         leader: RaftId,
-        /// In this term.
+        /// The leader's term.
         term: Term,
     },
-    /// Knows no leader.
+    /// This member knows no leader.
     LostLeader {
-        /// In this term.
+        /// The current term.
         term: Term,
     },
-    /// Handing leadership over.
+    /// This member began a leadership transfer.
     HandsOver {
-        /// To this member.
+        /// The target of the transfer.
         to: RaftId,
     },
     /// A connection with a peer came up.
@@ -71,57 +71,57 @@ pub enum Happened {
     },
     /// A membership change took effect or was refused.
     Member {
-        /// Its entry.
+        /// The log index of the change.
         index: Index,
         /// Whether it was accepted.
         accepted: bool,
         /// How many voters there are now.
         voters: u32,
     },
-    /// An own snapshot was written.
+    /// A local snapshot was written.
     SnapshotWritten {
-        /// Its place.
+        /// The snapshot's log index.
         index: Index,
-        /// Its size.
+        /// The size of the snapshot file.
         bytes: u64,
     },
-    /// An own snapshot could not be written.
+    /// A local snapshot could not be written.
     SnapshotFailed,
     /// A leader offered a snapshot.
     SnapshotOffered {
-        /// Its place.
+        /// The snapshot's log index.
         index: Index,
     },
     /// An offered snapshot could not be fetched.
     SnapshotNotFetched {
-        /// Its place.
+        /// The snapshot's log index.
         index: Index,
     },
     /// A fetched snapshot replaces the state.
     SnapshotInstalled {
-        /// Its place.
+        /// The snapshot's log index.
         index: Index,
     },
     /// A write took long to become durable.
     SlowSync {
-        /// So many, one after the other.
+        /// The number of consecutive slow writes.
         times: u32,
-        /// From the order to the report, milliseconds.
+        /// The longest time from request to completion, in milliseconds.
         ms: u64,
     },
     /// The disk has not finished a write for too long.
     DiskStalled,
     /// Replicas' state hashes differ.
     HashesDiffer {
-        /// At this mark.
+        /// The log index of the mark at which they differ.
         index: Index,
     },
-    /// This replica stops because it is wrong.
+    /// This replica stops because its state is wrong.
     Fenced,
 }
 
 impl Happened {
-    /// In one word, for programs.
+    /// A machine-readable name for the kind of event.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Campaigned { .. } => "election",
@@ -191,14 +191,14 @@ pub struct Journal {
     events: VecDeque<(Instant, Happened)>,
 }
 
-/// Events kept.
+/// The capacity of the journal, in events.
 pub const KEPT: usize = 1000;
 
 impl Journal {
     /// Notes what happened at `now`.
     pub fn extend(&mut self, now: Instant, happened: impl IntoIterator<Item = Happened>) {
         for what in happened {
-            // On a slow disk there would be nothing else in here soon.
+            // Merge consecutive slow syncs, or a slow disk would soon fill the journal.
             if let (Some((at, Happened::SlowSync { ms, times })), Happened::SlowSync { ms: last, .. }) =
                 (self.events.back_mut(), what)
             {
@@ -213,8 +213,8 @@ impl Journal {
         }
     }
 
-    /// Of what comes again and again, alone or as a pair, the first and the last are kept: a night without a majority must not
-    /// drive out what began it.
+    /// Keeps only the first and last occurrence of a repeating event or pair of events. Otherwise a long loss of quorum
+    /// would evict the events that explain it.
     fn shorten(&mut self) {
         let from_end = |back: usize| self.events.iter().rev().nth(back).map(|(_, what)| what);
         let comes_again = |period: usize| {
@@ -226,7 +226,7 @@ impl Journal {
         }
     }
 
-    /// All of it, oldest first, for people.
+    /// All events in readable form, oldest first.
     pub fn show(&self, now: Instant) -> Vec<RaftEvent> {
         let event = |(at, what): &(Instant, Happened)| RaftEvent {
             age_ms: u64::try_from(now.since(*at).as_millis()).unwrap_or(u64::MAX),

@@ -16,7 +16,7 @@ impl Drain for Bridge {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Never> {
-        // An election or a membership change writes several lines; operators read our own line for each.
+        // raft-rs logs several info lines per election or membership change. Demote them: skep logs its own line.
         let level = match record.level() {
             Level::Critical | Level::Error => log::Level::Error,
             Level::Warning => log::Level::Warn,
@@ -37,7 +37,7 @@ impl Drain for Bridge {
 
 struct Fields<'a>(&'a mut String);
 
-/// Fields in which raft-rs prints whole messages and entries: what people stored, secrets too, has no place in a log.
+/// Fields in which raft-rs prints whole messages and entries. They hold user data and secrets, so they are omitted.
 const CONTENTS: [&str; 2] = ["msg", "ents"];
 
 impl Serializer for Fields<'_> {

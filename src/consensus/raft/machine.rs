@@ -1,9 +1,9 @@
-//! Decides for the raft thread: events in, [`Effects`] out.
+//! The raft thread's state machine: events in, [`Effects`] out.
 //!
 //! Usage: [`Machine::step`] for each event of a batch, then [`Machine::finish`] once, which runs raft-rs's ready loop.
 //! raft-rs forbids touching it between `ready()` and `advance_append_async()`; both happen inside `finish` only.
 //!
-//! Here: the machine's parts, its two entrances and small helpers. Each file beside this one holds one concern.
+//! This file has the machine's state, its two entry points and small helpers. Each submodule handles one concern.
 
 mod applying;
 mod disk;
@@ -49,37 +49,38 @@ use crate::base::types::object::Profile;
 use crate::base::types::{Code, Index, Lineage, Member, MemberRole, NodeId, Position, RaftId, Status, Term};
 use crate::consensus::wal::{self, Persist};
 
-/// Ticks from one heartbeat to the next. Half of what an idle manager does is heartbeats and their answers: five in the
-/// shortest election timeout will do.
+/// Ticks between heartbeats. Heartbeats and their responses are half of an idle manager's work, and five per minimum
+/// election timeout are enough.
 const HEARTBEAT_TICKS: usize = 2;
-/// Entry bytes handed to the log and not yet synced, above which a leader refuses proposals and a follower drops appends.
+/// Entry bytes handed to the log and not yet synced, above which a leader refuses proposals and a follower drops
+/// appends.
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
-/// Entry bytes handed to apply and not yet applied; more wait here.
+/// Maximum entry bytes handed to apply and not yet applied. Further entries wait in the machine.
 const MAX_APPLYING_BYTES: u64 = 16 << 20;
 /// Entry bytes committed and not yet applied, above which a leader refuses proposals and a follower drops appends.
 const MAX_UNAPPLIED_BYTES: u64 = 64 << 20;
-/// A leader whose oldest unsynced append is older hands over.
+/// A leader transfers leadership when its oldest unsynced append is older than this.
 const DISK_STALL: Duration = Duration::from_secs(5);
-/// A voter whose median sync is slower does not get leadership from a stalled leader.
+/// A stalled leader prefers to hand over to a voter whose median sync takes at most this long.
 const HEALTHY_SYNC_US: u64 = 100_000;
-/// A low disk asks for a snapshot, so that old segments of the log can go, at most this often.
+/// Minimum interval between snapshots taken to free log segments on a low disk.
 const LOW_DISK_PAUSE: Duration = Duration::from_secs(30);
-/// A leader tells what is committed with its next entries, or after this without any.
+/// A leader sends a new commit index with its next entries, or alone after this delay.
 const COMMIT_PATIENCE: Duration = Duration::from_millis(2);
-/// A read round is begun again after this.
+/// An unanswered read round is retried after this long.
 const READ_RETRY: Duration = Duration::from_millis(300);
-/// A read round is given up after this.
+/// A read fails after this long.
 const READ_LIMIT: Duration = Duration::from_secs(10);
-/// A follower that does not fetch the snapshot it was offered for so long is offered it again.
+/// A snapshot is offered again if the follower has not fetched any of it for this long.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
-/// Shortest election timeouts that whoever asked for a transfer waits after this member's leadership ended.
+/// How long a transfer's caller waits after this member steps down, in minimum election timeouts.
 const TRANSFER_PATIENCE: u32 = 2;
-/// A snapshot that failed is tried again after this, then after twice as long, up to [`SNAPSHOT_PAUSE_MAX`].
+/// Initial backoff after a failed snapshot. It doubles up to [`SNAPSHOT_PAUSE_MAX`].
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 /// See [`SNAPSHOT_PAUSE`].
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(600);
-/// What a manager may send that is no member as far as is known here: this member may have been cut off while the other
-/// joined, and must take its log and grant its votes, or the swarm can stay without a leader for ever.
+/// Message types accepted from a manager that is not a known member. The sender may have joined while this member was
+/// partitioned. Unless this member accepts its entries and vote requests, the swarm can stay leaderless for ever.
 const STRANGERS_MAY: [MessageType; 5] = [
     MessageType::MsgAppend,
     MessageType::MsgHeartbeat,
@@ -87,33 +88,34 @@ const STRANGERS_MAY: [MessageType; 5] = [
     MessageType::MsgRequestVote,
     MessageType::MsgRequestPreVote,
 ];
-/// A learner that lags more has not caught up. A voter that does gets leadership only when no other can have it: raft-rs takes no
-/// changes until it has caught up, and gives up after an election timeout. Hundreds of clients have so much under way, and so have
-/// some on a long line.
+/// Maximum lag, in entries, of a member that counts as caught up. Hundreds of clients, or a few on a high-latency link,
+/// keep this many entries in flight. A learner that lags more is not promoted. A voter that lags more is the last
+/// choice for a transfer: raft-rs refuses proposals until the target catches up, and gives up after an election
+/// timeout.
 const LEADING_LAG: u64 = 4096;
-/// Nor has a learner that lacks more than this: each write would wait until it has all of it.
+/// Maximum lag, in bytes, of a learner that is promoted. With more, every write would wait for it to catch up.
 const LEARNING_BYTES: u64 = 2 << 20;
 /// A mark is due after this many changes...
 const MARK_CHANGES: u64 = 4096;
-/// ...or this long after the first of them: what a mark knows of each voter must not be hours old.
+/// ...or this long after the first of them, so that the voters' recorded log positions stay recent.
 const MARK_AGE: Duration = Duration::from_secs(10);
-/// Own marks remembered, for peers that report late.
+/// Number of recent marks kept, for comparison with peers that report late.
 const MARKS_KEPT: usize = 8;
-/// Log sizes are sampled at this grain, to find where a number of bytes begins.
+/// The cumulative log size is sampled at this interval, in bytes, to map sizes to indexes.
 const SIZE_GRAIN: u64 = 64 << 10;
 
 /// What a machine starts from.
 #[derive(Debug)]
 pub struct Options {
-    /// This member.
+    /// This member's Raft id.
     pub raft_id: RaftId,
-    /// Its certificate.
+    /// The node id in this member's certificate.
     pub node_id: NodeId,
-    /// The swarm's history, told to joiners.
+    /// The swarm's lineage, which is sent to joining members.
     pub lineage: Lineage,
-    /// Timing.
+    /// The timing profile.
     pub profile: Profile,
-    /// When batches are made larger.
+    /// Thresholds and delays for batching.
     pub pace: Pace,
     /// Spreads election timeouts.
     pub seed: u64,
@@ -127,7 +129,7 @@ pub struct Options {
     pub replicated: Replicated,
     /// Log bytes after the last snapshot.
     pub log_bytes: u64,
-    /// Some entries, in order, and the bytes of log on the disk up to each, with it.
+    /// Samples of the cumulative log size on disk, in order: an index, and the bytes up to and including that entry.
     pub log_ends: Vec<(Index, u64)>,
     /// The hard state on disk.
     pub hard_state: wal::HardState,
@@ -146,7 +148,7 @@ struct InFlight {
     hard_state: Option<wal::HardState>,
 }
 
-/// What is on disk for certain.
+/// The Raft state that is synced to disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Durable {
     /// Term and vote.
@@ -162,13 +164,13 @@ struct Peer {
     sync_us: u64,
     disk: DiskLevel,
     marks: VecDeque<(Index, u128)>,
-    /// The snapshot it was offered: when it last showed interest.
+    /// When the peer was offered its pending snapshot, or last fetched a part of it.
     snapshot: Option<Instant>,
-    /// When it last sent something that raft could take.
+    /// When the peer last sent a valid Raft message.
     heard: Option<Instant>,
 }
 
-/// The raft thread's decisions.
+/// The state machine that makes the raft thread's decisions.
 pub struct Machine {
     node: RawNode<LogView>,
     raft_id: RaftId,
@@ -186,7 +188,7 @@ pub struct Machine {
     durable: Durable,
     /// The commit index last handed to the log with a sync.
     commit_asked: Index,
-    /// As leader: the commit index that the others were told last, and when they are told of a later one.
+    /// On a leader, the commit index last sent to the followers. `commit_due` is when to send a newer one.
     commit_told: Index,
     commit_due: Option<Instant>,
 
@@ -195,27 +197,27 @@ pub struct Machine {
     handed: VecDeque<(Index, u64)>,
     applying_bytes: u64,
     applied: Index,
-    /// The membership entry that apply is deciding; nothing after it is handed over before raft-rs has learnt of it.
+    /// The membership entry that apply is deciding. Later entries are held back until raft-rs has the result.
     deciding: Option<(Index, ConfChange)>,
-    /// The snapshot that is being installed: the number that makes it durable, and its index.
+    /// The persist number and log index of the snapshot being installed.
     installing: Option<(u64, Index)>,
-    /// Apply was done with it before the disk was.
+    /// Apply's report of that snapshot, held back until the installation is durable.
     installed_early: Option<Applied>,
-    /// Answers to a campaign that came before the report that the campaign could leave.
+    /// Vote responses that arrived before [`Event::Persisted`] for the sync that released the requests.
     early_votes: Vec<Message>,
 
     pacing: Pacing,
     proposing: Vec<(Token, Bytes)>,
     pending: VecDeque<(Index, Term, Token)>,
     reads: Reads,
-    /// Whom rounds of reads were sent to last: in which term, and to whom.
+    /// The term and leader that read rounds were last sent to.
     reads_sent_to: (u64, u64),
-    /// A request for a vote before the vote that came while we still believed in our leader.
+    /// A pre-vote request that arrived while this member still had a leader.
     early_request: Option<(Instant, Message)>,
     orders: Orders,
     failover: Failover,
     peers: BTreeMap<NodeId, Peer>,
-    /// Senders that are no members here yet.
+    /// Senders that are not yet known as members, by Raft id.
     strangers: BTreeMap<u64, NodeId>,
 
     leadership: Leadership,
@@ -230,39 +232,40 @@ pub struct Machine {
     some_disk_full: bool,
 
     log_bytes: u64,
-    /// What a snapshot would take now, about; zero until something is applied.
+    /// The approximate size of a snapshot taken now; zero until something is applied.
     state_bytes: u64,
     sizes: VecDeque<(Index, u64)>,
     total_bytes: u64,
     creating_snapshot: bool,
-    /// After a snapshot that failed: no new one before this, and how long that pause is.
+    /// Backoff after a failed snapshot: the earliest retry, and the current delay.
     snapshot_pause: Option<(Instant, Duration)>,
     offered: Option<(Message, Instant)>,
-    /// Size of the snapshot fetched last, for the rule that says when the next is due.
+    /// The size of the last fetched snapshot, which determines when the next snapshot is due.
     fetched_bytes: u64,
     marks: VecDeque<StateHash>,
     changes_since_mark: u64,
-    /// When the first of them was committed.
+    /// When the first change since the last mark was committed.
     unmarked_since: Instant,
     mark_proposed: Option<Index>,
-    /// The disagreement about state hashes that was logged last, with the mark it was seen at.
+    /// The state hash mismatch that was logged last, and the index of its mark.
     alarm: Option<(Index, String)>,
-    /// Term and member of the leader whose log contradicts what was committed here, and that in words.
+    /// The (term, Raft id) of a leader whose log contradicts locally committed entries, and the alarm text.
     contradiction: Option<((u64, u64), String)>,
-    /// Decided in this batch: stop as soon as its end.
+    /// A reason to fence this replica at the end of the current batch.
     fence_due: Option<Stop>,
-    /// A leader that must stop, while it hands over.
+    /// Set while a fenced leader transfers leadership.
     fencing: Option<fence::Fencing>,
-    /// State, term and leader as last noted.
+    /// The role, term and leader at the end of the last batch, for the journal.
     noted: (StateRole, u64, u64),
     own_sync_us: u64,
     disk: DiskSpace,
-    /// When a low disk last asked for a snapshot.
+    /// When a low disk last triggered a snapshot.
     low_disk_snapshot: Option<Instant>,
     retiring: Option<snapshots::Retiring>,
-    /// The fewest segments that the log has had since then, while the disk is low.
+    /// The lowest segment count since `low_disk_snapshot`; `None` once the disk has room.
     low_disk_floor: Option<u64>,
-    /// The end of the log at that time, if it was not applied yet, as after a start. It may keep an old segment.
+    /// The last log index at `low_disk_snapshot`, if it was not yet applied, as after a start. Such an unapplied tail
+    /// may keep an old segment alive.
     low_disk_tail: Option<Index>,
     effects: Effects,
 }
@@ -275,7 +278,7 @@ impl std::fmt::Debug for Machine {
 }
 
 impl Machine {
-    /// A member from its recovered log. A sole voter campaigns at once.
+    /// Creates a member from its recovered log. A sole voter campaigns at once.
     pub fn new(now: Instant, options: Options) -> Result<Self, raft::Error> {
         let timing = Timing::of(options.profile);
         let inflight_bytes: u64 = if options.profile == Profile::Sdcard { 2 << 20 } else { 8 << 20 };
@@ -374,7 +377,7 @@ impl Machine {
         };
         machine.effects.peers = Some(machine.replicated.members.clone());
         machine.set_election_timeout();
-        // A process that ended right after its snapshot has let go of nothing.
+        // The previous process may have exited between writing a snapshot and compacting the log.
         let snapshot = machine.node.store().snapshot_mark().position;
         machine.compact(snapshot);
         machine.conclude_removal();
@@ -410,7 +413,7 @@ impl Machine {
             }
             Event::SnapshotCreated { mark } => self.on_snapshot_created(now, mark),
             Event::SnapshotFailed => {
-                // It let nothing go, and is tried again.
+                // The failed snapshot freed no segment, so allow a retry.
                 self.low_disk_floor = None;
                 self.creating_snapshot = false;
                 let pause =
@@ -457,8 +460,8 @@ impl Machine {
         self.set_election_timeout();
     }
 
-    /// Ends a batch of events: proposes what was collected unless it waits for more ([`Pace`]), runs raft-rs's ready loop,
-    /// and gives all effects since the last call.
+    /// Ends a batch of events. Submits the collected proposals unless they wait for a larger batch ([`Pace`]), runs
+    /// raft-rs's ready loop, and returns all effects since the last call.
     pub fn finish(&mut self, now: Instant) -> Effects {
         let (seed, id) = (self.seed, self.raft_id.0);
         let jitter = || failover::spread(seed, id, now.as_nanos(), 2);
@@ -478,7 +481,7 @@ impl Machine {
         self.end_sparing(now);
         self.run_ready_loop(now);
         if !lingers && self.reads.can_begin() && self.can_read() {
-            // A round that others waited for has just ended.
+            // A round has just finished, so the waiting reads can start one.
             self.begin_reads(now);
             self.run_ready_loop(now);
         }
@@ -501,11 +504,11 @@ impl Machine {
         std::mem::take(&mut self.effects)
     }
 
-    /// When [`Machine::finish`] should be called though nothing happens.
+    /// When to call [`Machine::finish`] even if no event arrives.
     pub fn deadline(&self) -> Option<Instant> {
         // A retry that is due and cannot be made must not keep the caller spinning.
         let retry = self.reads.next_retry(READ_RETRY).filter(|_| self.can_read());
-        // Both go with a batch that lingers.
+        // While a batch lingers, read retries and the commit index are sent with it.
         let [retry, commit] = [retry, self.commit_due].map(|due| due.filter(|_| !self.pacing.has_batch()));
         [self.failover.deadline(), retry, self.fence_deadline(), commit, self.pacing.deadline()]
             .into_iter()
@@ -527,12 +530,12 @@ impl Machine {
         self.leadership
     }
 
-    /// What is on disk for certain.
+    /// The Raft state that is synced to disk.
     pub const fn durable(&self) -> Durable {
         self.durable
     }
 
-    /// The last own state hash at a mark.
+    /// This replica's state hash at the latest mark.
     pub fn last_mark(&self) -> Option<StateHash> {
         self.marks.back().copied()
     }
@@ -555,7 +558,7 @@ impl Machine {
         // Another leader may have changed the log since a message of an older term was made.
         let leads = self.is_leader() && message.term == self.node.raft.term;
         let term = |index| if leads { self.node.raft.raft_log.term(index).ok() } else { None };
-        // raft-rs says 0 of what was compacted away.
+        // raft-rs returns term 0 for compacted entries.
         let term = |index: u64| term(index).filter(|term| *term != 0 || index == 0);
         set_predecessor(&mut message, term)?;
         Some(Outgoing { to, message })
@@ -584,7 +587,7 @@ impl Machine {
         Configuration { voters: of(MemberRole::Voter), learners: of(MemberRole::Learner) }
     }
 
-    /// Our place among the voters but `dead`, by raft id.
+    /// This member's rank by Raft id among the voters other than `dead`.
     fn rank_without(&self, dead: RaftId) -> u32 {
         let before = self.voters().filter(|member| member.raft_id != dead && member.raft_id < self.raft_id);
         before.count() as u32
@@ -645,7 +648,7 @@ impl Machine {
         self.node.raft.set_randomized_election_timeout(ticks);
     }
 
-    /// What operators and other threads get to see.
+    /// The status shown to operators and other threads.
     pub fn report(&self, now: Instant) -> Report {
         let raft = &self.node.raft;
         let learner =
@@ -711,12 +714,16 @@ impl Machine {
     }
 }
 
-/// Names the entry before an append's first one. raft-rs puts entries into an append for the same member that still waits
-/// to be sent, and when that has none, does not look whether they follow the place it names: a joiner's answer to a probe
-/// of the log's end makes entries of the log's beginning join such a probe. `None` when the term of that entry is not
-/// known any more: the message is dropped, and what it had is sent after the next heartbeat.
+/// Makes an append's `index` and `log_term` refer to the entry before its first one.
+///
+/// raft-rs batches entries into an unsent append to the same member. If that append is empty, raft-rs does not check
+/// that the entries follow its `index`. So when a joiner rejects a probe of the log's end, entries from the log's start
+/// can be added to another such probe.
+///
+/// Returns `None` if the predecessor's term is no longer known. The caller drops the message, and the entries are
+/// resent after the next heartbeat.
 fn set_predecessor(message: &mut Message, term: impl Fn(u64) -> Option<u64>) -> Option<()> {
-    // Read rounds carry their context as an entry that has no place in the log.
+    // Read rounds carry their context in an entry that has no log index.
     let first = message.entries.first().filter(|_| message.msg_type == MessageType::MsgAppend);
     let Some(before) = first.map(|first| first.index.saturating_sub(1)) else { return Some(()) };
     if before != message.index {
@@ -737,7 +744,7 @@ mod tests {
     use super::*;
     use crate::base::types::object::RaftSettings;
 
-    /// The first of so many voters, its log empty after a snapshot at index 1.
+    /// Member 1 of `voters` voters, with an empty log after a snapshot at index 1.
     pub(super) fn machine(now: Instant, voters: u64) -> Machine {
         let base = Position { term: Term(1), index: Index(1) };
         let members = (1..=voters).map(|id| Member {

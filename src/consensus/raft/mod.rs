@@ -81,7 +81,7 @@ impl Timing {
     }
 }
 
-/// What raft reads of the replicated state; handed in whenever it changed.
+/// The part of the replicated state that Raft reads. The machine gets a copy whenever it changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replicated {
     /// Members, in order of raft id.
@@ -92,14 +92,14 @@ pub struct Replicated {
     pub settings: RaftSettings,
 }
 
-/// What apply has done since it last said so.
+/// Apply's progress since its last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// The last entry applied.
     pub position: Position,
-    /// Membership entries among them, and whether apply accepted each.
+    /// The membership entries applied, and whether each was accepted.
     pub members: Vec<(Index, bool)>,
-    /// The state hash at the last mark among them.
+    /// The state hash at the last mark applied.
     pub mark: Option<StateHash>,
     /// The replicated state that raft reads, if it changed.
     pub replicated: Option<Replicated>,
@@ -107,41 +107,41 @@ pub struct Applied {
     pub state_bytes: u64,
 }
 
-/// Something that only raft can do for a caller.
+/// An administrative request to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Hands leadership over.
     Transfer {
-        /// To this voter, or to the one that is furthest.
+        /// The target voter; `None` selects the most up-to-date one.
         to: Option<NodeId>,
     },
     /// Writes a snapshot now.
     Snapshot,
-    /// Adds a learner, which is promoted by itself once it has caught up.
+    /// Adds a learner, which is promoted automatically once it has caught up.
     Join {
-        /// Its identity.
+        /// The joining node.
         node_id: NodeId,
-        /// Where it listens.
+        /// The node's advertised address.
         addr: String,
-        /// The newest format it understands.
+        /// The newest format level that the node supports.
         feature_level: u32,
     },
-    /// Removes a member. With `force` and without a leader to ask, a manager goes without being let go, and the others go
-    /// on counting it.
+    /// Removes a member. With `force` and no reachable leader, a manager leaves without being removed, and the others
+    /// still count it as a member.
     Leave {
-        /// Its identity.
+        /// The node to remove.
         node_id: NodeId,
-        /// Even if quorum would be at risk.
+        /// Remove it even if quorum would be at risk.
         force: bool,
-        /// It leaves the swarm: its node is marked with the same entry, and so removed next. Else its node stays, or somebody
-        /// has seen to it.
+        /// The node also leaves the swarm: the same entry marks its object for removal. If false, the object stays or
+        /// is removed separately.
         for_good: bool,
     },
-    /// A member moved.
+    /// Changes a member's address.
     SetAddress {
-        /// Its identity.
+        /// The member's node.
         node_id: NodeId,
-        /// Where it listens now.
+        /// The new address.
         addr: String,
     },
 }
@@ -149,26 +149,26 @@ pub enum Order {
 /// How an [`Order`] ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OrderResult {
-    /// Carried out.
+    /// The order was executed.
     Done(Answer),
-    /// Not carried out.
+    /// The order was refused.
     Refused(Status),
-    /// Leadership ended while it was in the log: it may still be carried out.
+    /// Leadership ended while the order was in the log: it may still take effect.
     Uncertain,
-    /// Not carried out because leadership is elsewhere or on its way: ask the leader.
+    /// Not executed, because another member leads or is taking over. Retry at the leader.
     Again,
 }
 
-/// What happens to the machine.
+/// An input to the machine.
 #[derive(Debug)]
 pub enum Event {
     /// One tick of the profile's length has passed. After a stall one is delivered, not many.
     Tick,
     /// A manager sent a message. The caller has checked its certificate and its hello.
     Peer {
-        /// The sender's certificate.
+        /// The node id in the sender's certificate.
         from: NodeId,
-        /// Not yet validated.
+        /// The message, not yet validated.
         message: Message,
     },
     /// Propose an encoded command.
@@ -178,16 +178,16 @@ pub enum Event {
         /// `types::log::Command`, encoded.
         command: Bytes,
     },
-    /// Tell when a read that arrives now may be answered from the local store.
+    /// A linearizable read. The reply comes when the local store may serve it.
     Read {
         /// Returned with the answer.
         token: Token,
     },
-    /// Do something only raft can do.
+    /// An administrative request.
     Order {
         /// Returned with the answer.
         token: Token,
-        /// What.
+        /// The request to execute.
         order: Order,
     },
     /// Everything up to this persist number is durable.
@@ -195,44 +195,44 @@ pub enum Event {
         /// `wal::Persist::number`.
         number: u64,
     },
-    /// Apply got further.
+    /// Apply made progress.
     Applied(Applied),
-    /// A log read came back; no entries if they are gone.
+    /// A read of old log entries finished.
     Fetched {
-        /// What was asked.
+        /// The request.
         fetch: Fetch,
-        /// What was found.
+        /// The entries read; empty if they are gone.
         entries: Vec<Entry>,
     },
     /// A snapshot of our own state is on disk.
     SnapshotCreated {
-        /// It.
+        /// The new snapshot.
         mark: SnapshotMark,
     },
-    /// It could not be written.
+    /// A local snapshot could not be written.
     SnapshotFailed,
     /// A leader's snapshot was fetched, checked, and is on disk.
     SnapshotFetched {
-        /// Its place.
+        /// The snapshot's log position.
         position: Position,
         /// Size of the file.
         bytes: u64,
     },
-    /// It could not be fetched.
+    /// A leader's snapshot could not be fetched.
     SnapshotNotFetched {
-        /// Its place.
+        /// The snapshot's log position.
         position: Position,
     },
     /// A follower is fetching the snapshot we offered.
     SnapshotServing {
-        /// Who.
+        /// The follower.
         node: NodeId,
     },
     /// Connections to a peer came up or are all gone.
     Link {
         /// The peer.
         node: NodeId,
-        /// One is up now.
+        /// Whether at least one connection is up.
         up: bool,
         /// Its address refused a redial: the process is gone.
         refused: bool,
@@ -253,39 +253,39 @@ pub enum Event {
         /// Its last state hash: log index and sum.
         mark: (Index, u128),
     },
-    /// How full a peer's disk is, when that has changed.
+    /// A peer's disk level changed.
     PeerDisk {
         /// The peer.
         node: NodeId,
-        /// So full.
+        /// The new level.
         level: DiskLevel,
     },
-    /// What is on disk up to this entry is sealed with a key that is to go: write a snapshot that replaces all of it, and let
-    /// go of the log, whoever lags.
+    /// The data on disk is sealed with a key that is being retired. Replace it with a new snapshot and drop the log,
+    /// even if followers lag.
     Retire {
-        /// The last entry.
+        /// The last entry sealed with the old key.
         upto: Index,
     },
-    /// A peer needs the snapshot of this place, and its file cannot be read: another is to take its place.
+    /// A snapshot that a peer needs is unreadable and must be replaced.
     SnapshotUnreadable {
-        /// Where it was made.
+        /// The snapshot's log position.
         position: Position,
     },
-    /// A follower needs entries up to this one, and the log cannot deliver them: a snapshot is to take their place.
+    /// Entries that a follower needs are unreadable and must be replaced by a snapshot.
     Unreadable {
-        /// The last of those that were asked for.
+        /// The last entry requested.
         upto: Index,
     },
     /// How much room there is on our own disk.
     DiskSpace(DiskSpace),
-    /// Our own median sync, microseconds.
+    /// A measurement of the local disk's latency.
     OwnSync {
-        /// Microseconds.
+        /// The median sync time, in microseconds.
         sync_us: u64,
     },
-    /// Memory of this process no longer holds what was written to it.
+    /// Memory corruption was detected in this process.
     Rotten {
-        /// Where, for people.
+        /// A description of the corruption.
         what: String,
     },
     /// The process stops: hand leadership over.
@@ -295,24 +295,24 @@ pub enum Event {
 /// A message and the node it goes to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outgoing {
-    /// The addressee's certificate.
+    /// The recipient.
     pub to: NodeId,
-    /// For its raft thread.
+    /// The message for the recipient's raft thread.
     pub message: Message,
 }
 
-/// An answer to a token.
+/// The answer to a request, identified by its token.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// This node does not lead; nothing entered the log.
     NotLeader(Token),
-    /// A budget is used up; nothing entered the log.
+    /// The backlog of entries is over its limit; nothing entered the log.
     Overloaded(Token),
-    /// Changes are not taken now, for a reason that the caller should read; nothing entered the log.
+    /// Changes are currently refused, and the status says why; nothing entered the log.
     Refused(Token, Status),
-    /// Another entry was committed in its place: it was not applied and never will be.
+    /// Another entry was committed at the proposal's index. The proposal was not applied and never will be.
     Lost(Token),
-    /// Leadership ended while it was in the log: it may still be committed.
+    /// Leadership ended while the proposal was in the log: it may still be committed.
     Uncertain(Token),
     /// These reads may be answered from the local store now.
     ReadReady(Vec<Token>),
@@ -322,7 +322,7 @@ pub enum Reply {
     Order(Token, OrderResult),
 }
 
-/// Who leads.
+/// This node's view of the leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader, if known.
@@ -336,42 +336,41 @@ pub struct Leadership {
 /// A snapshot to fetch from a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchSnapshot {
-    /// Who has it.
+    /// The node that offered the snapshot.
     pub from: NodeId,
-    /// Its place, and voters and learners there.
+    /// The snapshot's position and configuration.
     pub mark: SnapshotMark,
 }
 
 /// Why the node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stop {
-    /// It is no longer a member.
+    /// The node is no longer a member.
     #[error("this node is no longer a member")]
     Removed,
-    /// It has forgotten what it had acknowledged.
+    /// The node has lost data that it had acknowledged.
     #[error("{0}")]
     Fenced(String),
-    /// A majority has another state. Its log may be whole: a start makes the state anew.
+    /// A majority has a different state hash. The log may be intact, and a restart rebuilds the state from it.
     #[error("{0}")]
     Outvoted(String),
-    /// Its memory cannot be trusted; what is on disk was written before and is checked when it is read.
+    /// The node's memory is corrupt. The data on disk was written earlier and is verified when read.
     #[error("{0}")]
     Rotten(String),
 }
 
-/// What must happen, in this order: `messages` leave, `persist` is written (each releases its messages when synced),
-/// the rest at leisure.
+/// The work that the caller must do. First send `messages`, then write `persist`. The rest is not urgent.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Leave at once.
+    /// Messages to send at once.
     pub messages: Vec<Outgoing>,
-    /// Make durable, in order; then send what rests on it.
+    /// Batches to persist in order, each with the messages to send once it is durable.
     pub persist: Vec<(Persist, Vec<Outgoing>)>,
-    /// The state is replaced by the fetched snapshot of this place, before anything in `apply`.
+    /// Replace the state with the fetched snapshot at this position, before anything in `apply`.
     pub install: Option<Position>,
-    /// Apply, in order; a token gets the outcome.
+    /// Entries to apply in order, each with the token that waits for its outcome, if any.
     pub apply: Vec<(Entry, Option<Token>)>,
-    /// Answers.
+    /// Answers to requests.
     pub replies: Vec<Reply>,
     /// Read old entries for a follower.
     pub fetch: Vec<Fetch>,
@@ -379,17 +378,17 @@ pub struct Effects {
     pub create_snapshot: bool,
     /// Fetch a snapshot.
     pub fetch_snapshot: Option<FetchSnapshot>,
-    /// Drop the log before this.
+    /// Drop the log before this index.
     pub compact: Option<Index>,
-    /// Who leads changed.
+    /// The new leadership, if it changed.
     pub leadership: Option<Leadership>,
-    /// Members changed: keep connections to these.
+    /// The members to keep connections to, if they changed.
     pub peers: Option<Vec<Member>>,
     /// Stop the node.
     pub stop: Option<Stop>,
-    /// For the journal.
+    /// Events for the journal.
     pub happened: Vec<journal::Happened>,
 }
 
-/// A view of the machine for people.
+/// The machine's status, for operators.
 pub type Report = RaftReport;

@@ -1,4 +1,4 @@
-//! What callers asked that only raft can do, and how far it is: membership changes one at a time, transfers, snapshots.
+//! Tracks pending orders: membership changes (one at a time), leadership transfers and snapshots.
 
 use std::collections::VecDeque;
 
@@ -7,19 +7,19 @@ use crate::base::sys::time::Instant;
 use crate::base::types::member::MemberChange;
 use crate::base::types::{Index, NodeId, RaftId, Term};
 
-/// Membership orders held at once; each takes a round of the group.
+/// Maximum queued membership changes. Each takes one round of consensus.
 const MAX_WAITING: usize = 64;
 
-/// A membership change that waits for its turn.
+/// A queued membership change.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// Who asked; `None` for the leader's own promotions.
+    /// The caller's token; `None` for automatic promotions.
     pub token: Option<Token>,
-    /// Whom it concerns.
+    /// The node whose membership changes.
     pub node_id: NodeId,
-    /// What.
+    /// The change to make.
     pub kind: WantedKind,
-    /// A removal that is made whatever becomes of the majority.
+    /// Remove the member even if quorum would be lost.
     pub force: bool,
 }
 
@@ -32,55 +32,55 @@ pub enum WantedKind {
     Promote(RaftId),
     /// Removes a member.
     Remove,
-    /// Removes a member, and marks its node.
+    /// Removes a member, and marks its node as leaving the swarm.
     Leave,
 }
 
-/// A change in the log.
+/// A membership change that is in the log but not yet applied.
 #[derive(Clone, Debug)]
 pub struct Proposed {
-    /// Who asked.
+    /// The caller's token, if any.
     pub token: Option<Token>,
-    /// Its entry.
+    /// The entry's index.
     pub index: Index,
-    /// Its entry's term.
+    /// The entry's term.
     pub term: Term,
     /// What was proposed.
     pub change: MemberChange,
-    /// Whom it concerns.
+    /// The node whose membership changes.
     pub node_id: NodeId,
 }
 
-/// A transfer under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    /// Who asked; `None` for the leader's own.
+    /// The caller's token; `None` if the leader began the transfer itself.
     pub token: Option<Token>,
-    /// To whom.
+    /// The target of the transfer.
     pub to: RaftId,
-    /// The term it was begun in.
+    /// The term in which the transfer began.
     pub term: Term,
-    /// When this member's leadership ended under it.
+    /// When this member stepped down, if it has.
     pub ended: Option<Instant>,
 }
 
-/// Orders on their way.
+/// The pending orders.
 #[derive(Debug, Default)]
 pub struct Orders {
     /// Membership changes not yet proposed.
     pub waiting: VecDeque<Wanted>,
-    /// The one in the log.
+    /// The membership change that is in the log.
     pub proposed: Option<Proposed>,
     /// The transfer under way.
     pub transfer: Option<Transfer>,
-    /// Who waits for a snapshot.
+    /// Callers that wait for a snapshot.
     pub snapshots: Vec<Token>,
     /// Address changes in the log.
     pub addresses: Vec<(Index, Term, Token)>,
 }
 
 impl Orders {
-    /// Takes a membership change, or refuses when too many wait.
+    /// Queues a membership change. Returns false if the queue is full.
     pub fn want(&mut self, wanted: Wanted) -> bool {
         if self.waiting.len() >= MAX_WAITING {
             return false;
@@ -89,13 +89,14 @@ impl Orders {
         true
     }
 
-    /// Whether a change for this node is on its way.
+    /// Whether a change for this node is queued or proposed.
     pub fn concerns(&self, node_id: NodeId) -> bool {
         self.waiting.iter().any(|wanted| wanted.node_id == node_id)
             || self.proposed.as_ref().is_some_and(|proposed| proposed.node_id == node_id)
     }
 
-    /// Leadership ended: everybody asks the next leader.
+    /// Ends the membership and address changes at a step-down. Queued ones must be retried at the next leader, and
+    /// proposed ones are uncertain.
     pub fn leadership_ended(&mut self) -> Vec<Reply> {
         let waiting = std::mem::take(&mut self.waiting).into_iter().filter_map(|wanted| wanted.token);
         let proposed = self.proposed.take().and_then(|proposed| proposed.token);

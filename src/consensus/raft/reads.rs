@@ -1,8 +1,8 @@
 //! Linearizable reads: many share one ReadIndex round.
 //!
-//! A round begins after every read it answers has arrived; reads that arrive later take a later round. raft-rs drops a
-//! round silently when leadership moves or a message is lost, so that a round that stays unanswered is begun again under
-//! a new context. A context is unique for ever: node, process nonce and counter.
+//! A round answers only reads that arrived before it began. raft-rs silently drops a round when leadership moves or a
+//! message is lost, so an unanswered round is retried with a new context. A context consists of a per-process nonce and
+//! a counter, and is never reused.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::base::sys::faults::{Fault, planted};
 use crate::base::sys::time::Instant;
 use crate::base::types::Index;
 
-/// A caller's number for a request.
+/// Identifies a request. The caller chooses it.
 pub type Token = u64;
 
-/// Rounds under way at once: each costs a heartbeat to every peer.
+/// Maximum concurrent rounds: each costs a heartbeat to every peer.
 const MAX_ROUNDS: usize = 4;
 
 #[derive(Debug)]
@@ -26,15 +26,15 @@ struct Round {
     tokens: Vec<Token>,
 }
 
-/// Reads on their way.
+/// The pending reads.
 #[derive(Debug, Default)]
 pub struct Reads {
     nonce: u64,
     counter: u64,
-    /// With the time they arrived.
+    /// Reads that are not yet in a round, with their arrival times.
     waiting: Vec<(Instant, Token)>,
     rounds: VecDeque<Round>,
-    /// Answered, and to be let go once applied reaches the index.
+    /// Confirmed rounds, each released once its read index is applied.
     confirmed: Vec<(Index, Round)>,
 }
 
@@ -44,24 +44,24 @@ impl Reads {
         Self { nonce, ..Self::default() }
     }
 
-    /// A read arrived.
+    /// Queues a read.
     pub fn add(&mut self, now: Instant, token: Token) {
         self.waiting.push((now, token));
     }
 
-    /// Whether no read is on its way.
+    /// Whether no read is pending.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Reads that are on their way.
+    /// The number of pending reads.
     pub fn len(&self) -> usize {
         let in_rounds: usize = self.rounds.iter().map(|round| round.tokens.len()).sum();
         let confirmed: usize = self.confirmed.iter().map(|(_, round)| round.tokens.len()).sum();
         self.waiting.len() + in_rounds + confirmed
     }
 
-    /// Whether reads wait that could have a round.
+    /// Whether reads are waiting and another round is allowed.
     pub fn can_begin(&self) -> bool {
         !self.waiting.is_empty() && self.rounds.len() < MAX_ROUNDS
     }
@@ -93,7 +93,7 @@ impl Reads {
         contexts
     }
 
-    /// raft answered a context with an index.
+    /// Records the read index that Raft returned for a context.
     pub fn confirm(&mut self, answered: &[u8], index: Index) {
         let place = self
             .rounds
@@ -117,8 +117,8 @@ impl Reads {
         ready
     }
 
-    /// Gives up what is older than `limit`, wherever it waits: for a leader, for an answer, or for entries that a manager
-    /// which was cut off since does not get. The callers ask again or have stopped waiting.
+    /// Removes and returns the reads older than `limit`. They may be waiting for a leader, for confirmation, or for
+    /// entries that a partitioned manager does not receive. Their callers retry or have already given up.
     pub fn expire(&mut self, now: Instant, limit: Duration) -> Vec<Token> {
         let mut failed = Vec::new();
         self.waiting.retain(|(arrived, token)| {
@@ -140,7 +140,7 @@ impl Reads {
         failed
     }
 
-    /// When the oldest round is due to be begun again.
+    /// When the next retry of a round is due.
     pub fn next_retry(&self, retry_after: Duration) -> Option<Instant> {
         self.rounds.iter().map(|round| round.sent + retry_after).min()
     }

@@ -1,13 +1,12 @@
-//! Starting again: from what the disk holds to the state, and the log as raft-rs sees it.
+//! Recovery: rebuilds the state, and raft-rs's view of the log, from disk.
 //!
-//! What a manager had applied is not stored; it is made anew from the newest snapshot and the log after it, up to the commit
-//! index on disk. raft-rs is started only then: it reads terms and unapplied entries synchronously, so that everything
-//! unapplied has to be in memory, and it must not hand out again what is applied.
+//! The applied state is rebuilt from the newest snapshot and the log after it, up to the commit index on disk. Only
+//! then does raft-rs start, so that it does not deliver applied entries again. All unapplied entries are loaded into
+//! memory, because raft-rs reads them and their terms synchronously.
 //!
-//! The first manager of a swarm and one that joins begin differently. The first writes a snapshot of its first state at
-//! index 1 ([`bootstrap`]): every later member then starts from a snapshot too, which carries the members, and none can
-//! take the founders for the whole group. A joiner begins with nothing, and cannot campaign until a leader has sent it a
-//! snapshot that names it.
+//! A swarm's first manager writes a snapshot of its initial state at index 1 ([`bootstrap`]). Every later member
+//! therefore starts from a snapshot too, which lists the members, and cannot mistake the founders for the whole group.
+//! A joiner starts empty, and cannot campaign until a leader has sent a snapshot that includes it.
 
 mod opening;
 
@@ -32,20 +31,20 @@ use crate::consensus::wal::{
 /// Bytes of log read at once while it is applied.
 const REPLAY_BYTES: u64 = 1 << 20;
 
-/// Where a manager's snapshots are, and what they are sealed with. Clones may go to other threads; all see a new key.
+/// The location and keys of a manager's snapshots. Clones may be used on other threads, and all see a new key.
 #[derive(Clone, Debug)]
 pub struct Snapshots {
-    /// The disk they are on.
+    /// The disk that holds the snapshots.
     pub disk: Arc<dyn Disk>,
     /// The log's directory.
     pub dir: PathBuf,
-    /// What they are sealed with.
+    /// The keys that seal the snapshots.
     pub keys: Keyring,
-    /// Their history.
+    /// The lineage that the snapshots belong to.
     pub lineage: Lineage,
 }
 
-/// What a manager goes on from.
+/// The recovered state that a manager starts from.
 #[derive(Debug)]
 pub struct Recovery {
     /// The one writer of the store, whose state has everything up to `applied`.
@@ -58,11 +57,11 @@ pub struct Recovery {
     pub hard_state: wal::HardState,
     /// Bytes of disk that the log after the newest snapshot takes.
     pub log_bytes: u64,
-    /// How much log there is up to which entry, see [`LogReader::segment_ends`].
+    /// The cumulative log size by index; see [`LogReader::segment_ends`].
     pub log_ends: Vec<(Index, u64)>,
 }
 
-/// Why a manager cannot go on from its disk.
+/// Why recovery from disk failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// A log or snapshot file could not be used.
@@ -74,15 +73,15 @@ pub enum RecoverError {
     /// A snapshot's content is not what was written.
     #[error("the snapshot at log index {index} cannot be used: {source}")]
     Snapshot {
-        /// Its index.
+        /// The snapshot's log index.
         index: Index,
         /// What is wrong with it.
         source: SnapshotError,
     },
-    /// A snapshot's content is of another place or group than its header says.
+    /// A snapshot's state has a different position, configuration or lineage than its header.
     #[error("the state in the snapshot at log index {index} does not match its header")]
     Mismatch {
-        /// Its index.
+        /// The snapshot's log index.
         index: Index,
     },
     /// An entry cannot be applied by this build.
@@ -91,7 +90,7 @@ pub enum RecoverError {
 }
 
 impl RecoverError {
-    /// Whether it is the state in memory that is not what it was.
+    /// Whether the error indicates that the state in memory is corrupt.
     pub const fn is_rot(&self) -> bool {
         matches!(self, Self::Snapshot { source: SnapshotError::ObjectChanged { .. } | SnapshotError::Hash { .. }, .. })
     }
@@ -123,12 +122,13 @@ impl Snapshots {
         read().is_ok()
     }
 
-    /// Writes a snapshot of `state` and makes it durable. It counts once the log has recorded it.
+    /// Writes a durable snapshot of `state`. Recovery uses it only once the log has recorded it.
     pub fn save(&self, state: State, entropy: &mut dyn Entropy) -> Result<SnapshotMark, RecoverError> {
         self.save_slowly(state, entropy, |_| Ok(()))
     }
 
-    /// As [`Self::save`]; `before_chunk` is called with the size of what is written next, and may wait, or end it.
+    /// Like [`Self::save`], but calls `before_chunk` with each chunk's size. The callback may block, or abort with an
+    /// error.
     pub fn save_slowly(
         &self,
         state: State,
@@ -158,8 +158,8 @@ impl From<SnapshotMeta> for SnapshotMark {
     }
 }
 
-/// Makes `state`, the first of a new swarm, durable in an empty log, as if it had been installed. What it gives back is
-/// what the next open would. A crash before the end leaves an empty log, and it can be called again.
+/// Persists a new swarm's initial `state` in an empty log, as an installed snapshot. Returns what reopening the log
+/// would. A crash midway leaves the log empty, so the call can be repeated.
 ///
 /// # Panics
 ///
@@ -193,7 +193,7 @@ pub fn bootstrap(
     })
 }
 
-/// Opens the log and does what [`recover`] does, in one reading of it.
+/// Opens the log and does the work of [`recover`] in the same pass.
 pub fn open(snapshots: &Snapshots, segment_bytes: u64, ring_bytes: usize) -> Result<(Wal, Recovery), RecoverError> {
     let (wal, recovered, applier) = opening::open(snapshots, segment_bytes, ring_bytes)?;
     let recovery = match applier {
@@ -257,7 +257,8 @@ pub fn replay(applier: &mut Applier, reader: &LogReader, mut next: Index, last: 
     })
 }
 
-/// The first position of every term after the log's base. The log's own list leaves out a first run in the base's term.
+/// The first position of each term after the log's base. `recovered.terms` omits a first run that continues the base's
+/// term.
 fn runs(recovered: &Recovered) -> Vec<Position> {
     let mut terms = recovered.terms.iter().copied();
     let base = terms.next().unwrap_or_default();

@@ -1,12 +1,13 @@
 //! The raft thread: owns the [`Machine`], its queues and the clock.
 //!
-//! Events wait in lanes that are looked at in a fixed order, each up to a cap per turn: what the node's own threads
-//! report, votes and heartbeats, a tick, appends, requests. One turn is one batch for the machine and one wakeup for
-//! everybody it concerns.
+//! Events wait in queues (lanes). Each turn drains them in a fixed order, up to a cap for each: reports from local
+//! threads, votes and heartbeats, a tick, appends, requests. A turn is one batch for the machine, and wakes each
+//! affected thread once.
 //!
-//! A turn is not tied to the thread. Whoever has queued a little takes it here and now if nobody else is at it
-//! ([`Handle::turn`], [`crate::base::sys::stage`]): a lone write then crosses 6 threads on its way through leader and follower
-//! instead of 12. Much is left to the thread, so that a busy leader has two processors for sockets and for Raft.
+//! Any thread can run a turn. If few events are queued and no turn is running, the sender runs it inline
+//! ([`Handle::turn`], [`crate::base::sys::stage`]). A single write then crosses 6 threads on leader and follower
+//! instead of 12. Larger batches go to the raft thread, so that a busy leader uses one core for sockets and one for
+//! Raft.
 
 use std::collections::VecDeque;
 use std::io;
@@ -37,7 +38,7 @@ use crate::consensus::apply;
 use crate::consensus::store::{State, Store};
 use crate::consensus::wal::{self, LogReader, ReadError};
 
-/// What leaves the raft, wal and apply threads for the rest of the node. No call may block.
+/// The output of the raft, wal and apply threads to the rest of the node. No call may block.
 pub trait Outlet: Send + Sync + 'static {
     /// Sends encoded Raft messages; false when they were dropped.
     fn send(&self, to: NodeId, body: Vec<u8>, urgent: bool) -> bool;
@@ -45,17 +46,17 @@ pub trait Outlet: Send + Sync + 'static {
     fn replies(&self, replies: Vec<Reply>);
     /// Outcomes of proposals.
     fn outcomes(&self, outcomes: Vec<(u64, Outcome)>);
-    /// The store moved: watchers have something to read.
+    /// The store changed: watchers have events to read.
     fn moved(&self);
-    /// These nodes were removed, or are managers no more; `None`: any node may have been.
+    /// These nodes were removed or demoted. `None` means that any node may have been.
     fn departed(&self, nodes: Option<Vec<NodeId>>);
-    /// Who leads changed.
+    /// The leadership changed.
     fn leadership(&self, leadership: Leadership);
-    /// Keep connections to these.
+    /// Keep connections to these members.
     fn peers(&self, members: Vec<Member>);
     /// Fetch this snapshot.
     fn fetch_snapshot(&self, fetch: FetchSnapshot);
-    /// Write a snapshot of the store; false when too much waits for whoever writes it.
+    /// Requests a snapshot of the store. Returns false if the writer's queue is full.
     fn create_snapshot(&self) -> bool;
     /// The node must stop.
     fn stop(&self, stop: Stop);
@@ -64,20 +65,20 @@ pub trait Outlet: Send + Sync + 'static {
 /// What other threads send to the raft thread.
 #[derive(Debug)]
 pub enum Input {
-    /// For the machine.
+    /// An event for the machine.
     Event(Event),
     /// A fetched snapshot's state, ready to be installed.
     Fetched {
-        /// Its place.
+        /// The snapshot's log position.
         position: Position,
         /// Size of its file.
         bytes: u64,
-        /// What it holds.
+        /// The decoded state.
         state: Box<State>,
     },
 }
 
-/// A request in its lane: what comes most takes no memory of its own.
+/// A queued request. The frequent variants need no allocation.
 #[derive(Debug)]
 enum Asked {
     Propose { token: super::Token, command: Bytes },
@@ -99,13 +100,14 @@ impl From<Asked> for Event {
 const TURN: usize = 1024;
 /// Appends per turn: each may be 256 KiB.
 const APPENDS_PER_TURN: usize = 64;
-/// The most events that a turn on a thread of another stage begins with.
+/// The maximum number of queued events for which a caller runs the turn inline.
 const FEW_EVENTS: usize = 8;
 
 /// A handle to the raft thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    // Boxed, but for what comes most: a queue's memory comes in blocks of 31 slots, and the largest event takes 300 bytes.
+    // Boxed, except for the frequent requests: a queue allocates blocks of 31 slots, and the largest event takes 300
+    // bytes.
     internal: Sender<Box<Input>>,
     urgent: Sender<Box<Event>>,
     appends: Sender<Box<Event>>,
@@ -118,9 +120,9 @@ pub struct Handle {
 #[derive(Debug)]
 struct Shared {
     stage: Stage<Raft>,
-    /// When the thread wakes by itself, nanoseconds of [`Instant`]; written in the stage.
+    /// The raft thread's next wake-up, as an [`Instant`] in nanoseconds. Written only inside the stage.
     wakes_at: AtomicU64,
-    /// The log thread has not been woken for what a turn queued for it.
+    /// A turn queued work for the log thread, which has not been woken yet.
     log_waits: AtomicBool,
     log: OnceLock<Waker>,
     report: Mutex<Report>,
@@ -147,15 +149,15 @@ impl Shared {
 }
 
 impl Handle {
-    /// A message from a peer. A full lane drops it: Raft repeats itself. Wakes nobody: see [`Self::turn`].
+    /// Queues a peer's message. Returns false and drops it if the lane is full; Raft retransmits. Wakes no thread: see
+    /// [`Self::turn`].
     pub fn peer(&self, from: NodeId, message: Message) -> bool {
         let bulky = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot);
         let lane = if bulky { &self.appends } else { &self.urgent };
         lane.put(Box::new(Event::Peer { from, message })).is_ok()
     }
 
-    /// A proposal, a read or an order; false when the lane is full and nothing was queued. Wakes nobody: see
-    /// [`Self::turn`].
+    /// Queues a proposal, read or order. Returns false if the lane is full. Wakes no thread: see [`Self::turn`].
     pub fn request(&self, event: Event) -> bool {
         let asked = match event {
             Event::Propose { token, command } => Asked::Propose { token, command },
@@ -165,17 +167,17 @@ impl Handle {
         self.requests.put(asked).is_ok()
     }
 
-    /// Has taken up what [`Self::peer`] and [`Self::request`] queued: once for all that one turn of a caller's queued, so
-    /// that they become one batch. A little is done before this returns, unless another thread is at it.
+    /// Triggers a turn for the events that [`Self::peer`] and [`Self::request`] queued. Call it once after queueing
+    /// several, so that they form one batch. A small batch runs inline, unless another thread is running a turn.
     pub fn turn(&self) {
-        // Whoever is at it, further up this stack perhaps, knows when the log thread may have the processor.
+        // Only the caller that runs the turn, possibly further up this stack, knows when to wake the log thread.
         if self.turn_before_log() {
             self.wake_log();
         }
     }
 
-    /// As [`Self::turn`], for somebody who has messages to send before the log thread takes the processor, and calls
-    /// [`Self::wake_log`] then. False when the turn is another's.
+    /// Like [`Self::turn`], but lets the caller send its messages before the log thread takes the CPU. The caller must
+    /// then call [`Self::wake_log`]. Returns false if the turn did not run inline.
     pub fn turn_before_log(&self) -> bool {
         if self.shared.stop.load(Relaxed) {
             return false;
@@ -185,7 +187,7 @@ impl Handle {
             self.bell.ring();
             return false;
         }
-        // Another thread that is at it looks again before it leaves.
+        // If another thread is running a turn, it checks the queues again before it leaves.
         self.shared.stage.try_run(|raft| {
             raft.turns();
             if raft.deadline().as_nanos() < self.shared.wakes_at.load(Relaxed) {
@@ -199,7 +201,8 @@ impl Handle {
         self.shared.wake_log();
     }
 
-    /// What the node's own threads report. These must not be lost: their number is bounded by what raft handed out.
+    /// Queues a report from a local thread. Reports must not be lost. Their number is bounded by the work that Raft
+    /// issued.
     pub fn internal(&self, input: Input) {
         self.queue_report(input);
         self.bell.ring();
@@ -211,7 +214,7 @@ impl Handle {
         }
     }
 
-    /// A link came up or went down, a ping returned.
+    /// Queues a link change or a ping result.
     pub fn link(&self, event: Event) {
         self.internal(Input::Event(event));
     }
@@ -221,22 +224,22 @@ impl Handle {
         lock(&self.shared.report).clone()
     }
 
-    /// What is on disk for certain.
+    /// The Raft state that is synced to disk.
     pub fn durable(&self) -> Durable {
         *lock(&self.shared.durable)
     }
 
-    /// The last own state hash at a mark.
+    /// This replica's state hash at the latest mark.
     pub fn mark(&self) -> Option<StateHash> {
         *lock(&self.shared.mark)
     }
 
-    /// What happened lately, oldest first.
+    /// The journal's events, oldest first.
     pub fn events(&self, now: Instant) -> Vec<RaftEvent> {
         lock(&self.shared.journal).show(now)
     }
 
-    /// Turns of the loop so far: it makes progress while this grows.
+    /// The number of turns so far. A growing count shows that the loop makes progress.
     pub fn turns(&self) -> u64 {
         self.shared.turns.load(Relaxed)
     }
@@ -261,7 +264,7 @@ pub struct Inbox {
 
 #[cfg(test)]
 impl Inbox {
-    /// The next of what the node's own threads reported.
+    /// The next report from a local thread.
     pub fn next_reported(&self) -> Option<Event> {
         match *self.internal.try_recv()? {
             Input::Event(event) => Some(event),
@@ -270,7 +273,7 @@ impl Inbox {
     }
 }
 
-/// Queues of a raft thread that is started later, so that the threads it talks to can be given the handle first.
+/// Creates the raft thread's queues, so that other threads can get the handle before the raft thread starts.
 pub fn queues(report: Report, metrics: &Metrics) -> (Handle, Inbox) {
     let (internal, internal_in) = queue::bounded(1 << 14, metrics.queue("raft_internal"));
     let (urgent, urgent_in) = queue::bounded(4096, metrics.queue("raft_urgent"));
@@ -315,9 +318,9 @@ pub fn spawn(
     outlet: Arc<dyn Outlet>,
     metrics: &Metrics,
 ) -> io::Result<Thread> {
-    // This thread is the only one that starts it.
+    // This is the only place that sets the waker.
     let _ = inbox.shared.log.set(workers.wal.waker());
-    // Whoever greets peers once this returns knows where the log ends.
+    // Publish before returning: the handshake with peers needs the last log position.
     *lock(&inbox.shared.durable) = machine.durable();
     *lock(&inbox.shared.report) = machine.report(monotonic());
     let (fetches, fetches_in) = queue::bounded(1024, metrics.queue("logread"));
@@ -328,7 +331,7 @@ pub fn spawn(
         while let Some(fetch) = fetches_in.recv() {
             let fetch: super::Fetch = fetch;
             let entries = reader.read(fetch.low, fetch.high, fetch.max_bytes).unwrap_or_else(|error| {
-                // Whoever needs them asks again with every heartbeat.
+                // Warn only once: the read is repeated at every heartbeat.
                 if fetch.high > told {
                     told = fetch.high;
                     warn!("cannot read log entries from {} for a follower: {error}", fetch.low);
@@ -380,7 +383,6 @@ pub fn spawn(
     })
 }
 
-/// What is queued for Raft.
 struct Lanes {
     internal: Receiver<Box<Input>>,
     urgent: Receiver<Box<Event>>,
@@ -399,7 +401,7 @@ struct Raft {
     /// What did not fit into a worker's queue yet; bounded by the machine's byte budgets.
     backlog: VecDeque<wal::run::Request<Vec<Outgoing>>>,
     apply_backlog: VecDeque<apply::Request>,
-    /// Fetched in this turn; raft takes one of them in the same turn, or none ever.
+    /// Snapshots fetched in this turn. Raft installs at most one, in the same turn, and the rest are dropped.
     fetched: Vec<(Position, Box<State>)>,
     next_tick: Instant,
     sync_histogram: Histogram,
@@ -416,17 +418,17 @@ impl Raft {
         self.publish(monotonic());
     }
 
-    /// Turns until nothing is there.
+    /// Runs turns until the queues are empty.
     fn turns(&mut self) {
         while self.turn() && !self.inbox.shared.stop.load(Relaxed) {}
     }
 
-    /// When a turn is due though nothing arrives.
+    /// When the next turn is due if no event arrives.
     fn deadline(&self) -> Instant {
         self.machine.deadline().map_or(self.next_tick, |at| at.min(self.next_tick))
     }
 
-    /// One batch; true when something was there, so that another look is due before waiting.
+    /// Processes one batch. Returns true if it had events; the caller must then poll again before it waits.
     fn turn(&mut self) -> bool {
         let now = monotonic();
         let mut events = 0;
@@ -444,7 +446,8 @@ impl Raft {
         events += self.drain(now, TURN, |inbox| inbox.urgent.try_recv().map(|event| *event));
         let ticked = now >= self.next_tick;
         if ticked {
-            // After a stall one tick is delivered, not the ones that were missed: they would end a healthy leader's term.
+            // After a stall one tick is delivered, not the ones that were missed: they would end a healthy leader's
+            // term.
             self.next_tick = now + self.machine.tick_interval();
             let sync_us = self.sync_histogram.recent_median_us();
             self.machine.step(now, Event::OwnSync { sync_us });
@@ -458,7 +461,7 @@ impl Raft {
             let announced = effects.leadership.is_some() || effects.peers.is_some();
             *lock(&self.inbox.shared.durable) = self.machine.durable();
             *lock(&self.inbox.shared.mark) = self.machine.last_mark();
-            // Before anything of this turn leaves: no entry is sent or applied that the report lacks.
+            // Update the report first, so that it covers every entry that is sent or applied.
             if ticked || announced {
                 self.publish(now);
             } else {
@@ -515,7 +518,7 @@ impl Raft {
             self.apply_backlog.push_back(apply::Request::Install { state: fetched.swap_remove(place).1 });
         }
         if !fetched.is_empty() {
-            // Raft has no use for it any more, and votes and heartbeats must not wait until it is gone.
+            // Free unused snapshots on another thread, so that votes and heartbeats do not wait.
             drop(Heavy::new(fetched, true));
         }
         if !effects.apply.is_empty() {
@@ -566,15 +569,15 @@ fn flush<T>(backlog: &mut VecDeque<T>, mut send: impl FnMut(T) -> Result<(), que
     }
 }
 
-/// What the log thread does when a group is durable: acknowledgements leave before raft is told, because peers wait for
-/// them and raft does not.
+/// The log thread's callback for a durable group of writes. It sends the acknowledgements before it notifies Raft,
+/// because peers are waiting for them.
 pub fn on_durable(
     handle: Handle,
     outlet: Arc<dyn Outlet>,
 ) -> impl FnMut(wal::run::Durable, Vec<Vec<Outgoing>>) + Send + 'static {
     move |durable, releases| {
         if handle.shared.stop.load(Relaxed) {
-            // A node that may not take part votes no more, and acknowledges nothing.
+            // A stopped node must not vote or acknowledge.
             return;
         }
         let dropped = send_all(&*outlet, releases.into_iter().flatten().collect());
@@ -586,7 +589,7 @@ pub fn on_durable(
     }
 }
 
-/// What the apply thread does after each batch.
+/// The apply thread's callback after each batch.
 pub fn on_applied(
     handle: Handle,
     outlet: Arc<dyn Outlet>,
@@ -620,7 +623,7 @@ pub fn on_applied(
     }
 }
 
-/// What raft reads of the state.
+/// Extracts the part of the state that Raft reads.
 pub fn replicated(state: &State) -> Replicated {
     let settings = state.cluster().map(|cluster| cluster.spec.raft);
     Replicated {
@@ -630,7 +633,7 @@ pub fn replicated(state: &State) -> Replicated {
     }
 }
 
-/// [`replicated`], if it differs; compared in place, because this runs after every batch.
+/// Returns [`replicated`] if it differs from `last`. Compares without cloning, because this runs after every batch.
 fn unless_same(state: &State, last: &Replicated) -> Option<Replicated> {
     let settings = state.cluster().map(|cluster| cluster.spec.raft);
     let same = settings.is_none_or(|settings| settings == last.settings)

@@ -1,4 +1,4 @@
-//! What raft-rs reads of the log: the recent entries in memory, and the terms of all of it.
+//! raft-rs's view of the log: the recent entries in memory, and the terms of all entries.
 //!
 //! Everything unapplied or unsynced stays in memory, because raft-rs reads those entries synchronously. Older ones are
 //! kept up to a budget, a larger one for those that a member lacks; beyond it a read for a lagging follower is recorded
@@ -17,20 +17,21 @@ use crate::base::types::{Index, Position, Term};
 
 /// Bytes of applied and synced entries kept in memory for members that lack them.
 const LACKED_BYTES: u64 = 8 << 20;
-/// Of those that every member has; a follower, which does not know, keeps no more either. What a new leader may have to
-/// send of them is the end; what it lacks of them it reads from the disk, and from then on it keeps [`LACKED_BYTES`].
+/// Bytes kept in memory of entries that every member has. A follower cannot tell what others lack, and also keeps only
+/// this much. A new leader usually needs only the newest entries. It reads older ones from disk, and then keeps up to
+/// [`LACKED_BYTES`].
 const RECENT_BYTES: u64 = 256 << 10;
-/// Places for entries in memory that are kept when fewer are taken.
+/// The in-memory tail never shrinks below this capacity, in entries.
 const KEPT_SLOTS: usize = 1024;
 /// What an entry costs besides its payload.
 const ENTRY_OVERHEAD: u64 = 48;
 
-/// A snapshot file as raft needs to know it.
+/// Raft's description of a snapshot file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMark {
-    /// Its place in the log; zero when there is none.
+    /// The snapshot's log position; zero if there is no snapshot.
     pub position: Position,
-    /// Voters and learners there.
+    /// The voters and learners at that position.
     pub configuration: Configuration,
     /// Size of the file.
     pub bytes: u64,
@@ -41,9 +42,9 @@ pub struct SnapshotMark {
 pub struct Fetch {
     /// First index wanted.
     pub low: Index,
-    /// First index not wanted.
+    /// The end of the range, exclusive.
     pub high: Index,
-    /// Enough bytes; at least one entry whatever its size.
+    /// The size limit. At least one entry is returned, whatever its size.
     pub max_bytes: u64,
     context: GetEntriesContext,
 }
@@ -51,9 +52,9 @@ pub struct Fetch {
 #[derive(Debug, Default)]
 struct Asked {
     fetches: Vec<Fetch>,
-    /// Where the reads begin that were asked for and did not come back yet.
+    /// The first index of each read in flight.
     outstanding: Vec<u64>,
-    /// Entries that came back, until raft has taken them.
+    /// The result of a read, held until raft-rs takes it.
     fetched: Option<(u64, Vec<Entry>)>,
     /// A follower needs a newer snapshot than the last.
     snapshot_wanted: Option<(u64, u64)>,
@@ -63,7 +64,7 @@ struct Asked {
 #[derive(Debug)]
 pub struct LogView {
     hard_state: HardState,
-    /// The entry before the first in the log; its term is answered for ever.
+    /// The position before the log's first entry. Its term stays available.
     base: Position,
     /// First position of each term run after `base`.
     runs: VecDeque<Position>,
@@ -119,11 +120,11 @@ impl LogView {
         self.tail.front().map_or(self.last.index.next(), |entry| Index(entry.index))
     }
 
-    /// Whether a member that has the entries up to `matched` can have what it lacks from memory: now, or soon if what is
-    /// there is kept for it, because what it lacks is about as much as is kept.
+    /// Whether a member that has the log up to `matched` can be served from memory, now or soon. Soon means that its
+    /// estimated lag fits the memory budget for lagging members.
     pub fn reaches(&self, matched: Index) -> bool {
         let lacked = self.last.index.0.saturating_sub(matched.0);
-        // By the size of the recent ones.
+        // Estimate from the average size of the entries in memory.
         let bytes = self.tail_bytes.checked_div(self.tail.len() as u64).map(|each| each.saturating_mul(lacked));
         matched.next() >= self.first_in_memory() || bytes.is_some_and(|bytes| bytes <= LACKED_BYTES)
     }
@@ -195,12 +196,12 @@ impl LogView {
         }
     }
 
-    /// Voters and learners as of what is applied, for the next start of a `RawNode`.
+    /// Sets the applied configuration, for the next start of a `RawNode`.
     pub fn set_configuration(&mut self, configuration: &Configuration) {
         self.configuration = conf_state(configuration);
     }
 
-    /// Drops what stands before `keep_from`.
+    /// Drops the entries before `keep_from`.
     pub fn compact(&mut self, keep_from: Index) {
         let index = Index(keep_from.0.saturating_sub(1)).min(self.last.index);
         if index <= self.base.index {
@@ -225,15 +226,15 @@ impl LogView {
         }
     }
 
-    /// Lets go of entries at or before `done` (applied and synced) beyond the memory budget, which is larger for those
-    /// after `everywhere`.
+    /// Evicts entries up to `done` (applied and synced) while over the memory budget. Entries after `everywhere`, which
+    /// some member lacks, have a larger budget.
     pub fn evict(&mut self, done: Index, everywhere: Index) {
         let budget = |entry: &Entry| if entry.index <= everywhere.0 { RECENT_BYTES } else { LACKED_BYTES };
         while self.tail.front().is_some_and(|entry| entry.index <= done.0 && self.tail_bytes > budget(entry)) {
             let entry = self.tail.pop_front().expect("front() was there");
             self.tail_bytes -= entry_bytes(&entry);
         }
-        // It was long while a member was away.
+        // Release the capacity that grew while a member was down.
         if self.tail.capacity() > 4 * self.tail.len().max(KEPT_SLOTS) {
             self.tail.shrink_to(2 * self.tail.len().max(KEPT_SLOTS));
         }
@@ -272,7 +273,7 @@ impl LogView {
         self.asked.get_mut().fetched = None;
     }
 
-    /// A follower (second) needs a snapshot at or after an index (first), which the last one is not.
+    /// Takes the request, as (minimum index, follower id), that the last snapshot could not satisfy.
     pub fn take_snapshot_wanted(&mut self) -> Option<(u64, u64)> {
         self.asked.get_mut().snapshot_wanted.take()
     }
@@ -328,11 +329,11 @@ impl Storage for LogView {
             return Ok(limit(entries, max_size));
         }
         assert!(context.can_async(), "entries that raft reads synchronously are unapplied and stay in memory");
-        // raft-rs asks again with every append that it would like to send meanwhile. A second follower that needs the same
-        // entries asks again after its next heartbeat.
+        // Deduplicate: raft-rs repeats the read for every append that it tries to send. A second follower that needs
+        // the same entries is retried after its next heartbeat.
         if !asked.outstanding.contains(&low) {
             asked.outstanding.push(low);
-            // The end of the log may not be durable yet; what is in memory need not be read.
+            // Read only up to the entries in memory, which may not be durable yet.
             let in_memory = self.first_in_memory().0;
             let (low, high) = (Index(low), Index(high.min(in_memory)));
             asked.fetches.push(Fetch { low, high, max_bytes: max_size.unwrap_or(1 << 20), context });
@@ -361,7 +362,7 @@ impl Storage for LogView {
         let configuration = &mark.configuration;
         let contains = configuration.voters.iter().chain(&configuration.learners).any(|id| id.0 == to)
             || planted(Fault::SnapshotWithoutReceiver);
-        // A receiver ignores a snapshot that does not name it: one taken before it was added is of no use to it.
+        // A receiver ignores a snapshot whose configuration lacks it, such as one taken before it joined.
         if mark.position.index.0 < request_index.max(1) || !contains || mark.position.index < self.base.index {
             self.asked.borrow_mut().snapshot_wanted = Some((request_index, to));
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));

@@ -1,4 +1,4 @@
-//! Looks at a peer's message before raft-rs does.
+//! Validates a peer's message before raft-rs sees it.
 //!
 //! raft-rs trusts its peers: a malformed message panics it in at least six ways, and an unknown sender can depose a
 //! leader. Each rule here stands for one such case; `tests` has one for each.
@@ -11,31 +11,31 @@ use crate::base::sys::faults::{Fault, planted};
 /// Why a message was not stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
-    /// It is for somebody else.
+    /// The message has the wrong recipient or an impossible sender.
     #[error("it is addressed to another member")]
     Addressee,
-    /// Only a node itself sends this kind to itself.
+    /// The message type is internal to a member.
     #[error("its kind is internal to a member")]
     LocalKind,
-    /// It has no term.
+    /// The message has no term.
     #[error("it carries no term")]
     NoTerm,
-    /// Its term is far beyond any that elections can have brought about; the next would overflow.
+    /// The term is higher than elections can reach, and could overflow. Also a read request that has a term.
     #[error("its term cannot be")]
     Term,
-    /// Entries are not contiguous, of falling terms, of a later term than the message, or of a kind we never write.
+    /// The entries have a gap, decreasing terms, a term above the message's, or a type that skep never writes.
     #[error("its entries do not follow each other")]
     Entries,
-    /// It would replace entries that are committed.
+    /// The message would replace committed entries.
     #[error("it contradicts entries that are committed here")]
     ContradictsCommitted,
-    /// It acknowledges entries that do not exist.
+    /// The message acknowledges entries that do not exist.
     #[error("it acknowledges entries that this member never had")]
     AcknowledgesTooMuch,
-    /// Its snapshot names nobody, not us, somebody twice, or a position that cannot be.
+    /// The snapshot has no voters, omits this member, lists a member twice, or has an impossible position.
     #[error("its snapshot is invalid")]
     Snapshot,
-    /// A read request without its one context.
+    /// A read message does not have exactly one valid context.
     #[error("its read context is malformed")]
     ReadContext,
     /// The leader believes this member has entries that it does not have.
@@ -43,7 +43,7 @@ pub enum Invalid {
     LogLost,
 }
 
-/// The log as raft-rs has it, with what it has not handed over yet.
+/// raft-rs's log, including its unstable entries.
 pub trait Log {
     /// The last entry's index.
     fn last(&self) -> u64;
@@ -63,7 +63,7 @@ impl<T: Storage> Log for RaftLog<T> {
     }
 
     fn term_at(&self, index: u64) -> Option<u64> {
-        // raft-rs answers 0 for what lies outside.
+        // raft-rs returns 0 for an index outside the log.
         self.term(index).ok().filter(|term| *term != 0)
     }
 }
@@ -85,7 +85,7 @@ pub fn check(message: &Message, own: u64, log: &impl Log) -> Result<(), Invalid>
         | MessageType::MsgCheckQuorum
         | MessageType::MsgPropose
         | MessageType::MsgTransferLeader => return Err(Invalid::LocalKind),
-        // A read request is of no term: one that has one panics the follower that passes it on.
+        // A read request must have no term, or the follower that forwards it panics.
         MessageType::MsgReadIndex if message.term != 0 => return Err(Invalid::Term),
         MessageType::MsgReadIndex => return check_read(message),
         _ => {}
@@ -118,8 +118,8 @@ fn check_read(message: &Message) -> Result<(), Invalid> {
 fn check_append(message: &Message, log: &impl Log) -> Result<(), Invalid> {
     let mut index = message.index;
     let mut term = message.log_term;
-    // Only the place before the first entry has no term. raft-rs takes what it does not have for an entry of term zero, and
-    // would find that this matches.
+    // Only index 0 has term 0. raft-rs reports term 0 for missing entries, so any other index with term 0 could match
+    // one.
     if (index == 0) != (term == 0) {
         return Err(Invalid::Entries);
     }
@@ -157,7 +157,7 @@ fn check_snapshot(message: &Message, own: u64, log: &impl Log) -> Result<(), Inv
     if !sound || !message.entries.is_empty() {
         return Err(Invalid::Snapshot);
     }
-    // raft-rs would put it in the place of the log although nobody has fetched it.
+    // raft-rs would replace the log with this snapshot although it was never fetched.
     if metadata.index <= log.committed() && log.term_at(metadata.index).is_some_and(|ours| ours != metadata.term) {
         return Err(Invalid::ContradictsCommitted);
     }

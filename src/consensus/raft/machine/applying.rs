@@ -45,7 +45,7 @@ impl Machine {
         }
     }
 
-    /// The caller that waits for this entry. Callers whose entries were overwritten are told.
+    /// Takes the token of the proposal that waits for this entry. Overwritten proposals get [`Reply::Lost`].
     pub(super) fn take_token(&mut self, index: Index, term: Term) -> Option<Token> {
         while let Some(&(pending_index, pending_term, token)) = self.pending.front() {
             if pending_index > index {

@@ -1,5 +1,6 @@
-//! What a member does when its disk fills up: it refuses changes while it leads and hands over if it can, makes room by
-//! a snapshot, and at last takes no more entries. All of it ends by itself when there is room again.
+//! Handling of a disk that fills up. A leader refuses changes and transfers leadership if it can. Any member takes a
+//! snapshot to free log segments, and stops accepting entries once the disk is full. Normal operation resumes when
+//! space is free again.
 
 use super::*;
 use crate::base::types::Operation;
@@ -15,15 +16,15 @@ impl Machine {
         self.low_disk_tail = self.low_disk_tail.filter(|_| space.level != DiskLevel::Ok);
         self.disk = space;
         let position = self.node.store().snapshot_mark().position;
-        // What is kept for followers that lag may go at once; a snapshot that is due is asked for with the others.
-        // Files that have replaced a lost log are not this manager's to remove.
+        // Drop the entries kept for lagging followers now; `check_snapshot_due` decides on a new snapshot. If the log
+        // is lost, do not compact: the files that replaced it are not this manager's.
         if self.disk.level != DiskLevel::Ok && position.index.0 > 0 && !self.disk.is_log_lost() {
             self.compact(position);
         }
     }
 
-    /// Why a change is not taken, with what to do about it; `None` when there is room. What only removes something is
-    /// taken as long as what is in the log fits: it is how people make room.
+    /// The error for a command that is refused for lack of disk space; `None` if there is room. Pure removals are
+    /// accepted until the disk is full, because they are how operators free space.
     pub(super) fn no_room(&self, command: &[u8]) -> Option<Status> {
         let DiskSpace { level, free_bytes, needed_bytes, dir, .. } = &self.disk;
         if *level == DiskLevel::Ok {
@@ -42,7 +43,8 @@ impl Machine {
         Some(Status::new(Code::ResourceExhausted, message).with_hint(hint))
     }
 
-    /// Whether a member can be reached and takes new entries. With a low disk it does, and makes room by snapshots.
+    /// Whether a member is reachable and accepts entries. A member with a low disk still does, and frees space by
+    /// snapshots.
     pub(super) fn has_room(&self, member: &Member) -> bool {
         let level = match member.raft_id == self.raft_id {
             true => Some(self.disk.level),
@@ -51,7 +53,7 @@ impl Machine {
         level.is_some_and(|level| level != DiskLevel::Full)
     }
 
-    /// Why a change would wait until its caller gives up: without followers whose disks are full there is no majority.
+    /// An error if full disks on followers leave no majority. A change would otherwise wait until its caller gives up.
     pub(super) fn others_without_room(&self) -> Option<Status> {
         if !self.some_disk_full
             || self.voters().filter(|member| self.has_room(member)).count() > self.voters().count() / 2
@@ -67,15 +69,15 @@ impl Machine {
         Some(Status::new(Code::ResourceExhausted, message).with_hint(hint))
     }
 
-    /// A follower with a full disk drops entries: the leader repeats them. Votes and what else has no entries still has room, and
-    /// so has the empty one that a new leader's term begins with: without it nobody could read.
+    /// Whether a follower must drop this message because its disk is full. The leader resends dropped entries. Messages
+    /// without entries, such as votes, are still accepted. So is the empty entry that begins a term, which reads need.
     pub(super) fn has_no_room_for(&self, message: &Message) -> bool {
         self.disk.level == DiskLevel::Full && message.entries.iter().any(|entry| !entry.data.is_empty())
     }
 
-    /// Whether a snapshot would let old segments of the log go, on a disk that needs it. How little there is in them does
-    /// not matter: each takes its full length, and every start begins one. What the last snapshot for this reason left can
-    /// not go yet, so that the next one waits for another segment, or for the entries that the last one could not cover.
+    /// Whether the disk is low and a snapshot would free old log segments. Even nearly empty segments count: each takes
+    /// its full size, and every start creates one. Segments that survived the last such snapshot cannot be freed yet.
+    /// The next snapshot therefore waits for a new segment, or until the entries that the last one missed are applied.
     pub(super) fn would_make_room(&self, now: Instant) -> bool {
         let is_due = self.disk.segments > self.low_disk_floor.unwrap_or(1)
             && self.low_disk_snapshot.is_none_or(|at| now.since(at) >= LOW_DISK_PAUSE);
@@ -89,8 +91,8 @@ impl Machine {
         !self.creating_snapshot && self.low_disk_tail.is_some_and(|tail| self.applied >= tail)
     }
 
-    /// A leader that must refuse changes hands over to a voter that need not. One whose disk is full stays when the others are no
-    /// majority without it: they could commit nothing.
+    /// Transfers leadership to a voter with more disk space. A leader with a full disk stays if the voters with room
+    /// are no majority, because they could commit nothing.
     pub(super) fn watch_space(&mut self, now: Instant) {
         let tried = self.handed_over_at.is_some_and(|at| now.since(at) < DISK_STALL);
         if self.disk.level == DiskLevel::Ok || tried || self.node.raft.lead_transferee.is_some() {
@@ -100,7 +102,7 @@ impl Machine {
         if self.disk.level == DiskLevel::Full && with_room <= self.voters().count() / 2 {
             return;
         }
-        // One that is almost full takes removals, and so is better than one that is full.
+        // A voter with a low disk still accepts removals, so it is better than a leader with a full disk.
         let level = self.disk.level;
         if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= LEADING_LAG) {
             self.handed_over_at = Some(now);
@@ -109,13 +111,13 @@ impl Machine {
         }
     }
 
-    /// Hands over to a voter whose disk is fast and has room, and who can lead at once.
+    /// Transfers leadership to a caught-up voter whose disk is fast and has room.
     pub(super) fn transfer_to_healthy(&mut self) -> bool {
         self.transfer_to_best(is_healthy)
     }
 }
 
-/// Whether a voter that lags so many entries should lead rather than others.
+/// Whether a voter that lags by `lag` entries is a preferred target for a leadership transfer.
 pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
     peer.sync_us <= HEALTHY_SYNC_US && peer.disk == DiskLevel::Ok && lag <= LEADING_LAG
 }
@@ -156,7 +158,8 @@ mod tests {
             alone
         }
 
-        /// Carries out what the machine asks for until it asks for nothing; its answers, and where compaction went.
+        /// Executes effects until the machine is idle. Returns the replies, the compaction index, and whether a
+        /// snapshot was requested.
         fn settle(&mut self) -> (Vec<Reply>, Option<Index>, bool) {
             let (mut replies, mut compact, mut create) = (Vec::new(), None, false);
             loop {
@@ -258,7 +261,7 @@ mod tests {
         check([true, true], [Full, Ok], false);
         check([true, true], [Full, Full], true);
         check([true, false], [Full, Ok], true);
-        // A low disk takes entries, and one that is down has no disk to speak of.
+        // A follower with a low disk accepts entries, and the disk of an unreachable follower is ignored.
         check([true, false], [Low, Full], false);
         check([false, false], [Full, Full], false);
     }
@@ -300,7 +303,7 @@ mod tests {
     #[test]
     fn a_low_disk_is_not_written_on_again_and_again_for_segments_that_cannot_go() {
         let mut alone = Alone::new();
-        // Of the first three one goes; then something new comes into the log every time.
+        // The first snapshot frees one of three segments. Every round adds an entry to the log.
         for (segments, left, expected) in [(3, 2, true), (2, 2, false), (2, 2, false), (3, 3, true), (3, 3, false)] {
             alone.machine.step(alone.now, Event::Propose { token: 5, command: command(&[&REMOVE]) });
             assert_eq!(alone.settle().0, []);
@@ -347,18 +350,18 @@ mod tests {
             (DiskLevel::Ok, 3, false),
             (DiskLevel::Low, 1, false),
             (DiskLevel::Low, 2, true),
-            // It is under way.
+            // A snapshot is already in progress.
             (DiskLevel::Full, 2, false),
         ] {
             alone.segments(level, segments);
             assert_eq!(alone.settle().2, expected, "{level:?} {segments}");
         }
-        // After a failure it is tried again, not before a pause.
+        // A failed snapshot is retried after a backoff.
         alone.machine.step(alone.now, Event::SnapshotFailed);
         assert!(!alone.settle().2);
         alone.now = alone.now + SNAPSHOT_PAUSE.max(LOW_DISK_PAUSE);
         assert!(alone.settle().2);
-        // And not when there is nothing new to be in it.
+        // No snapshot is taken if nothing was applied since the last one.
         let report = alone.machine.report(alone.now);
         let position = Position { term: report.term, index: report.applied };
         let mark = SnapshotMark { position, configuration: alone.machine.configuration(), bytes: 10 };

@@ -1,31 +1,31 @@
-//! A replica that is known to be wrong stops; a leader hands over first. Comparison of state hashes.
+//! Compares state hashes, and stops a replica that is known to be wrong. A leader transfers leadership first.
 
 use super::*;
 
-/// A leader that must stop waits so long for another to take over.
+/// How long a fenced leader waits for another member to take over.
 const FENCE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// A leader on its way out.
+/// A leader's pending stop, delayed for a leadership transfer.
 #[derive(Debug)]
 pub(super) struct Fencing {
     stop: Stop,
     until: Instant,
 }
 
-/// What the voters' hashes at one mark say.
+/// The result of comparing the voters' hashes at one mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Judgement {
-    /// Everybody who has reported has ours.
+    /// All reported hashes match the local one.
     Agreement,
-    /// Somebody differs, and it is not this replica that is wrong for certain.
+    /// A hash differs, but no majority shows that this replica is wrong.
     Alarm(String),
-    /// A majority contradicts this replica, all with the same sum.
+    /// A majority agrees on a hash that differs from the local one.
     Outvoted(String),
 }
 
 impl Machine {
-    /// This replica must not be heard any more. A follower stops at once. A leader takes no more requests, hands over so
-    /// that the others need not find out by a timeout that it has gone, and stops when another leads, or soon anyway.
+    /// Takes this replica out of service. A follower stops at once. A leader refuses requests and transfers leadership,
+    /// which saves the others an election timeout. It stops when another member leads, or after [`FENCE_PATIENCE`].
     pub(super) fn fence(&mut self, now: Instant, stop: Stop) {
         if self.fencing.is_some() {
             return;
@@ -44,12 +44,12 @@ impl Machine {
         }
     }
 
-    /// To a voter with a healthy disk, or else to any that can be reached.
+    /// Transfers leadership to a healthy voter, or else to any reachable one. Returns whether a transfer began.
     pub(super) fn hand_over(&mut self) -> bool {
         self.transfer_to_healthy() || self.transfer_to_best(|_, _| true)
     }
 
-    /// Ends with what was decided in this batch, and with a hand-over that is done or takes too long.
+    /// Starts any fencing that this batch decided on. Stops a fenced leader once its transfer ends or times out.
     pub(super) fn watch_fence(&mut self, now: Instant) {
         if let Some(stop) = self.fence_due.take() {
             self.fence(now, stop);
@@ -65,13 +65,13 @@ impl Machine {
         }
     }
 
-    /// When [`Self::watch_fence`] must be asked.
+    /// When to call [`Self::watch_fence`] next.
     pub(super) fn fence_deadline(&self) -> Option<Instant> {
         self.fencing.as_ref().map(|fencing| fencing.until)
     }
 
-    /// Judges every own mark by what the voters have reported for it. The newest one with reports says whether there is
-    /// an alarm now: a replica that was made anew agrees there again.
+    /// Compares the local hash at each mark with the voters' reports. The newest mark with reports determines the
+    /// alarm, so the alarm clears once a rebuilt replica agrees again.
     pub(super) fn compare_hashes(&mut self) {
         let mut alarm = None;
         for own in &self.marks {
@@ -87,7 +87,7 @@ impl Machine {
         }
         if alarm != self.alarm {
             match &alarm {
-                // Pings repeat what they report; this is said when it changes.
+                // Every ping repeats the hash, so log only when the alarm changes.
                 Some((index, text)) => {
                     error!("{text}");
                     self.effects.happened.push(Happened::HashesDiffer { index: *index });
@@ -98,14 +98,14 @@ impl Machine {
         }
     }
 
-    /// `None` when no other voter has reported.
+    /// Compares the hashes at one mark; `None` if no other voter has reported one.
     fn judge(&self, own: &StateHash) -> Option<Judgement> {
         let voters = self.voters().count();
         let majority = voters / 2 + 1;
         let mut sums: BTreeMap<u128, Vec<RaftId>> = BTreeMap::new();
         for member in self.voters().filter(|member| member.raft_id != self.raft_id) {
             let marks = self.peers.get(&member.node_id).map(|peer| &peer.marks);
-            // The last word counts: a manager that started again has computed it anew.
+            // Use the latest report: a restarted manager has recomputed its hash.
             let last = marks.into_iter().flatten().rev().find(|(index, _)| *index == own.index);
             if let Some((_, sum)) = last {
                 sums.entry(*sum).or_default().push(member.raft_id);
@@ -142,7 +142,7 @@ impl Machine {
         }))
     }
 
-    /// What an operator must know of the replicas' agreement; nothing when all is well.
+    /// Alarms about diverged replicas, for operators; empty if there are none.
     pub(super) fn alarms(&self) -> Vec<String> {
         let fencing = self.fencing.as_ref().map(|fencing| fencing.stop.to_string());
         let alarm = self.alarm.iter().map(|(_, text)| text.clone());

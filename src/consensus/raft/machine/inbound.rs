@@ -1,8 +1,8 @@
-//! What peers send: who may send what, and snapshots that a leader offers.
+//! Incoming Raft messages: checks of the sender, and snapshot offers.
 
 use super::*;
 
-/// Twelve days of an election every second.
+/// How far a message's term may exceed the local term: twelve days of one election per second.
 const MOST_TERMS_AHEAD: u64 = 1 << 20;
 
 impl Machine {
@@ -10,7 +10,7 @@ impl Machine {
         let known = self.replicated.members.iter().find(|member| member.raft_id.0 == message.from);
         let is_vote = matches!(message.msg_type, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         match known {
-            // A leader that is none any more passes on what its followers asked of it. They ask again.
+            // A former leader forwards its followers' read requests. Drop them: the followers retry.
             Some(member) if member.node_id != from && message.msg_type == MessageType::MsgReadIndex => return,
             Some(member) if member.node_id != from => {
                 warn!("dropping a raft message: node {from} claims to be member {}", message.from);
@@ -29,8 +29,8 @@ impl Machine {
                 }
             }
         }
-        // Whoever takes a term passes it on, and who is behind it is heard by nobody. A manager that was removed while this one was off
-        // could end all elections so.
+        // A higher term spreads to every member, and lower terms are then ignored. Without this bound, a manager that
+        // was removed while this one was down could block all elections by sending a huge term.
         let own_term = self.node.raft.term;
         if own_term > 0 && message.term > own_term.saturating_add(MOST_TERMS_AHEAD) {
             warn!("dropping a raft message of node {from}: its term {} is far beyond {own_term}", message.term);
@@ -47,7 +47,7 @@ impl Machine {
             } else if invalid == Invalid::ContradictsCommitted && message.term >= self.node.raft.term {
                 self.contradicted(&message);
             } else {
-                // A leader that was stopped and goes on has entries of its own to send, until it hears that its term is over.
+                // A leader that resumes after a pause sends stale entries until it learns that its term is over.
                 let is_late = invalid == Invalid::ContradictsCommitted && message.term < self.node.raft.term;
                 let level = if is_late { log::Level::Debug } else { log::Level::Warn };
                 log!(level, "dropping a raft message {:?} of node {from}: {invalid}", message.msg_type);
@@ -60,8 +60,8 @@ impl Machine {
         if known.is_some() {
             let peer = self.peers.entry(from).or_default();
             if !peer.up && self.failover.has_forgotten(message.term, message.from) {
-                // The last words of a leader whose process is gone, read after the news of its end. Whoever takes them follows
-                // it again, and refuses the others' votes for a whole timeout.
+                // A dead leader's message, read after its link went down. Accepting it would make this member follow
+                // that leader again and reject vote requests for a whole election timeout.
                 return;
             }
             peer.heard = Some(now);
@@ -69,16 +69,17 @@ impl Machine {
         self.note_refusal(now, &message);
         match message.msg_type {
             _ if is_vote && self.replicated.members.is_empty() && !planted(Fault::EmptyLogVotes) => {
-                // Only a voter is asked, and only a member that had its log becomes one.
+                // Only voters are asked for votes, and every voter once had a log. So this member has lost its log.
                 warn!("not voting for node {from}: it counts this member as a voter, but this member has no log");
                 return;
             }
-            // Its sender may have seen the leader's end a moment before we do, and does not ask again for as long as a turn.
+            // Keep the request: the sender may have noticed the leader's death first, and will not ask again for a
+            // turn.
             MessageType::MsgRequestPreVote if self.node.raft.leader_id != 0 && !self.is_leader() => {
                 self.early_request = Some((now, message.clone()));
             }
             MessageType::MsgAppend if self.is_over_budget() || self.has_no_room_for(&message) => return,
-            // A sole voter needs nobody's leave to lead, and raft-rs panics when it wins with a Ready unsynced.
+            // A sole voter would win at once, and raft-rs panics if it wins while a Ready is unsynced.
             MessageType::MsgTimeoutNow if self.is_installing() || self.is_sole_voter() => return,
             MessageType::MsgReadIndex => self.pacing.follower_reads(now),
             MessageType::MsgSnapshot => return self.on_snapshot_offer(now, from, message),
@@ -88,7 +89,7 @@ impl Machine {
                     && self.early_votes.len() < 64
                     && !planted(Fault::EarlyVotesTaken) =>
             {
-                // The request left when everything was synced, and the report of that is still on its way here.
+                // The vote request was sent after the sync, but `Event::Persisted` has not arrived yet.
                 self.early_votes.push(message);
                 return;
             }
@@ -96,14 +97,14 @@ impl Machine {
         }
         let is_answer = message.msg_type == MessageType::MsgAppendResponse;
         self.step_raft(message);
-        // A newcomer that has caught up need not wait for the next tick.
+        // Promote a learner that has caught up without waiting for the next tick.
         if is_answer && self.has_learners() {
             self.promote_learners();
         }
     }
 
-    /// Two histories were acknowledged, which only a disk that lost something can do. Which of the two did is not known here,
-    /// so that this manager keeps what it has and says so, once for each leader.
+    /// Raises an alarm, once per leader, if the leader's log contradicts locally committed entries. Only a disk that
+    /// lost acknowledged data can cause this. Which disk is unknown, so this manager keeps its log.
     fn contradicted(&mut self, message: &Message) {
         let by = (message.term, message.from);
         if self.contradiction.as_ref().is_none_or(|(before, _)| *before != by) {
@@ -117,8 +118,8 @@ impl Machine {
         }
     }
 
-    /// A vote refused in the term for which we ask: who refuses has given it to another, most likely to itself, or knows a
-    /// longer log, whose owner will campaign too.
+    /// Schedules a retry if this candidate's vote request was rejected in the current term. The peer either voted for
+    /// another candidate, most likely itself, or has a longer log and will campaign too.
     fn note_refusal(&mut self, now: Instant, message: &Message) {
         let raft = &self.node.raft;
         let refused = message.msg_type == MessageType::MsgRequestVoteResponse && message.reject;
@@ -128,13 +129,13 @@ impl Machine {
         }
     }
 
-    /// Entries are not known to be durable yet. raft-rs panics when it wins an election then.
+    /// Whether some entries are not yet known to be durable. raft-rs panics if it wins an election in that state.
     pub(super) fn is_unsynced(&self) -> bool {
         self.node.raft.raft_log.persisted < self.node.raft.raft_log.last_index()
     }
 
-    /// A snapshot has replaced the log and is not applied yet. raft-rs looks through the entries in between when it
-    /// campaigns, and panics because they are gone.
+    /// Whether a snapshot has replaced the log but is not yet applied. A campaign would then panic in raft-rs, which
+    /// scans the unapplied entries and finds them gone.
     pub(super) fn is_installing(&self) -> bool {
         self.node.store().first().0 > self.node.raft.raft_log.applied + 1
     }
@@ -146,16 +147,16 @@ impl Machine {
         }
     }
 
-    /// A raft id below the counter that is no member now has been removed.
+    /// Whether `id`, which is not a current member, was removed: ids below `next_raft_id` have all been assigned.
     pub(super) fn was_member(&self, id: u64) -> bool {
-        // A member that is itself behind does not know newer ones: only ids below its own counter are judged.
+        // A higher id may belong to a new member that this lagging replica does not know yet.
         !self.replicated.members.is_empty() && id < self.replicated.next_raft_id.0
     }
 
     pub(super) fn on_snapshot_offer(&mut self, now: Instant, from: NodeId, message: Message) {
         let position = snapshot_position(&message);
         if message.term < self.node.raft.term || position.index <= self.applied {
-            // raft-rs answers an old one with what is committed here, which moves the sender on.
+            // raft-rs answers a stale offer with the local commit index, which lets the sender continue.
             self.step_raft(message);
             return;
         }
@@ -164,13 +165,14 @@ impl Machine {
             && offered_by(offered) == offered_by(&message)
             && now.since(*at) < SNAPSHOT_PATIENCE
         {
-            // The fetch goes on. Its sender may have been elected again, and raft takes the word of the newest term only.
+            // The fetch is still running. Keep the newest offer: the sender may have been re-elected, and raft-rs
+            // ignores older terms.
             if message.term > offered.term {
                 *offered = message;
             }
             return;
         }
-        // The leader offers again after a while without progress: so does a fetch that died without a word.
+        // The leader repeats an offer that makes no progress. That also restarts a fetch that died silently.
         let state = message.get_snapshot().get_metadata().get_conf_state();
         let configuration = Configuration {
             voters: state.voters.iter().map(|id| RaftId(*id)).collect(),
@@ -221,7 +223,8 @@ mod tests {
         });
         assert_eq!(fetched, [true, false]);
         machine.step(now, Event::SnapshotFetched { position, bytes: 1 });
-        // One of its own, written meanwhile: a record of it would reach the disk first, with a commit index of the other.
+        // A local snapshot finishes meanwhile. Its record would reach the disk first, with the fetched snapshot's
+        // commit index.
         let own = Position { term: Term(1), index: Index(20) };
         let mark = SnapshotMark { position: own, configuration: Configuration::default(), bytes: 1 };
         machine.step(now, Event::SnapshotCreated { mark });

@@ -1,4 +1,4 @@
-//! Who leads, as it is announced; what ends with leadership; marks.
+//! Announces leadership changes, cleans up after a step-down, and proposes marks.
 
 use super::*;
 
@@ -31,7 +31,7 @@ impl Machine {
         }
     }
 
-    /// For the journal: every change of state, term or leader that a batch ends with.
+    /// Adds a journal event if the batch changed the role, term or leader.
     pub(super) fn note_role(&mut self) {
         let raft = &self.node.raft;
         let (state, term, leader) = (raft.state, Term(raft.term), raft.leader_id);
@@ -64,8 +64,8 @@ impl Machine {
         }
     }
 
-    /// Tells whoever asked for a transfer who leads, once an entry of the new term is applied here: a leader serves from
-    /// when it has applied that entry itself, and whoever is told must find it serving.
+    /// Answers a transfer's caller once an entry of the new term is applied locally. The new leader serves only after
+    /// applying that entry, and the caller must find it serving.
     pub(super) fn settle_transfer(&mut self, leader: u64, term: Term) {
         let serves = self.node.raft.raft_log.term(self.applied.0) == Ok(term.0);
         let settled = self.orders.transfer.take_if(|transfer| transfer.term != term && leader != 0 && serves);
@@ -85,8 +85,8 @@ impl Machine {
         self.effects.replies.push(Reply::Order(token, result));
     }
 
-    /// Whoever asked for a transfer waits for the next leader to serve, but not for ever: it may be that no other can be
-    /// elected, or that this manager cannot follow it because its disk is full.
+    /// Times out a transfer that still waits for the next leader to serve. The election may fail, or a full disk may
+    /// keep this manager from following the new leader.
     pub(super) fn watch_ended_transfer(&mut self, now: Instant) {
         let patience = self.tick_interval() * self.timing.election_ticks as u32 * TRANSFER_PATIENCE;
         let given_up = |transfer: &mut Transfer| transfer.ended.is_some_and(|ended| now.since(ended) > patience);
@@ -102,9 +102,8 @@ impl Machine {
         self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));
     }
 
-    /// The last entry that every member is known to have. Only a leader knows; to anyone else no entry counts as lacked.
-    /// A member that lacks much more than memory holds is left out: it begins on the disk, and comes back here when it has
-    /// nearly caught up.
+    /// The highest index that every member has, or the maximum index if this member does not lead. Members that lag far
+    /// beyond the entries in memory are ignored: they are served from disk until they have nearly caught up.
     pub(super) fn matched_everywhere(&self) -> Index {
         if !self.is_leader() {
             return Index(u64::MAX);
@@ -128,7 +127,7 @@ impl Machine {
             })
             .collect();
         self.mark_proposed = self.propose_command(&Command::Mark { floors }).map(|(index, _)| index);
-        // What counts for the next mark is committed after this one was proposed.
+        // Changes that count towards the next mark are committed after this proposal.
         self.unmarked_since = now;
     }
 }
@@ -148,11 +147,11 @@ mod tests {
         let command =
             envelope::encode(&Command::Change(Change { id, after, time, term: None, operations: Vec::new() }));
         let mut marks = Vec::new();
-        // A leader's come five times a second.
+        // A leader ticks five times a second.
         for tick in 0..200 {
             now = now + machine.tick_interval();
             machine.step(now, Event::Tick);
-            // Once a second, and then so often that there are always some behind a mark when it is applied.
+            // Write once a second, then so often that changes always follow a mark by the time it is applied.
             if tick % 5 == 0 || tick >= 100 {
                 machine.step(now, Event::Propose { token: tick, command: command.clone().into() });
             }

@@ -1,4 +1,4 @@
-//! Ticks, links to peers, and what pings report: disk stalls, transfers, silent snapshots.
+//! Handles ticks, link changes and ping results. Ticks detect stalled disks, transfers and snapshot fetches.
 
 use super::*;
 
@@ -14,7 +14,8 @@ impl Machine {
             }
         }
         self.forget_silent_leader();
-        // A tick counts one up, unless it was the timeout's: of a candidate too, which stays one.
+        // After a tick, `election_elapsed` is zero only if the timeout fired. This also detects a candidate's timeout,
+        // which does not change its role.
         if self.is_candidate() && self.node.raft.election_elapsed == 0 {
             self.elections += 1;
             self.failover.timed_out();
@@ -37,8 +38,8 @@ impl Machine {
         }
     }
 
-    /// raft-rs lets go of a silent leader by standing for election, and who cannot be elected never does. A learner, or a member
-    /// that was taken out before it had any state, would follow a leader for ever that sends it nothing.
+    /// raft-rs forgets a silent leader only by campaigning. A learner, or a member removed before it received any
+    /// state, never campaigns and would otherwise follow that leader for ever.
     fn forget_silent_leader(&mut self) {
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Follower && !raft.promotable() && raft.pass_election_timeout() {
@@ -49,20 +50,20 @@ impl Machine {
     /// Disk latency is part of a leader's liveness: heartbeats alone would keep a leader that can write nothing.
     pub(super) fn watch_disk(&mut self, now: Instant) {
         let stall = self.in_flight.iter().find(|flight| flight.sync).map_or(Duration::ZERO, |f| now.since(f.since));
-        // A transfer may come to nothing, and the swarm can commit nothing while this leader stays.
+        // Retry periodically: a transfer may fail, and the swarm commits nothing under a stalled leader.
         let tried = self.handed_over_at.is_some_and(|at| now.since(at) < DISK_STALL);
         let free = self.node.raft.lead_transferee.is_none();
         if stall <= DISK_STALL || tried || !free || planted(Fault::StalledLeaderStays) {
             return;
         }
-        // Whoever leads next needs a majority that can write.
+        // The next leader needs a majority without this member.
         let others =
             self.voters().filter(|member| member.raft_id != self.raft_id && self.is_up(member.node_id)).count();
         if others <= self.voters().count() / 2 {
             return;
         }
-        // Others whose disks are slow or almost full are better than one that does nothing; but all may stand still at once, and
-        // for reads this leader is as good as any.
+        // A slow or almost full disk is better than a stalled one. But wait longer before choosing such a voter: all
+        // disks may have stalled at once, and this leader still serves reads.
         if self.transfer_to_healthy() || stall > 3 * DISK_STALL && self.hand_over() {
             self.handed_over_at = Some(now);
             self.effects.happened.push(Happened::DiskStalled);
@@ -77,7 +78,7 @@ impl Machine {
             let to = transfer.to;
             if let Some(token) = self.orders.transfer.take().and_then(|transfer| transfer.token) {
                 let message = format!("member {to} did not take over; this manager is still the leader");
-                // Not `Unavailable`, which is asked again: proposals wait while a transfer runs.
+                // Not `Unavailable`, which clients retry: every transfer blocks proposals.
                 let status = Status::new(Code::Aborted, message).with_hint("`skep members` shows who is reachable");
                 self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));
             }
@@ -140,7 +141,7 @@ impl Machine {
         }
     }
 
-    /// See [`failover::turn`]. Of those whose votes may come: what a dead leader's disk was like does not matter.
+    /// [`failover::turn`] for the reachable voters. A dead leader's latencies do not count, because it will not vote.
     pub(super) fn turn(&self) -> Duration {
         let others = || self.voters().filter_map(|member| self.peers.get(&member.node_id)).filter(|peer| peer.up);
         let rtt = others().map(|peer| peer.rtt_us).max().unwrap_or(0);
@@ -174,8 +175,8 @@ mod tests {
         let mut machine = self::machine(now, 3);
         let mut causes = Vec::new();
         let mut stayed_candidate = 0;
-        // One of the others would vote for this member and then has voted for itself; the third is silent. So nothing is
-        // decided, and the member stays a candidate until its next timeout.
+        // Member 2 grants the pre-vote but then votes for itself, and member 3 is silent. So member 1 stays a candidate
+        // until its next timeout.
         while causes.len() < 12 {
             now = now + machine.tick_interval();
             let was_candidate = machine.node.raft.state == StateRole::Candidate;
@@ -227,7 +228,7 @@ mod tests {
         check(heartbeat(2), Some(leader));
         check(Event::Link { node: leader, up: false, refused: true }, None);
         check(heartbeat(2), None);
-        // Its address refused us for another reason, and it is there after all.
+        // The redial was refused for another reason, and the leader is alive.
         check(Event::Link { node: leader, up: true, refused: false }, None);
         check(heartbeat(2), Some(leader));
     }
@@ -259,7 +260,7 @@ mod tests {
         }
     }
 
-    /// What the second member says to a request for its vote.
+    /// Member 2's response: it grants pre-votes and rejects votes.
     fn answer(request: &Message) -> Option<Message> {
         let (msg_type, reject) = match request.msg_type {
             MessageType::MsgRequestPreVote => (MessageType::MsgRequestPreVoteResponse, false),

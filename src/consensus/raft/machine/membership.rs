@@ -1,4 +1,4 @@
-//! Orders of callers: transfer, join, leave, move; and the changes of membership that they become.
+//! Handles orders (transfer, join, leave, address change) and proposes the resulting membership changes.
 
 use super::disk::is_healthy;
 use super::*;
@@ -87,7 +87,7 @@ impl Machine {
             if member.addr == addr {
                 return Some(OrderResult::Done(self.join_answer(member.raft_id, addr)));
             }
-            // A second join under a new address is a move.
+            // A repeated join with a new address is an address change.
             return self.order_address(token, node_id, &addr);
         }
         if let Some(member) = self.replicated.members.iter().find(|member| member.addr == addr) {
@@ -143,7 +143,7 @@ impl Machine {
         let kind = if for_good { WantedKind::Leave } else { WantedKind::Remove };
         let wanted = Wanted { token: Some(token), node_id, kind, force };
         if member.raft_id == self.raft_id {
-            // A removed leader would go on sending heartbeats for ever: whoever leads next removes it.
+            // A removed leader would keep sending heartbeats for ever, so hand over and let the next leader remove it.
             if self.node.raft.lead_transferee.is_none() && !self.hand_over() {
                 let status = Status::new(Code::Unavailable, "no other voter is reachable to take over leadership");
                 return Some(OrderResult::Refused(status.with_hint("see who is reachable with `skep members`")));
@@ -155,8 +155,8 @@ impl Machine {
         self.want(wanted)
     }
 
-    /// Why this voter must not go as things are: those who are left, can be reached and have room for its removal would be no
-    /// majority.
+    /// An error if removing this voter would lose quorum. A majority of the remaining voters must be reachable and have
+    /// disk space.
     fn would_strand(&self, node_id: NodeId) -> Option<Status> {
         let left = self.voters().filter(|member| member.node_id != node_id).count();
         let needed = left / 2 + 1;
@@ -212,7 +212,7 @@ impl Machine {
         }))
     }
 
-    /// Proposes the next membership change when nothing stands against it.
+    /// Proposes the next queued membership change, if raft-rs can accept one now.
     pub(super) fn propose_membership(&mut self) {
         let raft = &self.node.raft;
         let free = self.is_leader()
@@ -228,7 +228,7 @@ impl Machine {
             return;
         }
         let Some(wanted) = self.orders.waiting.pop_front() else { return };
-        // Others may have gone, or gone down, since this was asked.
+        // Check quorum again: voters may have left or failed while the order was queued.
         let goes = matches!(wanted.kind, WantedKind::Remove | WantedKind::Leave) && !wanted.force;
         if let Some(status) = self.would_strand(wanted.node_id).filter(|_| goes) {
             if let Some(token) = wanted.token {
@@ -257,7 +257,7 @@ impl Machine {
                 (ConfChangeType::RemoveNode, raft_id, MemberChange::Leave { raft_id })
             }
             _ => {
-                // Overtaken by another change: whoever asked finds out by asking again.
+                // Another change made this one obsolete. The caller learns the result by retrying.
                 if let Some(token) = wanted.token {
                     self.effects.replies.push(Reply::Order(token, OrderResult::Again));
                 }
@@ -282,8 +282,8 @@ impl Machine {
         self.orders.proposed = Some(Proposed { token: wanted.token, index, term, change, node_id: wanted.node_id });
     }
 
-    /// Whether this is the removal of the other of two voters, and that one may not know yet that they are two: it could
-    /// still be elected by one that has gone before. See [`Self::conclude_removal`].
+    /// Whether `next` removes the other of two voters before that voter knows that the two-voter configuration is
+    /// committed. It could then still be elected with the vote of a former member. See [`Self::conclude_removal`].
     fn knows_too_little(&self, next: &Wanted) -> bool {
         let removes = matches!(next.kind, WantedKind::Remove | WantedKind::Leave);
         let other = self.voters().find(|member| member.node_id == next.node_id && member.raft_id != self.raft_id);
@@ -292,15 +292,15 @@ impl Machine {
         known < self.node.raft.pending_conf_index
     }
 
-    /// At a start: commits the removal of the other of two voters, if it stands in this log.
+    /// At startup, commits the removal of the other of two voters if that entry is in the local log.
     ///
-    /// The other hears that it is out as soon as that is committed, and may be gone before this member has written down the
-    /// same. Ended in between, this one would ask for a vote that nobody has.
+    /// The removed voter may exit as soon as the removal commits, before this member has persisted the commit index.
+    /// After a crash at that point, this member would wait for ever for the removed voter's vote.
     ///
-    /// Its log decides alone: of two voters both are needed for a leader and for a commit. So nothing else was committed at
-    /// that place, and nobody can be elected whose log lacks the entry, for this member refuses its vote. The other knew that
-    /// they were two before the entry was written ([`Self::knows_too_little`]). A leader never removes itself, so that no
-    /// entry can remove this member meanwhile.
+    /// This is safe because, with two voters, every election and commit needs both. So no other entry was committed at
+    /// that index, and this member rejects any candidate that lacks the entry. The other voter knew the two-voter
+    /// configuration before the entry was written ([`Self::knows_too_little`]). A leader never removes itself, so no
+    /// entry can have removed this member meanwhile.
     pub(super) fn conclude_removal(&mut self) {
         let voters: Vec<u64> = self.voters().map(|member| member.raft_id.0).collect();
         if voters.len() != 2 || !voters.contains(&self.raft_id.0) {
@@ -308,7 +308,7 @@ impl Machine {
         }
         let log = &self.node.raft.raft_log;
         let Ok(entries) = log.entries(log.committed + 1, None, GetEntriesContext::empty(false)) else { return };
-        // One that is not committed is the only one.
+        // At most one membership change is uncommitted.
         let Some(entry) = entries.iter().find(|entry| entry.entry_type == EntryType::EntryConfChange) else { return };
         let mut change = ConfChange::default();
         let is_removal = change.merge_from_bytes(&entry.data).is_ok()
@@ -320,7 +320,8 @@ impl Machine {
         }
     }
 
-    /// What became of the membership change at `index`: apply's verdict, or `None` when raft-rs put nothing in its place.
+    /// Answers the caller of the membership change at `index`. `verdict` is whether apply accepted it, or `None` if
+    /// raft-rs replaced it with an empty entry.
     pub(super) fn membership_decided(&mut self, index: Index, verdict: Option<bool>) {
         let Some(proposed) = self.orders.proposed.take_if(|proposed| proposed.index <= index) else { return };
         let decided = proposed.index == index && verdict.is_some();
@@ -333,7 +334,7 @@ impl Machine {
             MemberChange::Promote { .. } | MemberChange::Remove { .. } | MemberChange::Leave { .. } if certain => {
                 OrderResult::Done(Answer::Done)
             }
-            // Its id is new and the node is no member, so that apply can have refused it for one reason only.
+            // The Raft id is new and the node is not a member, so apply can only have refused it as revoked.
             MemberChange::AddLearner { .. } if decided => {
                 let message = format!("node {} was removed from this swarm", proposed.node_id);
                 let hint = "join it again with an empty data directory, as a new node";
@@ -352,7 +353,7 @@ impl Machine {
         let last = self.node.raft.raft_log.last_index();
         let candidate = self.replicated.members.iter().find(|member| {
             let progress = self.node.raft.prs().get(member.raft_id.0);
-            // One that has just died has caught up too, and its vote would be missed.
+            // Require a live link: a learner that has just died also looks caught up, but could not vote.
             member.role == MemberRole::Learner
                 && self.is_up(member.node_id)
                 && self.peers.get(&member.node_id).is_none_or(|peer| peer.disk != DiskLevel::Full)
@@ -374,7 +375,7 @@ impl Machine {
         }
     }
 
-    /// Begins a transfer to the voter that is furthest of those that are fit ([`Self::best_voter`]); false when there is none.
+    /// Begins a transfer to [`Self::best_voter`]. Returns false if there is none.
     pub(super) fn transfer_to_best(&mut self, is_fit: impl Fn(&Peer, u64) -> bool) -> bool {
         if !self.is_leader() {
             return false;
@@ -388,8 +389,8 @@ impl Machine {
         true
     }
 
-    /// The voter that can be reached and has most of the log, of those that are fit by what is known of them and by how many
-    /// entries they lag.
+    /// The reachable voter with the longest log among those that pass `is_fit`, which gets the peer and its lag in
+    /// entries.
     pub(super) fn best_voter(&self, is_fit: impl Fn(&Peer, u64) -> bool) -> Option<RaftId> {
         let raft = &self.node.raft;
         let last = raft.raft_log.last_index();

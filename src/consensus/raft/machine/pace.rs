@@ -1,34 +1,36 @@
 //! Fewer and larger batches while the log grows fast.
 //!
-//! A batch costs each manager a message, a sync and several wake-ups, however little is in it. While few changes come, each goes
-//! out at once. While a leader is [busy](Pace::busy_entries):
+//! Even a small batch costs each manager a message, a sync and several wake-ups. Under light load each change is sent
+//! at once. A [busy](Pace::busy_entries) leader uses two techniques:
 //!
-//! - *Group commit.* A few proposals wait until the many before them are committed, and rounds of reads leave with them.
-//! - *Thrifty replication* (Moraru et al., "There Is More Consensus in Egalitarian Parliaments", SOSP 2013). The followers that
-//!   answered first, enough for a majority, get every batch. The others are *spared*: they get many as one. Each time all race
-//!   again, so that a follower that stalls holds up commits once, for [`Pace::lag`]; reads until an entry has been raced for.
+//! - *Group commit.* A small batch of proposals waits while many earlier entries are uncommitted. Read rounds are sent
+//!   with the batch.
+//! - *Thrifty replication* (Moraru et al., "There Is More Consensus in Egalitarian Parliaments", SOSP 2013). The
+//!   fastest followers, enough for a majority, get every batch. The others are *spared*: they get many batches in one
+//!   message. After each such message the fastest are chosen again. A stalled follower therefore delays commits only
+//!   once, for [`Pace::lag`], and delays reads until a new entry has shown which followers are fastest.
 //!
-//! Messages are delayed or left out, as a network might do it, and each delay has a deadline. What counts as committed, and
-//! which read as confirmed, is raft-rs's decision alone.
+//! Pacing only delays or drops messages, as a network might, and each delay has a deadline. raft-rs alone decides which
+//! entries are committed and which reads are confirmed.
 
 use super::*;
 
-/// A log that has not grown fast for so long is not just between two bursts.
+/// After this long without fast log growth, the load has ended rather than paused between bursts.
 const CALM: Duration = Duration::from_secs(1);
 
-/// When batches are made larger, and what that may cost in time.
+/// The thresholds for larger batches, and the latency that they may add.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// A leader is busy for [`Self::window`] after its log has grown by so many entries in no more than that.
+    /// A leader is busy for one [`Self::window`] after its log grows by this many entries within one window.
     pub busy_entries: u64,
     /// See [`Self::busy_entries`].
     pub window: Duration,
-    /// So many proposals are a batch that waits for nothing. Fewer wait while half as many are not committed: with less under way
-    /// there are few writers, and no company to wait for.
+    /// A batch of this many proposals is sent at once. A smaller batch waits while at least half this many entries are
+    /// uncommitted. With fewer in flight there are few writers, and waiting would not fill the batch.
     pub batch: usize,
-    /// The longest that fewer wait, and reads.
+    /// The maximum delay of a smaller batch, and of reads.
     pub linger: Duration,
-    /// The longest that entries wait for a spared follower.
+    /// The maximum delay of entries for a spared follower.
     pub lag: Duration,
 }
 
@@ -40,23 +42,23 @@ impl Default for Pace {
     }
 }
 
-/// What waits, and until when.
+/// The delayed work and its deadlines.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     pace: Pace,
-    /// How many appends may be on their way to a follower that is not spared.
+    /// The limit on in-flight appends to a follower that is not spared.
     max_inflight: usize,
-    /// When the log ended where: growth is counted from there.
+    /// The time and last log index from which growth is measured.
     counted: (Instant, u64),
     busy_until: Instant,
-    /// Of the proposals and reads that wait.
+    /// When the lingering proposals and reads must be sent.
     batch_due: Option<Instant>,
-    /// Of the entries that wait for those in `spared`.
+    /// When the followers in `spared` must be sent their entries.
     spared_due: Option<Instant>,
     spared: Vec<u64>,
-    /// An entry that was sent to all: those who commit it are the fastest.
+    /// The index of an entry sent to all followers. Those whose responses commit it are the fastest.
     race: u64,
-    /// Nobody is spared before this, because a follower has readers, who wait for the entries.
+    /// No follower is spared before this time, because reads on a follower wait for the entries.
     readers_until: Instant,
 }
 
@@ -69,12 +71,12 @@ impl Pacing {
         [self.batch_due, self.spared_due].into_iter().flatten().min()
     }
 
-    /// Whether proposals or reads wait for more.
+    /// Whether proposals or reads are waiting for a larger batch.
     pub(super) const fn has_batch(&self) -> bool {
         self.batch_due.is_some()
     }
 
-    /// The log ends here now.
+    /// Measures log growth, given the current last index.
     pub(super) fn count(&mut self, now: Instant, last: u64) {
         let (since, before) = self.counted;
         if now.since(since) > self.pace.window {
@@ -94,7 +96,7 @@ impl Pacing {
         self.readers_until = now + self.pace.window;
     }
 
-    /// Whether a message is left out: a round of reads needs no more than a majority either.
+    /// Whether to drop `message`: a read round needs only a majority, so spared followers do not get its heartbeat.
     pub(super) fn spares(&self, message: &Message) -> bool {
         message.msg_type == MessageType::MsgHeartbeat
             && !message.context.is_empty()
@@ -103,10 +105,10 @@ impl Pacing {
 }
 
 impl Machine {
-    /// Whether the proposals and reads that were collected wait for more.
+    /// Whether the collected proposals and reads should wait for a larger batch.
     pub(super) fn batch_lingers(&mut self, now: Instant) -> bool {
         let log = &self.node.raft.raft_log;
-        // A sole voter sends nothing, and its log makes one batch of what comes during a sync.
+        // A sole voter sends nothing, and its log already batches the entries that arrive during a sync.
         let wanted = self.leads_busily(now)
             && !self.is_sole_voter()
             && 2 * (log.last_index() - log.committed) >= self.pacing.pace.batch as u64
@@ -117,7 +119,7 @@ impl Machine {
         self.pacing.has_batch()
     }
 
-    /// Spares the voters that a majority does not need, once the race has shown which.
+    /// Spares the voters outside the fastest majority, once the `race` entry is committed.
     pub(super) fn begin_sparing(&mut self, now: Instant) {
         let raft = &self.node.raft;
         if !self.may_spare(now) {
@@ -130,7 +132,7 @@ impl Machine {
         let others = self.voters().map(|member| member.raft_id.0).filter(|id| *id != self.raft_id.0);
         let mut others: Vec<_> = others.filter_map(|id| Some((id, raft.prs().get(id)?))).collect();
         others.sort_by_key(|(_, progress)| std::cmp::Reverse(progress.matched));
-        // One that is catching up needs all that it can get.
+        // Never spare a follower that is catching up.
         let spared = others.iter().skip(self.voters().count() / 2).filter(|(_, progress)| {
             progress.state == ProgressState::Replicate && progress.next_idx > raft.raft_log.last_index()
         });
@@ -150,9 +152,10 @@ impl Machine {
         let raft = &mut self.node.raft;
         (self.pacing.spared_due, self.pacing.race) = (None, raft.raft_log.last_index());
         for id in self.pacing.spared.drain(..) {
-            // Also when leadership is over: raft-rs would keep the limit for the next term.
+            // Restore the limit even after a step-down: raft-rs would keep it for the next term.
             raft.adjust_max_inflight_msgs(id, self.pacing.max_inflight);
-            // One append at least, which tells what is committed; more while they have entries and room on the line.
+            // Send at least one append, for the commit index. Send more while entries remain and the in-flight window
+            // has room.
             let mut before = None;
             while let Some(next) = raft.prs().get(id).map(|progress| progress.next_idx)
                 && leads
@@ -182,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// Member 1, whose disk takes no time.
+    /// Member 1 as leader, with instant syncs.
     struct Leader {
         machine: Machine,
         now: Instant,
@@ -190,7 +193,8 @@ mod tests {
     }
 
     impl Leader {
-        /// Of so many voters, after so many changes that the last ones of them, a majority with it, have answered.
+        /// A leader of `voters` voters after `changes` changes. Just enough followers for a majority, those with the
+        /// highest ids, have acknowledged them.
         fn after(voters: u64, changes: u64) -> Self {
             let now = Instant::from_nanos(1_000_000_000);
             let mut leader = Self { machine: super::super::tests::machine(now, voters), now, replies: Vec::new() };
@@ -208,7 +212,7 @@ mod tests {
             }
         }
 
-        /// What is sent: to whom, and how many entries or a round of reads.
+        /// Runs one batch. Returns the messages sent, each as `recipient:entry count` or `recipient:read`.
         fn turn(&mut self, events: impl IntoIterator<Item = Event>) -> String {
             events.into_iter().for_each(|event| self.machine.step(self.now, event));
             let effects = self.machine.finish(self.now);
@@ -229,7 +233,7 @@ mod tests {
             self.turn((0..count).map(|token| Event::Propose { token, command: Bytes::from_static(b"x") }))
         }
 
-        /// From a member that has the whole log.
+        /// Delivers a message from a member that has the whole log.
         fn hear(&mut self, from: u64, msg_type: MessageType) -> String {
             let (term, index) = (self.machine.node.raft.term, self.machine.node.raft.raft_log.last_index());
             let mut message = Message { msg_type, from, to: 1, term, index, ..Message::default() };
@@ -240,7 +244,7 @@ mod tests {
             self.turn([Event::Peer { from: NodeId(from.into()), message }])
         }
 
-        /// Nothing happens but what the machine asks to be woken for.
+        /// Advances the clock, running the machine only at its own deadlines.
         fn wait(&mut self, time: Duration) -> String {
             let (until, mut sent) = (self.now + time, String::new());
             while let Some(due) = self.machine.deadline().filter(|due| *due <= until) {

@@ -1,4 +1,4 @@
-//! raft-rs's ready loop: what is sent, what is made durable first, and what is durable.
+//! raft-rs's ready loop: sends messages, requests persistence, and tracks what is durable.
 
 use super::*;
 
@@ -30,7 +30,7 @@ impl Machine {
                 self.committed_bytes = 0;
                 self.deciding = None;
                 self.effects.install = Some(position);
-                // The segments before it hold nothing that counts any more.
+                // The snapshot makes all earlier segments obsolete.
                 self.effects.compact = Some(position.index.next());
                 self.effects.happened.push(Happened::SnapshotInstalled { index: position.index });
                 persist_snapshot = Some(wal::SnapshotMark::Installed(position));
@@ -63,9 +63,9 @@ impl Machine {
         }
     }
 
-    /// Makes no Ready of messages alone while the disk finishes nothing. raft-rs remembers every Ready until the oldest is
-    /// durable, and what waits for the disk is kept here: a log that waits for space, for days perhaps, would gather heartbeats.
-    /// What may not leave is dropped, as a network may: Raft repeats itself.
+    /// While the disk is stalled, handles messages without creating a Ready for them. raft-rs keeps every Ready until
+    /// the oldest is durable, and this machine keeps the messages that wait for it. A log that waits days for space
+    /// would thus accumulate heartbeats. Messages that need a sync are dropped instead, and Raft retransmits.
     fn spare_readys(&mut self, now: Instant) {
         if self.in_flight.front().is_none_or(|oldest| now.since(oldest.since) <= DISK_STALL) {
             return;
@@ -86,9 +86,9 @@ impl Machine {
         }
     }
 
-    /// Sends what a leader says at once, and gives back what has to wait for its term. raft-rs takes a leader's term for
-    /// durable, as the votes for it came after it was; a sole voter needs no votes but its own. A learner would hold
-    /// entries of a term that a crash makes its leader use again, for others.
+    /// Sends a leader's messages whose term is durable, and returns the rest. raft-rs assumes that a leader's term is
+    /// durable, because vote requests are sent after the sync. A sole voter, however, wins without requests. After a
+    /// crash it could reuse the term for different entries than a learner already holds.
     fn send_durable(&mut self, messages: Vec<Message>) -> Vec<Outgoing> {
         let mut held = Vec::new();
         for message in messages {
@@ -102,7 +102,7 @@ impl Machine {
         held
     }
 
-    /// Answers that rest on nothing but a durable term need not wait for the disk.
+    /// Sends the messages that need only a durable term, and returns those that must wait for the sync.
     pub(super) fn sort_persisted_messages(&mut self, messages: Vec<Message>) -> Vec<Outgoing> {
         let mut held = Vec::new();
         for message in messages {
@@ -158,8 +158,8 @@ impl Machine {
         self.effects.persist.push((Persist { number, entries, hard_state, snapshot, must_sync: true }, releases));
     }
 
-    /// Keeps messages in order behind what is being synced. Without any the sync under way counts for this Ready too:
-    /// a log that waits for space, for ever perhaps, must not gather Readys.
+    /// Queues a Ready with nothing to sync, so that its messages stay behind the sync in flight. A Ready without
+    /// messages is merged into that sync: a log that waits for space must not accumulate Readys.
     pub(super) fn persist_nothing(&mut self, now: Instant, ready: u64, releases: Vec<Outgoing>) {
         if let Some(last) = self.in_flight.back_mut().filter(|_| releases.is_empty()) {
             last.ready = Some(ready);
@@ -174,7 +174,7 @@ impl Machine {
         self.effects.persist.push((persist, releases));
     }
 
-    /// For the journal: what took long enough to hold up elections and every write.
+    /// Adds a journal event for a sync that was slow enough to delay elections and writes.
     pub(super) fn note_slow_sync(&mut self, now: Instant, number: u64) {
         let mut done = self.in_flight.iter().take_while(|flight| flight.number <= number);
         let Some(since) = done.find(|flight| flight.sync).map(|flight| flight.since) else { return };
@@ -250,7 +250,7 @@ mod tests {
         }
         assert_eq!(Some(gathered(&machine)), after_a_minute);
 
-        // The disk goes on, and so does everything else.
+        // The disk recovers, and replication resumes.
         let number = machine.persist_number;
         machine.step(now, Event::Persisted { number });
         hear(&mut machine, now, &probe);

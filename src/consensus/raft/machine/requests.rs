@@ -19,7 +19,7 @@ impl Machine {
         self.unsynced_bytes > MAX_UNSYNCED_BYTES || self.committed_bytes + self.applying_bytes > MAX_UNAPPLIED_BYTES
     }
 
-    /// One message for all: raft-rs appends and broadcasts once.
+    /// Submits all collected proposals in one message, so that raft-rs appends and broadcasts once.
     pub(super) fn propose_collected(&mut self) {
         if self.proposing.is_empty() {
             return;
@@ -32,7 +32,7 @@ impl Machine {
                     self.pending.push_back((Index(first.0 + offset as u64), term, token));
                 }
             }
-            // A hand-over may have begun since they were collected: then they are for the next leader.
+            // If a transfer began after the proposals were collected, they belong to the next leader.
             None if self.is_leader() && self.node.raft.lead_transferee.is_none() => {
                 self.effects.replies.extend(tokens.into_iter().map(Reply::Overloaded))
             }
@@ -40,7 +40,7 @@ impl Machine {
         }
     }
 
-    /// Appends commands as entries; the index of the first and the term.
+    /// Appends commands as entries. Returns the first entry's index and the term.
     pub(super) fn propose(&mut self, commands: Vec<Bytes>) -> Option<(Index, Term)> {
         if !self.is_leader() {
             return None;
@@ -60,14 +60,14 @@ impl Machine {
         message.entries = entries.into();
         let committed = Index(self.node.raft.raft_log.committed);
         self.node.step(message).ok()?;
-        // What leaves with the entries says so.
+        // The appends carry the commit index.
         self.commit_told = committed;
         Some((first, Term(self.node.raft.term)))
     }
 
-    /// Lets the followers know what is committed. raft-rs would send each a message of its own for that at every commit,
-    /// and get an answer: for a lone write as many messages again as it takes itself. The next entries carry it just as
-    /// well, and heartbeats and rounds of reads do too.
+    /// Sends the commit index to the followers if no append has carried it in time. By default raft-rs broadcasts every
+    /// commit, which doubles the messages for a single write. Later appends, heartbeats and read rounds carry the index
+    /// anyway.
     pub(super) fn tell_commit(&mut self, now: Instant) {
         let committed = Index(self.node.raft.raft_log.committed);
         if !self.is_leader() {
@@ -88,7 +88,7 @@ impl Machine {
         if self.can_read() && !self.reads.is_empty() {
             let (term, leader) = (self.node.raft.term, self.node.raft.leader_id);
             let before = std::mem::replace(&mut self.reads_sent_to, (term, leader));
-            // A leader forgets its rounds with its term: nobody will answer them.
+            // A leader drops pending rounds when its term ends, so retry them at once.
             let patience = if before == (term, leader) { READ_RETRY } else { Duration::ZERO };
             for context in self.reads.begin(now, patience) {
                 self.node.read_index(context);
@@ -96,8 +96,9 @@ impl Machine {
         }
     }
 
-    /// raft-rs drops a round without a word when there is no leader or the leader's term has no commit yet. A follower hears of
-    /// that commit a moment later, and could not answer before.
+    /// Whether a read round can begin. raft-rs silently drops a round if there is no leader, or if the leader has
+    /// committed nothing in its term. A follower learns of that commit slightly later, but could not answer sooner
+    /// anyway.
     pub(super) fn can_read(&self) -> bool {
         let raft = &self.node.raft;
         raft.leader_id != 0 && raft.commit_to_current_term()

@@ -1,16 +1,15 @@
-//! When a snapshot is due, and how much log stays.
+//! Decides when to take a snapshot and how far to compact the log.
 
 use super::*;
 
-/// Log and snapshot that are to go from the disk, because they are sealed with a key that is to go or
-/// cannot be read.
+/// A request to replace the log and snapshot on disk, because their key is being retired or they are unreadable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retiring {
-    /// The last entry.
+    /// The last entry to remove.
     upto: Index,
-    /// A snapshot was being written when this was asked for: it may be sealed with the old key.
+    /// A snapshot was already in progress at the time of the request, and may be sealed with the old key.
     another_first: bool,
-    /// The snapshot that replaces all of it is on disk.
+    /// The replacement snapshot is on disk.
     written: bool,
 }
 
@@ -25,8 +24,8 @@ impl Machine {
         }
     }
 
-    /// A follower needs the log up to this entry, and it cannot be read. The state that it led to is whole: a snapshot takes its
-    /// place. Whoever needs it asks with every heartbeat, so once it is known that is enough.
+    /// Replaces the unreadable log up to `upto`, which a follower needs, with a snapshot of the intact state. The read
+    /// fails again at every heartbeat, so repeated reports are ignored.
     pub(super) fn on_unreadable(&mut self, upto: Index) {
         let is_known = self.retiring.is_some_and(|retiring| upto <= retiring.upto);
         if upto >= self.node.store().first() && !is_known {
@@ -35,7 +34,7 @@ impl Machine {
         }
     }
 
-    /// The same for a snapshot. What lies on the disk would end this manager's next start, too.
+    /// Replaces an unreadable snapshot, which would also make this manager's next start fail.
     pub(super) fn on_snapshot_unreadable(&mut self, position: Position) {
         if position == self.node.store().snapshot_mark().position {
             let index = position.index;
@@ -44,7 +43,7 @@ impl Machine {
         }
     }
 
-    /// Whether a snapshot that was just written is the one that lets everything before it retire.
+    /// Whether the new snapshot at `position` is the replacement that [`Retiring`] waits for. If so, records that.
     fn retires_log(&mut self, position: Position) -> bool {
         let Some(retiring) = self.retiring.as_mut().filter(|retiring| !retiring.written) else { return false };
         if std::mem::take(&mut retiring.another_first) || position.index < retiring.upto {
@@ -54,7 +53,7 @@ impl Machine {
         true
     }
 
-    /// Goes on with what is to retire: the snapshot as soon as it can hold everything, then the log as others let go of it.
+    /// Advances a retirement: takes a snapshot once `upto` is applied, then compacts the log as followers allow.
     fn retire(&mut self) {
         let Some(retiring) = self.retiring else { return };
         if !retiring.written {
@@ -70,7 +69,7 @@ impl Machine {
 
     pub(super) fn note_sizes(&mut self, entries: &[Entry]) {
         const SECTOR: u64 = 512;
-        // The log takes whole sectors for what is made durable together.
+        // The log pads each synced batch to whole sectors.
         let together: u64 = entries.iter().map(entry_bytes).sum();
         let mut rest = together.next_multiple_of(SECTOR) - together;
         for entry in entries {
@@ -91,22 +90,23 @@ impl Machine {
         let settings = self.replicated.settings;
         let mut size = settings.snapshot_bytes.max(2 * self.node.store().snapshot_mark().bytes);
         if !self.pacing.is_calm(now) {
-            // The log of a state that grows is hardly longer than its snapshot, and as soon read: one at the end is enough.
+            // While the state grows, the log is hardly larger than a snapshot and as fast to read. One snapshot after
+            // the burst is enough.
             size = size.max(2 * self.state_bytes);
         }
-        // The managers of a swarm do not all write at once.
+        // Stagger by rank, so that the managers do not all write snapshots at once.
         let due = size + size / 8 * u64::from(self.rank_without(RaftId(0)));
         let wanted = self.node.mut_store().take_snapshot_wanted();
         if self.snapshot_pause.is_some_and(|(until, _)| now < until) {
             return;
         }
         self.retire();
-        // What is not committed may be long, and a snapshot of what there is one of already lets nothing of it go.
+        // The log may be large but uncommitted. A second snapshot at the same index would free none of it.
         let is_newer = self.node.store().snapshot_mark().position.index < self.applied;
         if self.log_bytes > due && is_newer {
             self.create_snapshot();
         } else if self.would_make_room(now) {
-            // A snapshot for the tail has no successor of its own, or a log that grows would get one after another.
+            // Take only one follow-up snapshot for the unapplied tail, or a growing log would trigger them endlessly.
             let last = self.node.store().last().index;
             self.low_disk_tail = (!self.has_applied_tail() && last > self.applied).then_some(last);
             self.low_disk_snapshot = Some(now);
@@ -135,13 +135,14 @@ impl Machine {
         let answer = Answer::SnapshotWritten { position, bytes: mark.bytes };
         self.finish_snapshot_orders(OrderResult::Done(answer));
         if self.node.raft.raft_log.unstable_snapshot().is_some() {
-            // A leader's, which replaces the log, is on its way to the disk. For raft-rs its entries are committed already, and
-            // the disk must not say so before it has them: what it has instead may never have been.
+            // A leader's snapshot is about to be installed, and raft-rs already counts its entries as committed. That
+            // commit index must not be persisted before the snapshot: the entries now on disk may never have been
+            // committed.
             return;
         }
         let retires = self.retires_log(position);
         if position <= self.node.store().snapshot_mark().position {
-            // One of the same entry may have taken the file's place, sealed anew.
+            // A snapshot at the same index may have replaced the file, sealed with the new key.
             if retires {
                 self.effects.compact = Some(self.node.store().first());
             }
@@ -152,22 +153,22 @@ impl Machine {
         let record = (!planted(Fault::SnapshotUnrecorded)).then_some(wal::SnapshotMark::Created(position));
         self.persist(now, None, Vec::new(), record, Vec::new());
         if retires {
-            // Even if nothing of it can go yet: the segment that is written must be followed by another.
+            // Compact even if no entry can be dropped yet, so that the log starts a new segment.
             self.effects.compact = Some(self.node.store().first());
         }
         self.compact(position);
-        // Perhaps a newcomer waits for it.
+        // A new learner may be waiting for this snapshot.
         if self.has_learners() {
             self.node.raft.bcast_append();
         }
     }
 
-    /// Lets go of the log that the snapshot of `position` covers, except for what others may still need; on a low disk, and
-    /// when its key is to go, they get the snapshot instead.
+    /// Drops the entries that the snapshot at `position` covers, except those that followers may still need. On a low
+    /// disk or during a retirement, lagging followers get the snapshot instead.
     pub(super) fn compact(&mut self, position: Position) {
         let keep_bytes = if self.disk.level == DiskLevel::Ok { self.replicated.settings.keep_bytes } else { 0 };
         let mut keep_from = match self.retiring {
-            // Sizes are known by samples only; here it is about every entry.
+            // Sizes are only sampled, but a retirement must drop every entry.
             Some(_) => position.index.next(),
             None => self.index_bytes_before(position.index, keep_bytes),
         };
@@ -175,16 +176,16 @@ impl Machine {
         if self.is_leader() && others().all(|member| self.is_up(member.node_id)) {
             let progress = others().filter_map(|member| self.node.raft.prs().get(member.raft_id.0));
             let slowest = progress.map(|progress| progress.matched).min();
-            // Nobody needs what everybody has; who is away for a moment does.
+            // All followers are up, so drop the entries that all of them have.
             keep_from = keep_from.max(Index(slowest.unwrap_or(u64::MAX).saturating_add(1)).min(position.index.next()));
         }
-        // Whoever is being sent an older snapshot needs the log from there on. However long that takes, on a low disk it gets
-        // another one.
+        // A follower that is fetching an older snapshot needs the log after it, however long the fetch takes. On a low
+        // disk, compact anyway: the follower then gets another snapshot.
         let spares = self.disk.level == DiskLevel::Ok;
         let prs = self.node.raft.prs().iter();
         let sending = prs.filter(|(_, progress)| spares && progress.state == ProgressState::Snapshot);
         let sent = sending.map(|(_, progress)| Index(progress.pending_snapshot)).min().unwrap_or(position.index);
-        // What raft-rs has not been told to be applied it may still read, when it campaigns.
+        // Keep the entries that raft-rs considers unapplied: it reads them when it campaigns.
         let keep_from = keep_from.min(position.index.min(sent).min(self.applied).next());
         if keep_from > self.node.store().first() {
             self.node.mut_store().compact(keep_from);
@@ -200,7 +201,7 @@ impl Machine {
         self.total_bytes - at.min(self.total_bytes)
     }
 
-    /// The index from which on at most `bytes` of log stand before `index`.
+    /// The earliest sampled index that is at most `bytes` of log before `index`.
     pub(super) fn index_bytes_before(&self, index: Index, bytes: u64) -> Index {
         let end = self.total_bytes - self.bytes_after(index).min(self.total_bytes);
         let from = self.sizes.iter().find(|(sampled, at)| *sampled <= index && at + bytes >= end);

@@ -1,8 +1,9 @@
 //! Replaying the log while it is opened, so that it is read, checked and unsealed once.
 //!
-//! Which snapshot counts and how far the log is committed is known only at its end. So this is a bet: on the newest snapshot file,
-//! and that what one batch calls committed no later one takes back. Whatever speaks against it, or goes wrong on the way, loses
-//! the bet and nothing else: the caller then begins anew from the opened log, and says what is wrong.
+//! The recorded snapshot and the final commit index are known only at the end of the log, so this replay is
+//! speculative. It assumes that the newest snapshot file is the recorded one, and that no later batch revokes a commit.
+//! If an assumption or any step fails, the result is discarded. The caller then replays the opened log and reports any
+//! error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,12 +17,13 @@ use crate::consensus::apply::{Applier, Decoded};
 use crate::consensus::store::{State, Store};
 use crate::consensus::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
 
-/// Bytes of entries that are decoded together: they and their objects fit into a processor's own cache.
+/// Entry bytes decoded per batch. The entries and their objects fit in one core's cache.
 const TOGETHER_BYTES: usize = 128 << 10;
-/// What an entry counts for beside its payload.
+/// An entry's size, excluding its payload.
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
-/// Opens the log. The applier, if there is one, has the recorded snapshot and none but committed entries after it.
+/// Opens the log. If the speculative replay succeeds, also returns an applier with the recorded snapshot and only
+/// committed entries applied.
 pub(super) fn open(
     snapshots: &Snapshots,
     segment_bytes: u64,
@@ -36,7 +38,7 @@ pub(super) fn open(
     let snapshot = state.applied();
     let mut applier = Applier::new(Arc::new(Store::new(state, ring_bytes)));
     let (mut decoder, mut committed) = (applier.decoder(), Committed::after(snapshot));
-    // Three stages, none of which takes half of the time: two processors are both busy, whichever is dearest here.
+    // Three pipeline stages, each under half of the total time, keep two cores busy whichever stage is slowest.
     let mut read = |mut give: &mut dyn FnMut(&mut Vec<Entry>) -> bool| {
         let opened = Wal::open_reading(disk.clone(), dir, keys, options, |it| committed.take(it, &mut give));
         committed.hand_over(&mut give);
@@ -68,15 +70,15 @@ pub(super) fn open(
     Ok((wal, recovered, is_won.then_some(applier)))
 }
 
-/// Of a log's records the committed entries that follow a snapshot, in order.
+/// Extracts from a log's records the committed entries after a snapshot, in order.
 struct Committed {
     snapshot: Index,
-    /// The last one that is committed, or the snapshot.
+    /// The last committed entry, or the snapshot's position.
     last: Position,
-    /// Those up to `last` that were not handed over, and their bytes.
+    /// Committed entries not yet handed over. `bytes` is their size.
     ready: Vec<Entry>,
     bytes: usize,
-    /// Those after `last`.
+    /// Entries after `last`, not yet committed.
     waiting: VecDeque<Entry>,
     is_lost: bool,
 }
@@ -87,7 +89,7 @@ impl Committed {
         Self { snapshot: snapshot.index, last: snapshot, ready, bytes: 0, waiting, is_lost: false }
     }
 
-    /// Takes the next record. `give` gets entries when there are enough, and says whether it could use them.
+    /// Takes the next record. Passes each full batch of entries to `give`, which returns false on failure.
     fn take(&mut self, record: Record, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
         match record {
             _ if self.is_lost => {}
@@ -106,14 +108,14 @@ impl Committed {
         }
     }
 
-    /// Entries from this index on do not count.
+    /// Discards the entries from index `from` on.
     fn void(&mut self, from: Index) {
         self.is_lost |= from <= self.last.index && self.last.index > self.snapshot;
         self.waiting.retain(|entry| entry.index < from.0);
     }
 
     fn commit(&mut self, entry: Entry, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
-        // The snapshot is not of this log then, and the store would take it for a broken invariant.
+        // A falling term means that the snapshot belongs to another log. The store would panic on this entry.
         self.is_lost |= Term(entry.term) < self.last.term;
         self.last = Position { term: Term(entry.term), index: Index(entry.index) };
         self.bytes += ENTRY_BYTES + entry.data.len();
@@ -162,7 +164,7 @@ mod tests {
         State::bootstrap(LINEAGE, NodeId(1), "a:1")
     }
 
-    /// Each makes a config of 4 KiB that tells its term and index.
+    /// Entries that each create a 4 KiB config whose id encodes the term and index.
     fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
         let entry = |index| {
             let id = u128::from(term << 32 | index);
@@ -203,7 +205,7 @@ mod tests {
             self.snapshots.save(applier.store().snapshot(), &mut SeededEntropy::new(3)).unwrap().position
         }
 
-        /// How far opening gets by itself, and that a start ends where one that reads the opened log does.
+        /// Checks the index that the speculative replay reaches, and that one-pass and two-pass recovery agree.
         #[track_caller]
         fn check(self, expected: Option<u64>) {
             let Self { wal, snapshots, _dir } = self;
