@@ -1,4 +1,4 @@
-//! The resources of a kind, in a set that they enter in order of age.
+//! The index of the resources of one kind, ordered by creation time.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -8,34 +8,35 @@ use imbl::{OrdMap, OrdSet};
 use super::{Objects, Stored};
 use crate::base::types::{ObjectId, Timestamp};
 
-/// When it was created, and its id. The newest belong at the end of the set, which is in the processor's cache, where
-/// random ids would each touch another leaf.
+/// A resource's creation time and id. New keys go to the end of the set, which is in the CPU cache. Random ids alone
+/// would each touch a different leaf.
 pub(super) type Place = (Timestamp, ObjectId);
 
-/// How many wait for their place: few to look through.
+/// The number of buffered insertions: few enough for a linear search.
 const YOUNG: usize = 64;
-/// The most shorts of a run, which every change of it copies.
+/// The maximum keys per run. Every change to a run copies it.
 const RUN: usize = 64;
 
-/// Places of resources. New ones wait until there are enough to be worth a way down the tree.
+/// A set of resources' keys. Insertions are buffered to amortise the tree traversal.
 #[derive(Clone, Default)]
 pub(super) struct ByAge {
-    /// In order, in runs that do not overlap, each under its first.
+    /// Sorted, disjoint runs of short keys, each stored under its first key.
     settled: OrdMap<Short, Arc<[Short]>>,
-    /// How many shorts that is.
+    /// The number of short keys in `settled`.
     shorts: usize,
-    /// Those that settled when another one had taken their short: next to none, for ids are random. They stay here when that
-    /// one goes, and the short is free for the next.
+    /// Keys whose short key was already taken, which is rare because ids are random. A key stays here even after its
+    /// short key becomes free again.
     doubles: OrdSet<Place>,
-    /// In no order. None has a short yet.
+    /// The unsorted insertion buffer.
     young: Vec<Place>,
 }
 
-/// A place in two thirds of its room: 48 bits of the time, and the first 80 of the id, which lead to the whole of it.
+/// A [`Place`] in two thirds of the space: 48 bits of the time and the first 80 bits of the id. A range lookup in the
+/// table recovers the full id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Short(u128);
 
-/// Bits of an id that a short leaves out.
+/// The low bits of an id that a short key omits.
 const LEFT_OUT: u32 = 48;
 
 impl Short {
@@ -43,7 +44,7 @@ impl Short {
         Self((time.0 as u128) << 80 | id.0 >> LEFT_OUT)
     }
 
-    /// The ids that it may stand for.
+    /// The ids that match this short key.
     const fn ids(self) -> RangeInclusive<u128> {
         let first = self.0 << LEFT_OUT;
         first..=first | ((1 << LEFT_OUT) - 1)
@@ -51,7 +52,7 @@ impl Short {
 }
 
 impl ByAge {
-    /// `place` must not be there.
+    /// `place` must not be in the set.
     pub fn insert(&mut self, place: Place) {
         self.young.push(place);
         if self.young.len() == YOUNG {
@@ -62,7 +63,7 @@ impl ByAge {
         }
     }
 
-    /// Takes many at once.
+    /// Inserts many keys directly into the tree.
     pub fn settle(&mut self, places: &mut [Place]) {
         places.sort_unstable_by_key(|place| Short::of(*place));
         let mut places = &*places;
@@ -85,7 +86,7 @@ impl ByAge {
         }
     }
 
-    /// Takes out the run that a short belongs in; an empty one for a short before all others.
+    /// Removes and returns the run that `short` belongs in. The run is empty if `short` precedes all runs.
     fn take_run(&mut self, short: Short) -> Arc<[Short]> {
         let first = self.settled.get_prev(&short).map(|(first, _)| *first);
         let run = first.and_then(|first| self.settled.remove(&first)).unwrap_or_default();
@@ -93,7 +94,8 @@ impl ByAge {
         run
     }
 
-    /// In runs of equal length: a full one and a rest would leave a run of one for each that joins the full one later.
+    /// Stores the keys in runs of equal length. Splitting into a full run and a remainder would create a one-key run at
+    /// each later insertion into the full run.
     fn put_runs(&mut self, shorts: &[Short]) {
         if !shorts.is_empty() {
             let length = shorts.len().div_ceil(shorts.len().div_ceil(RUN));
@@ -102,7 +104,7 @@ impl ByAge {
         }
     }
 
-    /// `place` must be there.
+    /// `place` must be in the set.
     pub fn remove(&mut self, place: Place) {
         if let Some(position) = self.young.iter().position(|young| *young == place) {
             self.young.swap_remove(position);
@@ -121,12 +123,12 @@ impl ByAge {
         self.young.len() + self.shorts + self.doubles.len()
     }
 
-    /// The ids, in no order, without most of those before `from`; one may come more than once. `place_of` gives the place of
-    /// an object that belongs here: others may have an id that begins in the same way.
+    /// The ids, unordered and possibly repeated. Most ids before `from` are omitted. `place_of` must return `None` for
+    /// objects of other kinds, whose ids may share a prefix with ids in this set.
     pub fn ids(&self, objects: &Objects, from: ObjectId, place_of: impl Fn(&Stored) -> Option<Place>) -> Vec<ObjectId> {
         let settled = self.settled.values().flat_map(|run| run.iter().copied());
         let mut shorts: Vec<_> = settled.filter(|short| *short.ids().end() >= from.0).collect();
-        // In the order of the objects, so that each is found near the one before.
+        // Sort by id, so that consecutive lookups touch neighbouring leaves.
         shorts.sort_unstable_by_key(|short| *short.ids().start());
         let mut ids: Vec<_> = self.doubles.iter().chain(&self.young).map(|(_, id)| *id).collect();
         for short in shorts {
@@ -162,7 +164,8 @@ mod tests {
         let (mut set, mut expected, mut entropy) = (ByAge::default(), BTreeSet::new(), SeededEntropy::new(1));
         let (mut objects, mut doubles) = (Objects::default(), 0);
         for step in 0..2000 {
-            // Times repeat and go back now and then, as a leader's clock may; and ids begin alike, as random ones do not.
+            // Times repeat and sometimes go backwards, as a leader's clock may. Ids share prefixes, to force
+            // collisions.
             let created = step / 3 + entropy.next_u64() % 5;
             let id = u128::from(step) | u128::from(entropy.next_u64() % 4) << LEFT_OUT;
             let stored = resource(id, created);
@@ -182,7 +185,7 @@ mod tests {
             if step % 20 == 0 {
                 let found: BTreeSet<_> = set.ids(&objects, ObjectId(0), place).into_iter().collect();
                 assert_eq!(found, expected.iter().map(|(_, id)| *id).collect(), "after {step}");
-                // Of another kind nothing is found by what it shares.
+                // A short key does not match objects of another kind.
                 assert!(set.ids(&objects, ObjectId(0), |_| None).len() <= set.doubles.len() + set.young.len());
             }
         }

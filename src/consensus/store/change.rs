@@ -1,4 +1,4 @@
-//! Carrying out a change: every operation against the state that the ones before it left, all or nothing.
+//! Executes a change atomically. Each operation sees the effects of the previous ones.
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use crate::base::types::object::Meta;
 use crate::base::types::workload::change::{TaskEdit, TaskOperation};
 use crate::base::types::{Expect, Kind, Object, ObjectId, Operation, Refusal, Revision, Timestamp};
 
-/// An operation, with what could be done for it beforehand: without the store's lock, or on another thread.
+/// An operation, with the work that can be done in advance: outside the store's lock, or on another thread.
 #[derive(Debug)]
 pub struct Prepared(pub(super) Step);
 
 #[derive(Debug)]
 pub(super) enum Step {
     AsGiven(Operation),
-    /// What a create stores, if its change gets the revision that was guessed.
+    /// The object that a create stores if the guessed revision is right.
     Create(New),
     Task(TaskOperation),
 }
 
 impl Prepared {
-    /// For a change made at `time` that will probably get this revision. A wrong guess costs time and changes nothing.
+    /// Prepares an operation of a change made at `time`, assuming revision `guess`. A wrong guess only costs time.
     pub fn new(operation: Operation, guess: Revision, time: Timestamp) -> Self {
         match operation {
             Operation::Create(object) => Self(Step::Create(New::of(with_meta(object, created(guess, time))))),
@@ -59,9 +59,9 @@ pub(super) fn execute(
     }
     let revision = state.revision.next();
     let made = if planted(Fault::ClockInApply) { Timestamp(time::monotonic().as_nanos()) } else { time };
-    // Nearly always there is one, which needs no list.
+    // Most changes have one event, which needs no allocation.
     let (mut earlier, mut last) = (Vec::new(), None);
-    // Carried out when nothing can be refused any more: there is no event to take them back by.
+    // Revocations have no event to undo them by, so apply them after all operations have passed.
     let mut revoked = Vec::new();
     for Prepared(prepared) in operations {
         let done = match prepared {
@@ -128,7 +128,7 @@ fn step(
     }
 }
 
-/// Does nothing if the task is gone or further on.
+/// Edits a task. Does nothing if the task is gone or the edit is obsolete.
 fn edit_task(
     state: &mut State,
     TaskOperation { task: id, edit }: TaskOperation,
@@ -142,7 +142,7 @@ fn edit_task(
     edit.applied_to(task, time).map(|task| update(state, task.into(), revision, time)).transpose()
 }
 
-/// Counts one use of a token that admits at `time`. One without a limit is only looked at.
+/// Counts one use of a token, which must be valid at `time`. A token with unlimited uses is only checked.
 fn use_token(state: &mut State, id: ObjectId, revision: Revision, time: Timestamp) -> Result<Option<Event>, Refusal> {
     let kind = Kind::Token;
     let stored = state.get(kind, id).ok_or(Refusal::NotFound { kind, id })?;
@@ -179,7 +179,7 @@ fn update(state: &mut State, object: Object, revision: Revision, time: Timestamp
     if found.version != object.meta().version && !planted(Fault::VersionUnchecked) {
         return Err(Refusal::OutOfSequence { kind, id, found: Some(found.version) });
     }
-    // One that keeps its name has it.
+    // An unchanged name cannot conflict.
     if object.name_bytes() != old.object.name_bytes() {
         check_name(state, &object)?;
     }
@@ -227,7 +227,7 @@ fn with_meta(mut object: Object, meta: Meta) -> Arc<Stored> {
     Arc::new(Stored::new(object))
 }
 
-/// Takes back what the operations before the refused one did, last first.
+/// Rolls back the events of a refused change, in reverse order.
 fn undo(state: &mut State, events: impl DoubleEndedIterator<Item = Event>) {
     for event in events.rev() {
         let (kind, id) = (event.object.object.kind(), event.object.object.id());

@@ -1,11 +1,11 @@
 //! The ring of remembered changes: what makes a retried write happen at most once.
 //!
-//! It is replicated state. A record leaves in the order it came, when there are too many or their bytes are over budget,
-//! and leaves a *horizon* behind: the newest revision at which a record was made that is no longer here.
+//! The ring is replicated state. The oldest record is evicted when the count or the size exceeds its limit. Eviction
+//! advances the *horizon*: the newest revision at which an evicted record was made.
 //!
-//! Records are found by hash chains, as deflate finds strings in its window (RFC 1951, section 4): a table leads to the newest
-//! record of each hash, and each record to the one before it. Nothing is ever taken out of a chain: it ends where it leads to a
-//! record that has left. Nearly every id that is looked for is new, and the table's entry says so without a look at a record.
+//! Lookup uses hash chains, as deflate does (RFC 1951, section 4). A table points to the newest record of each chain,
+//! and each record points to the previous one. Nothing is unlinked: a chain ends where it points to an evicted record.
+//! Nearly all lookups are for new ids, and usually the table entry alone shows that.
 
 use std::sync::{Arc, LazyLock};
 
@@ -23,20 +23,21 @@ use crate::base::types::{ChangeId, Outcome, Refusal, Revision};
 /// Remembered changes, oldest first. A clone shares everything until one side writes.
 #[derive(Clone)]
 pub(super) struct Ring {
-    /// Each in the [`slot`] of its place.
+    /// The records, indexed by [`slot`].
     records: Pages<Remembered>,
     len: u64,
-    /// For each [`chain`].
+    /// The head of each [`chain`].
     heads: Pages<Head>,
-    /// The refusals among the records, by their places: they are few, and larger than what was committed.
+    /// The outcomes of refused changes. They are stored separately because they are rare and larger than commits.
     refused: OrdMap<Place, Arc<(Revision, Outcome)>>,
-    /// How many records have left: the number of the oldest one here.
+    /// The number of evicted records, which is also the sequence number of the oldest remaining one.
     forgotten: u64,
     bytes: u64,
     horizons: Horizons,
-    /// The wrapping sum of the records' digests, of those before [`Self::deferred`].
+    /// The wrapping sum of the digests of the records before [`Self::deferred`].
     hash: u128,
-    /// During a replay the number of the first record whose digest is not in the sum yet: most leave before anyone asks.
+    /// During a replay, the sequence number of the first record not yet in `hash`. Most are evicted before the hash is
+    /// needed.
     deferred: Option<u64>,
     limits: Limits,
 }
@@ -52,20 +53,20 @@ impl Limits {
     pub const PRODUCT: Self = Self { records: MAX_REMEMBERED_CHANGES as u64, bytes: MAX_REMEMBERED_BYTES as u64 };
 }
 
-/// Where forgetting has come to.
+/// The revisions that eviction has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Horizons {
-    /// The newest revision of the state at which a forgotten record was made.
+    /// The newest revision at which an evicted record was made.
     newest: Option<Revision>,
-    /// The newest one before that.
+    /// The second newest such revision.
     before: Option<Revision>,
 }
 
-/// A record as snapshots carry it and the state hash sees it.
+/// A record in the form used by snapshots and the state hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub id: ChangeId,
-    /// The revision of the state that the change was judged against.
+    /// The revision of the state that the change was checked against.
     pub at: Revision,
     pub outcome: Outcome,
 }
@@ -75,31 +76,30 @@ pub(super) struct Record {
 #[repr(Rust, packed(4))]
 struct Remembered {
     id: [u64; 2],
-    /// The revision that it was committed at, so that it was judged against the one before; zero for one that is among
-    /// the refused.
+    /// The revision of the commit, which is `Record::at` plus one. Zero if the outcome is in `Ring::refused`.
     committed: u64,
-    /// The next in its chain.
+    /// The next older record in the same chain.
     older: Place,
 }
 
-/// The number of a record, as far as 32 bits hold it: of those that are here at a time no two have the same.
+/// The low 32 bits of a record's sequence number, unique among the records in the ring.
 type Place = u32;
 
-/// The lower bits of the place of a chain's newest record, and above them the marks of its ids: a Bloom filter with one bit for each.
-/// Of a chain without records anything: it leads to other ids at most.
+/// A chain's table entry. The low bits are those of the newest record's [`Place`]. The high bits are a Bloom filter
+/// with one bit (*mark*) per id. An empty chain's head may hold any value: at worst it points to other ids.
 type Head = u32;
 
-/// The bits of a [`Head`] that are of a place. With three more than slots have, one that was left behind seldom seems to be in use.
+/// The bits of a [`Head`] that hold a [`Place`]. Three more than a slot needs, so that a stale head rarely looks live.
 const PLACE_BITS: u32 = MAX_REMEMBERED_CHANGES.ilog2() + 3;
 const MARKS: Head = Head::MAX << PLACE_BITS;
 
-/// Twice as many as records, so that most new ids meet none. A megabyte when all are in use.
+/// Twice the number of records, so that most new ids find an empty chain. The table takes at most 1 MiB.
 const CHAINS: u64 = 2 * MAX_REMEMBERED_CHANGES as u64;
 
-/// An id's chain, and its mark there.
+/// Returns an id's chain and its bit in that chain's Bloom filter.
 ///
-/// Callers choose ids, and must not be able to put them all into one chain. Chains decide nothing and are never stored, so each
-/// process may have its own.
+/// The hash is seeded, because callers choose ids and must not be able to force collisions. Chains affect no outcome
+/// and are never stored, so the seed may differ between processes.
 fn chain(id: ChangeId) -> (usize, Head) {
     static SEED: LazyLock<u64> = LazyLock::new(|| OsEntropy.next_u64());
     let hash = xxh3_64_with_seed(&id.0.to_le_bytes(), *SEED);
@@ -130,7 +130,7 @@ impl Ring {
         }
     }
 
-    /// An empty ring that goes on where another one's records left; for decoding.
+    /// An empty ring with the given eviction state, for decoding a snapshot.
     pub fn resume(limits: Limits, forgotten: u64, horizons: Horizons) -> Self {
         Self { forgotten, horizons, ..Self::new(limits) }
     }
@@ -156,28 +156,28 @@ impl Ring {
         None
     }
 
-    /// Fetches into the processor's cache, side by side, where these ids will be looked for and recorded.
+    /// Prefetches the chain heads of these ids into the CPU cache, overlapping the misses.
     pub fn fetch(&self, ids: impl Iterator<Item = ChangeId>) {
         let chains: Vec<_> = ids.map(|id| chain(id).0).collect();
         chains.iter().for_each(|chain| self.heads.fetch(*chain));
     }
 
-    /// The place that a head leads to.
+    /// The record that `head` points to.
     const fn newest(&self, head: Head) -> Place {
         self.place(self.position(head & !MARKS) % (1 << PLACE_BITS))
     }
 
-    /// Where in the order a record stands; beyond the end for one that has left.
+    /// A record's offset from the oldest record; at least `len` if it was evicted.
     const fn position(&self, place: Place) -> u64 {
         place.wrapping_sub(self.forgotten as Place) as u64
     }
 
-    /// The place of what stands there in the order.
+    /// The inverse of [`Self::position`].
     const fn place(&self, position: u64) -> Place {
         (self.forgotten + position) as Place
     }
 
-    /// `None` for a refused one that is not among the refused, which only memory that rots makes.
+    /// Expands a packed record. Returns `None` if a refusal is missing from `refused`, which means memory corruption.
     fn unpack(&self, place: Place, remembered: Remembered) -> Option<Record> {
         let (at, outcome) = match Revision(remembered.committed) {
             Revision(0) => (**self.refused.get(&place)?).clone(),
@@ -186,11 +186,11 @@ impl Ring {
         Some(Record { id: remembered.id(), at, outcome })
     }
 
-    /// Whether a change made after `after` would be found here if it had been judged before.
+    /// Whether a change made after revision `after` would still be in the ring if it had already been decided.
     ///
-    /// Not when a record made at `after` or later has left. One exception: records that left although they were made at
-    /// the present revision are refusals (a commit would have moved it), judging them again gives the same answer, and
-    /// without the exception a ring full of refusals would refuse every change for ever.
+    /// False if a record made at `after` or later was evicted. Evicted records of the current revision are an
+    /// exception. They are refusals, since a commit would have advanced the revision, and deciding them again gives the
+    /// same answer. Without the exception, a ring full of refusals would refuse every change for ever.
     pub fn covers(&self, after: Revision, revision: Revision) -> bool {
         self.horizon(revision).is_none_or(|horizon| after > horizon)
     }
@@ -206,11 +206,11 @@ impl Ring {
         let (place, (chain, mark)) = (self.place(self.len), chain(record.id));
         let head = self.heads.get(chain);
         let remembered = Remembered::new(record, self.newest(head));
-        // The marks of those that have left go when all have.
+        // Clear the Bloom filter once all of the chain's records are evicted.
         let kept = if self.position(remembered.older) < self.len { MARKS } else { 0 };
         self.heads.set(chain, (head & kept) | mark | (place & !MARKS));
         let most = if planted(Fault::ChangeForgottenEarly) { 8 } else { self.limits.records };
-        // First, because in a full ring the oldest has the slot.
+        // Evict first: in a full ring the oldest record occupies the new record's slot.
         while self.len > 0 && (self.len >= most || self.bytes + remembered.bytes() > self.limits.bytes) {
             self.pop();
         }
@@ -225,7 +225,7 @@ impl Ring {
         self.len += 1;
     }
 
-    /// The same records and horizons, in the same order, under other revisions. `renumber` keeps revisions in order.
+    /// A copy with every revision mapped by `renumber`, which must preserve their order.
     pub fn renumbered(&self, renumber: impl Fn(Revision) -> Revision) -> Self {
         let of_horizon = |at: Option<Revision>| at.map(&renumber);
         let Horizons { newest, before } = self.horizons;
@@ -233,7 +233,7 @@ impl Ring {
         let mut ring = Self::resume(self.limits, self.forgotten, horizons);
         for record in self.iter() {
             let at = match record.outcome {
-                // Judged against the revision before its own, whatever that is called.
+                // Keep `at` directly before the commit's new revision.
                 Outcome::Committed(revision) => Revision(renumber(revision).0 - (revision.0 - record.at.0)),
                 _ => renumber(record.at),
             };
@@ -262,7 +262,7 @@ impl Ring {
             self.hash = self.hash.wrapping_sub(hash::change(self.forgotten, &record));
         }
         self.forgotten += 1;
-        // Records are made at revisions that never fall, so they leave in that order too.
+        // Records are added, and therefore evicted, in revision order.
         if self.horizons.newest != Some(record.at) && !planted(Fault::ChangeForgottenEarly) {
             self.horizons = Horizons { newest: Some(record.at), before: self.horizons.newest };
         }
@@ -278,27 +278,27 @@ impl Ring {
         self.unpack(place, self.records.get(slot(place)))
     }
 
-    /// The digest of the record that stands there in the order; zero where there is none that its id leads to.
+    /// The digest of the record at `position`; zero if the record is missing or a lookup of its id does not find it.
     pub fn digest_at(&self, position: u64) -> u128 {
         let is_found = |record: &Record| self.find(record.id).is_some_and(|(place, _)| place == self.place(position));
         self.get_at(position).filter(is_found).map_or(0, |record| hash::change(self.forgotten + position, &record))
     }
 
-    /// Changes a record behind the sum's back.
+    /// Corrupts a record without updating the hash.
     #[cfg(test)]
     pub fn rot(&mut self, id: ChangeId) {
         let (place, remembered) = self.find(id).expect("a test rots what is there");
         self.records.set(slot(place), Remembered { committed: 1 << 40, ..remembered });
     }
 
-    /// Makes a commit of the record look like a refusal.
+    /// Corrupts a committed record so that it looks refused.
     #[cfg(test)]
     pub fn rot_outcome(&mut self, id: ChangeId) {
         let (place, remembered) = self.find(id).expect("a test rots what is there");
         self.records.set(slot(place), Remembered { committed: 0, ..remembered });
     }
 
-    /// Loses what leads to a record.
+    /// Corrupts the chain head that points to a record.
     #[cfg(test)]
     pub fn rot_place(&mut self, id: ChangeId) {
         self.heads.set(chain(id).0, MARKS | self.place(self.len));
@@ -324,12 +324,12 @@ impl Ring {
         self.hash
     }
 
-    /// From here to the next [`Self::settle`] the sum is not kept up.
+    /// Stops updating the hash until the next [`Self::settle`].
     pub fn defer(&mut self) {
         self.deferred.get_or_insert(self.forgotten + self.len());
     }
 
-    /// Brings the sum up to date.
+    /// Brings the hash up to date.
     pub fn settle(&mut self) {
         let Some(first) = self.deferred.take() else { return };
         let skipped = first.saturating_sub(self.forgotten) as usize;
@@ -338,12 +338,11 @@ impl Ring {
         self.hash = self.hash.wrapping_add(sum);
     }
 
-    /// Whether the sum is not kept up.
     pub fn is_deferred(&self) -> bool {
         self.deferred.is_some()
     }
 
-    /// The hash from the records themselves.
+    /// Computes the hash from scratch.
     pub fn recompute_hash(&self) -> u128 {
         (self.forgotten..)
             .zip(self.iter())
@@ -364,8 +363,8 @@ impl Remembered {
         ChangeId(u128::from(self.id[0]) << 64 | u128::from(self.id[1]))
     }
 
-    /// What a record counts for: id and content in the maps, rounded. Part of the replicated rule of what is forgotten,
-    /// so it must never change.
+    /// The size charged against the byte limit: id and content, rounded. It determines eviction on every replica, so it
+    /// must never change.
     const fn bytes(self) -> u64 {
         if self.committed == 0 { 128 } else { 32 }
     }
@@ -378,7 +377,7 @@ mod tests {
     use super::*;
     use crate::base::sys::entropy::SeededEntropy;
 
-    /// That the ring holds these records, finds each, and keeps nothing of others.
+    /// Checks that the ring holds exactly these records and finds each by id.
     fn check(ring: &Ring, expected: &VecDeque<Record>) {
         assert!(ring.iter().eq(expected.iter().cloned()));
         let refused = expected.iter().filter(|record| matches!(record.outcome, Outcome::Refused(_)));
@@ -425,7 +424,7 @@ mod tests {
     fn ids_of_one_chain_are_told_apart_and_nothing_stays_of_what_left() {
         let ids: Vec<_> = (0..).map(ChangeId).filter(|id| chain(*id).0 < 8).take(80).collect();
         let mut entropy = SeededEntropy::new(3);
-        // Places begin again at zero after 2^32 records, and in heads sooner.
+        // Sequence numbers wrap after 2^32 records, and sooner in chain heads.
         for forgotten in [0, (1 << PLACE_BITS) - 9, (1 << 32) - 9] {
             for limits in [Limits { records: 40, bytes: 1 << 20 }, Limits { records: 1000, bytes: 600 }] {
                 let mut ring = Ring::resume(limits, forgotten, Horizons::default());

@@ -1,4 +1,4 @@
-//! The beginning of a new history: what is left of a swarm that lost its majority, or was restored from a backup.
+//! Starts a new lineage from the state of a swarm that lost its majority or was restored from a backup.
 
 use std::sync::Arc;
 
@@ -7,23 +7,23 @@ use super::state::{State, Stored};
 use crate::base::sys::faults::{Fault, planted};
 use crate::base::types::{Kind, Lineage, NodeId, Object, Position, Revision, Term};
 
-/// How far a new history raises the revision. No history makes as many changes, so that a revision tells by its upper part
-/// which of two histories is the later one, and no revision of the former one is given away again.
+/// How much a new lineage adds to the revision. No lineage makes this many changes, so revisions are never reused, and
+/// their high bits show which of two lineages is later.
 pub const ERA: u64 = 1 << 40;
 
 impl State {
-    /// This state as the first one of the history `lineage`, of which `node_id` at `addr` is the only member.
+    /// Turns this state into the first state of `lineage`, with `node_id` at `addr` as the only member.
     ///
-    /// Objects and remembered changes stay as they are: a write that was answered before is not carried out again. The
-    /// member has a raft id that nobody had, and every former one is used up: whatever a former member still says is said
-    /// under an id that means nothing any more. `voted` is the newest term in which the member may have voted; the new
-    /// history begins in a later one, with one entry that stands for everything before.
+    /// Objects and remembered changes are kept, so an answered write is not executed again. The member gets a new Raft
+    /// id and all former ids count as removed, so messages from former members are ignored. `voted` is the newest term
+    /// in which the member may have voted. The new lineage begins in a later term, with one entry that represents all
+    /// earlier ones.
     ///
-    /// `known` is the newest revision known to be committed. What was written after it is kept, and belongs to the new
-    /// history: the members that are lost may have given those revisions to other changes, so that a version which they
-    /// told somebody must not name what this state holds. Its versions and outcomes are raised as the revision is.
+    /// `known` is the newest revision known to be committed. Later writes are kept, but their versions and outcomes are
+    /// raised by [`ERA`], like the revision. The lost members may have issued the original revisions for other changes,
+    /// and those versions must not match objects in this state.
     ///
-    /// A watch ring that a store builds on it is empty, and begins at a revision that no watcher has seen.
+    /// A store built on the result has an empty watch ring, at a revision that no watcher has seen.
     #[must_use]
     pub fn begin_anew(
         mut self,
@@ -138,7 +138,7 @@ mod tests {
     fn a_change_that_was_answered_before_is_not_carried_out_again_and_new_ones_are() {
         let mut state = before().begin_anew(Lineage(2), NodeId(12), "b:9", Term(6), Revision(1));
         assert_eq!(state.apply_change(create(7, 0), Term(7)).0, Outcome::Committed(Revision(1)));
-        // Made after a revision that only the lost members had: it cannot have been carried out here.
+        // This change follows a revision that only the lost members had, so it cannot have been applied here.
         assert_eq!(state.apply_change(create(8, 5), Term(7)).0, Outcome::Committed(Revision(ERA + 2)));
     }
 
@@ -148,7 +148,7 @@ mod tests {
         let create = |state: &mut State, id| state.apply_change(create(id, 1), Term(2)).0;
         assert_eq!(create(&mut before, 8), Outcome::Committed(Revision(2)));
         assert_eq!(create(&mut before, 9), Outcome::Committed(Revision(3)));
-        // Judged by a version that is raised: written first and updated in the same tail.
+        // An object is created and updated in the uncommitted tail, so the refusal below names a raised version.
         let mut config = Config { id: ObjectId(8), ..Config::default() };
         config.spec.annotations.name = "changed".to_owned();
         config.meta.version = Revision(2);
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(remembered[..4], committed);
         assert_eq!(remembered[4], late(ERA + 4));
         assert_eq!((state.revision(), state.hash()), (Revision(ERA + 4), state.recompute_hash()));
-        // And a snapshot of it is read back as it is.
+        // The state survives a snapshot round trip.
         let chunks = crate::consensus::store::SnapshotEncoder::new(state.clone()).map(Result::unwrap);
         let mut decoder = crate::consensus::store::SnapshotDecoder::new();
         chunks.for_each(|chunk| decoder.push(&chunk).unwrap());

@@ -18,7 +18,7 @@ use crate::base::types::{Lineage, Revision};
 /// One state, one writer, any number of readers and watchers. Shared as `Arc<Store>`.
 pub struct Store {
     inner: Mutex<Inner>,
-    /// The state's revision, for those who only ask whether there is something new.
+    /// A copy of the state's revision, to check for changes without the lock.
     revision: AtomicU64,
 }
 
@@ -30,7 +30,7 @@ struct Inner {
 /// The last changes, as many as fit the budget.
 struct WatchRing {
     batches: VecDeque<Arc<EventBatch>>,
-    /// The revision before the first batch: what a watcher must have seen to go on from here.
+    /// The revision before the first batch: the oldest that a watcher can resume from.
     base: Revision,
     bytes: u64,
     capacity: u64,
@@ -51,12 +51,13 @@ impl Store {
         Self { inner: Mutex::new(Inner { state, ring }), revision }
     }
 
-    /// Reads under the lock, which the writer wants too: for short reads. Longer ones take a [`Self::snapshot`].
+    /// Reads under the lock, blocking the writer. For long reads, use [`Self::snapshot`].
     pub fn view<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         read(&self.lock().state)
     }
 
-    /// The state as it is now. Costs a few reference counts; a clone that is held makes the writer copy what it touches.
+    /// The state as it is now. Costs a few reference counts; a clone that is held makes the writer copy what it
+    /// touches.
     pub fn snapshot(&self) -> State {
         self.lock().state.clone()
     }
@@ -66,8 +67,8 @@ impl Store {
         Revision(self.revision.load(Acquire))
     }
 
-    /// Lets the one writer change the state, and appends its events to the ring in the same step, so that no watcher can
-    /// see one without the other. Locked per entry: a reader never waits for a batch of them.
+    /// Lets the one writer change the state, and appends its events to the ring in the same step, so that no watcher
+    /// can see one without the other. Locked per entry: a reader never waits for a batch of them.
     pub fn write<T>(&self, write: impl FnOnce(&mut State) -> (T, Option<EventBatch>)) -> T {
         let mut inner = self.lock();
         let (result, batch) = write(&mut inner.state);
@@ -79,8 +80,8 @@ impl Store {
         result
     }
 
-    /// [`Self::write`] during a replay, when nobody watches yet: the ring begins after it, empty. For what so many entries
-    /// follow that its events would be gone from the ring by the end, or nearly.
+    /// Like [`Self::write`], but discards the events and empties the ring. For a replay, which has no watchers, when
+    /// later entries would evict nearly all of these events anyway.
     pub fn write_unwatched<T>(&self, write: impl FnOnce(&mut State) -> (T, Option<EventBatch>)) -> T {
         let mut inner = self.lock();
         let (result, _) = write(&mut inner.state);
@@ -104,7 +105,8 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// When the new state is older than the present one: raft never asks for that, and what was acknowledged would be gone.
+    /// When the new state is older than the present one: raft never asks for that, and what was acknowledged would be
+    /// gone.
     pub fn install(&self, state: State) {
         let mut inner = self.lock();
         let (old, new) = (&inner.state, &state);
@@ -131,8 +133,8 @@ impl Store {
         Ok(cursor)
     }
 
-    /// At most `max` of the changes that the cursor has not seen, in order, and no more than some large ones; moves it past them.
-    /// Never skips one: when the next is no longer in the ring the cursor stays and the watch is over.
+    /// Returns up to `max` changes after the cursor, in order, and advances the cursor. Returns fewer if they are
+    /// large. Never skips a change: if the next one was evicted, the call fails and the cursor does not move.
     pub fn poll(&self, cursor: &mut Cursor, max: usize) -> Result<Vec<Arc<EventBatch>>, WatchError> {
         let inner = self.lock();
         inner.check(cursor)?;
@@ -150,8 +152,8 @@ impl Store {
         Ok(batches)
     }
 
-    /// What came after the revision `from`, or the newest `max_bytes` of it: for many watchers who each want little of it, and
-    /// who would otherwise each lock the store and take the same batches.
+    /// The changes after revision `from`, limited to the newest `max_bytes`. Many selective watchers can share the
+    /// result instead of each locking the store for the same batches.
     pub fn news(&self, from: Revision, max_bytes: u64) -> News {
         let inner = self.lock();
         let (lineage, ring) = (inner.state.lineage(), &inner.ring);
@@ -171,7 +173,7 @@ impl Store {
 }
 
 impl Inner {
-    /// Begins the ring anew after the present revision, and gives what was in it.
+    /// Restarts the ring at the current revision, and returns its old batches.
     fn restart_ring(&mut self) -> VecDeque<Arc<EventBatch>> {
         self.ring.bytes = 0;
         self.ring.base = self.state.revision();
@@ -189,10 +191,10 @@ impl Inner {
     }
 }
 
-/// Of large changes no more are taken at once: whoever has them holds them, though the ring has let go of them.
+/// A poll stops after this many bytes, because the caller keeps batches alive even after the ring evicts them.
 const POLL_BYTES: u64 = 256 << 10;
 
-/// Batches that are fetched together when they are about to leave the ring.
+/// The number of batches prefetched together before their eviction.
 const TOGETHER: u64 = 8;
 
 impl WatchRing {
@@ -201,12 +203,12 @@ impl WatchRing {
         self.batches.iter().skip(self.place_after(cursor.seen()))
     }
 
-    /// The place of the first batch after `revision`, perhaps beyond the last.
+    /// The index of the first batch after `revision`; may be past the end.
     fn place_after(&self, revision: Revision) -> usize {
         usize::try_from(revision.0.saturating_sub(self.base.0)).unwrap_or(usize::MAX)
     }
 
-    /// Appends a batch and gives back those that no longer fit. The newest always stays.
+    /// Appends a batch and returns the evicted ones. The newest batch is never evicted.
     fn push(&mut self, batch: EventBatch) -> Vec<Arc<EventBatch>> {
         assert_eq!(batch.revision, Revision(self.base.0 + self.batches.len() as u64).next(), "revisions are dense");
         self.bytes += batch.bytes;
@@ -224,7 +226,7 @@ impl WatchRing {
         evicted
     }
 
-    /// What goes next is no longer in the processor's cache: asked for now, and side by side, it is there when it goes.
+    /// Prefetches the next batches to be evicted, so that their CPU cache misses overlap.
     fn fetch_oldest(&self) {
         let oldest = || self.batches.iter().take(TOGETHER as usize);
         let events = || oldest().filter_map(|batch| batch.events.first());

@@ -14,32 +14,32 @@ use super::state::State;
 use crate::base::codec::{digest128, envelope};
 use crate::base::types::{Kind, Object};
 
-/// Seeds, so that parts of several sorts never cancel out. Remembered changes have their numbers, counted from the other end:
-/// their order is a part of the hash.
+/// Each type of part has its own seed, so that digests of different types do not cancel out. A remembered change uses
+/// the complement of its sequence number, which makes the order part of the hash.
 const OBJECT: u64 = 0;
 const COUNTERS: u64 = 1;
 
-/// An object's share, and the length of its encoding.
+/// An object's digest, and the length of its encoding.
 pub fn object(object: &Object) -> (u128, usize) {
     share(OBJECT, object)
 }
 
-/// The share of an object that is encoded already.
+/// The digest of an already encoded object.
 pub fn encoded_object(bytes: &[u8]) -> u128 {
     xxh3_128_with_seed(bytes, OBJECT)
 }
 
-/// The share of the remembered change with this number.
+/// The digest of the remembered change with this sequence number.
 pub fn change(number: u64, record: &Record) -> u128 {
     share(!number, record).0
 }
 
-/// The share of everything that is there once.
+/// The digest of the state's counters and membership.
 pub fn counters(counters: &impl Serialize) -> u128 {
     share(COUNTERS, counters).0
 }
 
-/// Several times for every log entry, so it goes without a new buffer.
+/// Returns a value's digest and encoded length. Reuses a buffer, because this runs several times per log entry.
 fn share(seed: u64, value: &impl Serialize) -> (u128, usize) {
     thread_local! {
         static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -56,7 +56,7 @@ fn share(seed: u64, value: &impl Serialize) -> (u128, usize) {
     })
 }
 
-/// The hash of a whole state as the first snapshots and backups hold it.
+/// The SHA-256 state hash that older snapshots and backups hold.
 pub fn earlier(state: &State) -> u128 {
     let objects = Kind::ALL.into_iter().flat_map(|kind| state.iter(kind));
     let objects = objects.map(|stored| digest128(&[b"object", &envelope::encode(&stored.object)]));

@@ -1,4 +1,4 @@
-//! Who is in the Raft group: replicated state, decided by apply.
+//! The Raft group's membership: replicated state, decided by apply.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use crate::base::sys::faults::{Fault, planted};
 use crate::base::types::log::Configuration;
 use crate::base::types::{Index, Member, MemberChange, MemberRole, NodeId, RaftId};
 
-/// Members, the ids that were used up, how far each voter's log is known to reach, and who is not to come back. Nothing here
-/// grows with the number of those who were once members.
+/// The members, the id counter, the voters' known log positions, and the revoked nodes. Nothing here grows with the
+/// total number of former members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Membership {
     pub members: BTreeMap<RaftId, Member>,
-    /// Every id below was given to a member once.
+    /// The next id to assign. All lower ids have been used.
     pub next_raft_id: RaftId,
     /// Log indexes that members had on disk, as the last marks recorded them.
     pub floors: BTreeMap<RaftId, Index>,
-    /// Nodes that are not to be taken for managers, whatever their certificates say.
+    /// Nodes that must not be accepted as managers, even with a valid certificate.
     pub revoked: Revocations,
 }
 
@@ -29,14 +29,14 @@ impl Membership {
         Self { members: BTreeMap::from([(first, member)]), next_raft_id: first.next(), ..Self::default() }
     }
 
-    /// The group of one member that begins a new history: everybody before it is removed for good, that member's own
-    /// former raft id too. Floors are about logs that nobody has any more.
+    /// The single-member group that starts a new lineage. All former Raft ids count as removed, including this node's.
+    /// The floors are cleared, because the logs that they describe are gone.
     pub fn succeed(&self, node_id: NodeId, addr: String) -> Self {
         let raft_id = self.next_raft_id;
         let member = Member { raft_id, node_id, addr, role: MemberRole::Voter };
         let members = BTreeMap::from([(raft_id, member)]);
         let mut revoked = self.revoked.clone();
-        // It may have been removed before the others were lost.
+        // This node may have been removed before the other managers were lost.
         revoked.pardon(node_id);
         Self { members, next_raft_id: raft_id.next(), floors: BTreeMap::new(), revoked }
     }
@@ -45,7 +45,7 @@ impl Membership {
         self.members.values().find(|member| member.node_id == node_id)
     }
 
-    /// The id was a member's, and is none's now.
+    /// Whether the id belonged to a member that has been removed.
     pub fn is_removed(&self, raft_id: RaftId) -> bool {
         raft_id.0 > 0 && raft_id < self.next_raft_id && !self.members.contains_key(&raft_id)
     }
@@ -108,8 +108,8 @@ impl Membership {
         }
     }
 
-    /// Raises the floors of members. What a member once had on disk stays true, so that a floor never falls: a new leader
-    /// that has not heard of a member yet says zero.
+    /// Raises the members' floors. A floor never falls: it records what a member once had on disk, and a new leader
+    /// reports zero for a member that it has not heard from.
     pub fn raise_floors(&mut self, floors: &[(RaftId, Index)]) {
         for (raft_id, index) in floors {
             if self.members.contains_key(raft_id) {

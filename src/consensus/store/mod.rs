@@ -6,16 +6,16 @@
 //!
 //! # Guarantees
 //!
-//! - *Determinism.* [`State::apply_change`] decides a [`Change`](crate::base::types::Change) from the change, its entry's
-//!   term and the state alone. A change is applied in full, or leaves only its outcome. Replicas that applied the same
-//!   entries give the same outcomes and have the same [`State::hash`].
+//! - *Determinism.* [`State::apply_change`] decides a [`Change`](crate::base::types::Change) from the change, its
+//!   entry's term and the state alone. A change is applied in full, or leaves only its outcome. Replicas that applied
+//!   the same entries give the same outcomes and have the same [`State::hash`].
 //! - *At most once.* The state includes the outcomes of the latest changes. A repeated change gets its first outcome
 //!   before anything else is checked. A change so old that its outcome may have been evicted gets
 //!   [`Forgotten`](crate::base::types::Outcome::Forgotten), and is never applied.
 //! - *Dense revisions.* Every committed change takes the next revision, and a refused one takes none. The objects that
 //!   a change writes have its revision as their version.
-//! - *Indexes agree with [`Selector::matches`](crate::base::types::Selector::matches).* [`State::find`] returns what a scan
-//!   would, in id order, each object once.
+//! - *Indexes agree with [`Selector::matches`](crate::base::types::Selector::matches).* [`State::find`] returns what a
+//!   scan would, in id order, each object once.
 //! - *No gaps.* The ring is the only buffer of events. A watcher is a [`Cursor`], a position in the ring. It costs
 //!   nothing while it waits, cannot slow the writer, and gets [`WatchError::TooOld`] when the ring has moved past it.
 //!   Events become visible together with the state that they lead to. [`watch::check`] states these guarantees as code.

@@ -9,29 +9,30 @@ use super::radix::{EACH, Paths, Radix};
 use super::{Objects, Stored};
 use crate::base::types::{Object, ObjectId};
 
-/// Who has which name. A clone shares everything until one side writes.
+/// Maps names to objects. A clone shares everything until one side writes.
 #[derive(Clone, Default)]
 pub(super) struct Names {
-    /// Of every name the object that has it; of several the one of the lowest id. The object itself and not its id: found
-    /// without a way through another tree, and half as large. So an object that takes another's place must come here too.
+    /// For each key, the object with the lowest id. A pointer is half the size of an id and saves a second lookup. In
+    /// return, every update of the object must also update this map.
     first: Radix<Arc<Stored>>,
-    /// Everyone who has a name that several have, in order of id. Few: of most kinds the names are unique, and their keys
-    /// nearly so. Ids, so that one of many that is written over costs nothing here.
+    /// The sorted ids for each key that several objects share. This is rare: most kinds have unique names, and keys
+    /// seldom collide. Storing ids means that updates do not touch this map.
     shared: OrdMap<NameKey, Arc<[ObjectId]>>,
 }
 
-/// A name as the index knows it: its first letters, then a hash of all of it. Whoever finds a key that is not
-/// [exact](Self::is_exact) compares the object's name.
+/// A name's index key: its first bytes, then a hash of the whole name. Unless the key is [exact](Self::is_exact), a
+/// lookup must also compare the object's name.
 ///
-/// The upper 96 bits are the name's first sixteen bytes, six bits for each and none for its case, so that names that begin
-/// alike are neighbours and six bits of a key tell letters apart. The lower 32 are a hash of the whole name in lower case,
-/// odd; zero for a name that is in the bits above as a whole. Of what follows the sixteen, the last two bytes are added to the
-/// hash and not mixed in: names that are numbered are mostly made in a row, and each finds the leaf of the one before in the
-/// processor's cache.
+/// The upper 96 bits hold the first sixteen bytes at six bits each, ignoring case. Names with a common prefix are
+/// therefore adjacent, and one radix digit is one letter. The lower 32 bits are zero if the upper bits hold the whole
+/// name, and otherwise an odd hash of the lower-case name.
+///
+/// The last two bytes beyond the first sixteen are added to the hash, not mixed in. Numbered names are usually created
+/// in sequence, so each insertion finds the previous one's leaf in the CPU cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NameKey(u128);
 
-/// Bytes of a name that stand in its key.
+/// The number of a name's bytes that its key holds.
 const LETTERS: usize = 16;
 const LETTER_BITS: usize = 6;
 
@@ -42,7 +43,7 @@ impl NameKey {
         if name.len() <= LETTERS && name.last() != Some(&b' ') && is_plain(first) && is_plain(second) {
             return Self::of(first, second, 0);
         }
-        // Names that collide on purpose share an entry: a comparison for each of them, and a copy of their ids.
+        // Deliberate collisions only share an entry, at the cost of one comparison per name and a copy of their ids.
         let rest = name.get(LETTERS..).unwrap_or_default();
         let (stem, end) = rest.split_at(rest.len().saturating_sub(2));
         let hash = mix(mix(name.len() as u64, first), second);
@@ -51,12 +52,12 @@ impl NameKey {
         Self::of(first, second, ((mix(hash, 0) >> 32) as u32).wrapping_add(end << 1) | 1)
     }
 
-    /// Of an object that has a name.
+    /// The key of the object's name, if it has one.
     pub fn of_object(object: &Object) -> Option<Self> {
         object.name_bytes().map(Self::new)
     }
 
-    /// Whether no other name has this key, but for the case of its letters.
+    /// Whether this key identifies exactly one name, ignoring case.
     pub const fn is_exact(self) -> bool {
         self.0 as u32 == 0
     }
@@ -74,28 +75,28 @@ impl NameKey {
 }
 
 impl Names {
-    /// Adds the way to where this key stands.
+    /// Adds this key's path to a prefetch.
     pub fn add_way<'a>(&'a self, key: NameKey, paths: &mut Paths<'a, Arc<Stored>>) {
         paths.add(&self.first, key.0);
     }
 
-    /// Of those whose name has this key the one of the lowest id.
+    /// The object with the lowest id whose name has this key.
     pub fn first(&self, key: NameKey) -> Option<&Arc<Stored>> {
         self.first.get(key.0)
     }
 
-    /// Everyone whose name has this key, in order of id.
+    /// All objects whose name has this key, in id order.
     pub fn holders<'a>(&'a self, key: NameKey, objects: &'a Objects) -> impl Iterator<Item = &'a Arc<Stored>> {
         self.first.get(key.0).into_iter().flat_map(move |first| self.all(key, first, objects))
     }
 
-    /// Everyone whose name may begin with `prefix`.
+    /// All objects whose name may begin with `prefix`.
     pub fn with_prefix<'a>(&'a self, prefix: &[u8], objects: &'a Objects) -> impl Iterator<Item = &'a Arc<Stored>> {
         let keys = self.first.range(NameKey::with_prefix(prefix));
         keys.flat_map(move |(key, first)| self.all(NameKey(key), first, objects))
     }
 
-    /// Everyone who has a name, of whom `first` is the first.
+    /// All objects with this key, starting with `first`.
     fn all<'a>(
         &'a self,
         key: NameKey,
@@ -106,7 +107,7 @@ impl Names {
         std::iter::once(first).chain(others.iter().filter_map(|id| objects.get(id.0)))
     }
 
-    /// `holder` has the name, or is given back when somebody has one with this key.
+    /// Inserts `holder`, or returns it if the key is taken.
     pub fn claim(&mut self, key: NameKey, holder: Arc<Stored>) -> Result<(), Arc<Stored>> {
         match self.first.insert(key.0, holder) {
             None => Ok(()),
@@ -114,9 +115,9 @@ impl Names {
         }
     }
 
-    /// `holder` has the name besides those who have it already.
+    /// Inserts `holder`, even if other objects have the same key.
     pub fn add(&mut self, key: NameKey, holder: Arc<Stored>) {
-        // Nearly always nobody had it.
+        // The key is nearly always free.
         if let Err(holder) = self.claim(key, holder) {
             self.join(key, &[holder]);
         }
@@ -130,7 +131,7 @@ impl Names {
         self.set(key, first, ids);
     }
 
-    /// `holder` has the name no more; `objects` are those that are left.
+    /// Removes `holder` from this key. `objects` are the remaining objects.
     pub fn remove(&mut self, key: NameKey, holder: ObjectId, objects: &Objects) {
         let mut ids = self.ids(key);
         ids.retain(|id| *id != holder);
@@ -138,10 +139,10 @@ impl Names {
         self.set(key, first, ids);
     }
 
-    /// `stored` has taken the place of an object of its id whose name has this key.
+    /// Points the index at `stored`, a new version of an object whose key is unchanged.
     pub fn renew(&mut self, key: NameKey, stored: &Arc<Stored>) {
         let id = stored.object.id();
-        // Asked before the way down the tree is copied for a write: of many with one name it is nearly never the first.
+        // Check before `get_mut` copies the path: an object that shares its name with many is rarely the first.
         let may_be_first = self.shared.get(&key).is_none_or(|ids| ids.first() == Some(&id));
         if may_be_first
             && let Some(first) = self.first.get_mut(key.0)
@@ -151,7 +152,7 @@ impl Names {
         }
     }
 
-    /// The ids of everyone whose name has this key, in order.
+    /// The sorted ids of all objects whose name has this key.
     fn ids(&self, key: NameKey) -> Vec<ObjectId> {
         match self.shared.get(&key) {
             Some(ids) => ids.to_vec(),
@@ -171,7 +172,7 @@ impl Names {
         }
     }
 
-    /// Adds many at once, in their order. Moves them: to count references would touch each object.
+    /// Inserts many objects in key order. Moves the `Arc`s, because cloning them would touch each object.
     pub fn load(&mut self, mut names: Vec<(NameKey, Arc<Stored>)>) {
         names.sort_unstable_by_key(|(key, _)| *key);
         let mut names = names.into_iter().peekable();
@@ -191,7 +192,7 @@ impl Names {
     }
 }
 
-/// Takes one more word into a hash.
+/// Mixes a word into a hash.
 const fn mix(hash: u64, word: u64) -> u64 {
     (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
 }
@@ -209,7 +210,7 @@ fn word(bytes: &[u8]) -> u64 {
     const SPACES: u64 = b' ' as u64 * EACH;
     let word = match (bytes.first_chunk(), bytes.first_chunk(), bytes.last_chunk(), bytes) {
         (Some(whole), ..) => return lower(u64::from_be_bytes(*whole)),
-        // Four to seven: two halves that overlap.
+        // Four to seven bytes: read two overlapping halves.
         (_, Some(first), Some(last), _) => {
             let last = u64::from(u32::from_be_bytes(*last)) << (8 * (8 - bytes.len()));
             (u64::from(u32::from_be_bytes(*first)) << 32 | last).to_be_bytes()
@@ -222,8 +223,8 @@ fn word(bytes: &[u8]) -> u64 {
     lower(u64::from_be_bytes(word)) | SPACES >> (8 * bytes.len())
 }
 
-/// Six bits of each of eight bytes. Of a letter the case is left out, of all others what tells them from those that are not
-/// [plain](is_plain); nothing is left of a space.
+/// Packs eight bytes into six bits each. This drops a letter's case, and the bits that distinguish [plain](is_plain)
+/// bytes from others. A space becomes zero.
 const fn letters(word: u64) -> u64 {
     let each = word & (0x1f * EACH) | (word & (0x40 * EACH)) >> 1;
     let pairs = (each & 0x3f00_3f00_3f00_3f00) >> 2 | each & 0x003f_003f_003f_003f;
@@ -231,20 +232,21 @@ const fn letters(word: u64) -> u64 {
     fours >> 32 << 24 | fours & 0xff_ffff
 }
 
-/// Whether [`letters`] tells these eight bytes in lower case from all others: letters, digits and most signs of ASCII.
+/// Whether [`letters`] encodes these eight lower-case bytes unambiguously: ASCII letters, digits and most punctuation.
 const fn is_plain(word: u64) -> bool {
-    // Of each byte the upper bit: whether it is an underscore, and whether it is more than `~`.
+    // Set each byte's top bit if the byte is an underscore (`underscore`), or above `~` (`after_tilde`).
     let unlike = word ^ (b'_' as u64 * EACH);
     let underscore = !(((unlike & (0x7f * EACH)) + 0x7f * EACH) | unlike);
     let after_tilde = word | ((word & (0x7f * EACH)) + EACH);
-    // Beside the underscore those in whose place capitals and control characters would stand.
+    // All other plain bytes have bit 0x20 set, unlike the capitals and control characters that share their codes.
     let others = (word & (0x20 * EACH)) << 2;
     (others | underscore) & !after_tilde & (0x80 * EACH) == 0x80 * EACH
 }
 
 /// Eight bytes with their ASCII letters in lower case.
 const fn lower(word: u64) -> u64 {
-    // Of each byte without its upper bit that bit becomes: whether it is `A` or more, and whether it is more than `Z`.
+    // The additions set each byte's top bit if its low seven bits are at least `A` (`from_a`), or above `Z`
+    // (`after_z`).
     let low = word & (0x7f * EACH);
     let from_a = low + (0x80 - b'A' as u64) * EACH;
     let after_z = low + (0x7f - b'Z' as u64) * EACH;

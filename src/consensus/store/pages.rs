@@ -1,12 +1,12 @@
-//! A persistent array for what is small and written often.
+//! A persistent array for small, frequently written elements.
 
 use triomphe::Arc;
 
-/// Elements of a page, which a write after a clone copies.
+/// Elements per page. The first write after a clone copies the page.
 const PAGE: usize = 512;
 
-/// An array without an end, of defaults where nothing was written. Takes memory for the pages that were written, and a word
-/// for each before them. A clone shares everything until one side writes.
+/// An unbounded array whose unwritten elements have the default value. It allocates only the written pages, plus a
+/// pointer for each earlier page. A clone shares everything until one side writes.
 #[derive(Clone, Default)]
 pub(super) struct Pages<T>(Arc<Vec<Option<Arc<[T; PAGE]>>>>);
 
@@ -18,7 +18,7 @@ impl<T: Copy + Default> Pages<T> {
         }
     }
 
-    /// Fetches into the processor's cache what [`Self::set`] reads.
+    /// Prefetches the memory that [`Self::set`] reads.
     pub fn fetch(&self, index: usize) {
         if let Some(Some(page)) = self.0.get(index / PAGE) {
             std::hint::black_box((Arc::strong_count(page), page[index % PAGE]));

@@ -1,7 +1,7 @@
-//! Going through many objects, a few of which are fetched into the processor's cache before the first of them is used.
+//! Iterates over objects while prefetching them into the CPU cache in groups.
 //!
-//! Objects lie in memory in the order in which they were made, and are gone through in the order of their random ids: each
-//! is two waits for memory and more, one after the other. Asked for side by side they take hardly longer than one.
+//! Objects lie in memory in creation order but are visited in the order of their random ids. Each therefore costs two
+//! or more dependent cache misses. Overlapped, the misses of a group take hardly longer than those of one object.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use super::Stored;
 use crate::base::types::Object;
 
-/// As many as a processor core fetches at a time, two or three times over.
+/// Objects per group: two or three times the number of loads that a core keeps in flight.
 const AHEAD: usize = 32;
-/// Bytes that come at once.
+/// The size of a cache line, in bytes.
 const LINE: usize = 64;
-/// Of a long object the rest comes by itself while its beginning is read.
+/// Cache lines prefetched per object. The hardware prefetcher loads the rest.
 const LINES: usize = 8;
 
-/// The same objects in the same order.
+/// Yields `objects` unchanged, prefetching them in groups.
 pub(super) fn ahead<'a>(objects: impl Iterator<Item = &'a Arc<Stored>>) -> impl Iterator<Item = &'a Arc<Stored>> {
     let mut objects = objects.fuse();
     let mut fetched: Vec<&Arc<Stored>> = Vec::with_capacity(AHEAD);
@@ -34,7 +34,7 @@ pub(super) fn ahead<'a>(objects: impl Iterator<Item = &'a Arc<Stored>>) -> impl 
     })
 }
 
-/// In two rounds, because where the bytes of a resource lie stands in the object.
+/// Takes two passes, because a resource's payload pointer is in the object.
 fn fetch(objects: &[&Arc<Stored>]) {
     for stored in objects {
         black_box(stored.bytes);
@@ -58,7 +58,7 @@ mod tests {
     fn the_same_objects_come_in_the_same_order_however_many_there_are() {
         let object = |number: usize| {
             let (id, meta, annotations) = (ObjectId(number as u128), Meta::default(), Annotations::default());
-            // Resources without bytes, with a few, and with more than are fetched; and something else.
+            // Resources with empty, short and long payloads, and some configs.
             let payload = vec![1; (number % 3) * 700];
             let object = match number % 5 {
                 0 => Config { id, ..Config::default() }.into(),

@@ -1,9 +1,8 @@
-//! A persistent map whose keys are numbers of 128 bits: ids and names, the two ways to every object.
+//! A persistent radix tree with 128-bit keys, for the indexes by id and by name.
 //!
-//! A tree of branches, each of which tells its children apart by six bits of the key, and leaves of up to [`ROOM`] entries in
-//! no order. To find an entry takes a look into a table in each branch, and in the leaf a look at one byte of each key: no
-//! comparison of keys, and four levels for a million random keys. Others cost a few levels more, and never more than a key has
-//! digits, of which there are 21.
+//! Each branch selects a child by one six-bit digit of the key. Each leaf holds up to [`ROOM`] unsorted entries. A
+//! lookup reads one table entry per branch, then scans a one-byte tag per key in the leaf instead of comparing keys. A
+//! million random keys need four levels. Other keys may need a few more, and at most 21, the number of digits.
 
 use std::cmp::Reverse;
 use std::hint::black_box;
@@ -11,14 +10,14 @@ use std::ops::RangeInclusive;
 
 use triomphe::Arc;
 
-/// Entries of a leaf. More make the tree lower, and a write after a clone dearer, which copies the leaf.
+/// Entries per leaf. Larger leaves make the tree shallower, but cost more to copy at the first write after a clone.
 const ROOM: usize = 24;
 const _: () = assert!(ROOM.is_multiple_of(8), "tags are looked at eight at a time");
-/// Entries that two neighbouring leaves may have between them to become one after a removal.
+/// After a removal, adjacent leaves are merged if they have at most this many entries in total.
 const FEW: usize = ROOM / 2;
 /// Bits of a key that a branch looks at.
 const DIGIT_BITS: u32 = 6;
-/// Where the last digit begins. Keys that are the same but for the bits after it always have room in one leaf.
+/// The shift of the lowest digit. Keys that differ only in the bits below it always fit in one leaf.
 const LOWEST_SHIFT: u32 = u128::BITS % DIGIT_BITS;
 /// One in each byte of a word.
 pub(super) const EACH: u64 = 0x0101_0101_0101_0101;
@@ -40,22 +39,22 @@ enum Node<V> {
 #[repr(C)]
 struct Leaf<V> {
     len: usize,
-    /// A byte for each key, in the order of the keys: beside the length, where the processor fetches them together.
+    /// A one-byte hash of each key, parallel to `keys`. Placed next to `len` to share its cache line.
     tags: [u8; ROOM],
     keys: [u128; ROOM],
     values: [Option<V>; ROOM],
 }
 
-/// In this order for [`Paths::go`], which touches its beginning, its middle and its end.
+/// The field order matters to [`Paths::go`], which prefetches the struct's start, middle and end.
 #[derive(Clone)]
 #[repr(C)]
 struct Branch<V> {
     children: Vec<Node<V>>,
     /// Where in a key the digit begins, counted from the lowest bit.
     shift: u32,
-    /// For each digit the place of its child. A child has a run of digits, and the runs are in the children's order.
+    /// The child index for each digit. Each child covers a contiguous range of digits, in ascending order.
     places: [u8; 1 << DIGIT_BITS],
-    /// The lowest key that has its place here: all above the digit is the same in every key below.
+    /// The lowest key that this branch covers. All its keys share the bits above the digit.
     lowest: u128,
 }
 
@@ -76,7 +75,7 @@ impl<V: Clone> Radix<V> {
         }
     }
 
-    /// For what is there: the way to it is copied, if a clone has it too, before anyone knows.
+    /// Meant for keys that exist: a path shared with a clone is copied even if the key is absent.
     pub fn get_mut(&mut self, key: u128) -> Option<&mut V> {
         let mut node = self.root.as_mut()?;
         loop {
@@ -94,7 +93,7 @@ impl<V: Clone> Radix<V> {
         }
     }
 
-    /// Gives back what had the key.
+    /// Returns the key's previous value.
     pub fn insert(&mut self, key: u128, value: V) -> Option<V> {
         let old = match &mut self.root {
             Some(root) => root.put(key, value).unwrap_or_else(|value| root.insert(key, value)),
@@ -107,7 +106,7 @@ impl<V: Clone> Radix<V> {
         old
     }
 
-    /// Copies nothing when nothing is there.
+    /// Copies no node if the key is absent.
     pub fn remove(&mut self, key: u128) -> Option<V> {
         self.get(key)?;
         let root = self.root.as_mut()?;
@@ -137,9 +136,10 @@ impl<V: Clone> Radix<V> {
     }
 }
 
-/// Ways to keys, each in a map of its own choice, that are gone side by side so that their waits for memory overlap.
+/// Prefetches the paths to several keys, possibly in different maps. It walks them in lockstep so that cache misses
+/// overlap.
 pub(super) struct Paths<'a, V> {
-    /// Those that have not come to their leaves.
+    /// The paths that have not reached a leaf.
     going: Vec<(&'a Node<V>, u128)>,
     leaves: Vec<(&'a Arc<Leaf<V>>, u128)>,
 }
@@ -157,8 +157,8 @@ impl<'a, V: Clone> Paths<'a, V> {
 
     /// Brings into the processor's cache what a `get` or `insert` of these keys will read.
     pub fn go(&mut self) {
-        // Each wait has a short loop of its own, in which nothing is decided by what comes: the processor looks only so far
-        // ahead, and not past a wrong guess.
+        // Each load has its own short loop that does not branch on the loaded value. The CPU's lookahead is limited,
+        // and ends at a mispredicted branch.
         while !self.going.is_empty() {
             for (node, _) in &self.going {
                 black_box(match node {
@@ -183,13 +183,13 @@ impl<'a, V: Clone> Paths<'a, V> {
             }
         }
         for (leaf, _) in &self.leaves {
-            // The place that an insertion will take.
+            // The slot that an insertion will use.
             let free = leaf.len.min(ROOM - 1);
             black_box((leaf.keys[free] as u64, leaf.values[free].is_some()));
         }
     }
 
-    /// What is there of the keys whose ways were gone.
+    /// The values of the prefetched keys that exist.
     pub fn found(&self) -> Vec<&'a V> {
         self.leaves.iter().filter_map(|(leaf, key)| leaf.values[leaf.find(*key)?].as_ref()).collect()
     }
@@ -197,15 +197,15 @@ impl<'a, V: Clone> Paths<'a, V> {
 
 /// See [`Radix::range`].
 pub(super) struct Range<'a, V> {
-    /// On the way to the present leaf the children that are still to come.
+    /// The unvisited children of each branch above the current leaf.
     above: Vec<&'a [Node<V>]>,
-    /// Of the present leaf what is still to come, the last first.
+    /// The remaining entries of the current leaf, in reverse order.
     leaf: Vec<(u128, &'a V)>,
     keys: RangeInclusive<u128>,
 }
 
 impl<'a, V> Range<'a, V> {
-    /// Goes down to the first leaf below that may have keys of the range.
+    /// Descends to the first leaf under `node` that may have keys in the range.
     fn enter(&mut self, mut node: &'a Node<V>) {
         while let Node::Branch(branch) = node {
             let first = match branch.place(*self.keys.start()) {
@@ -261,8 +261,8 @@ impl<V: Clone> Node<V> {
         Self::Leaf(Arc::new(leaf))
     }
 
-    /// [`Self::insert`] for what is most usual, a key whose leaf has room; gives the value back otherwise. Only the last branch is
-    /// asked whether the key belongs below it: what its keys have in common led to it.
+    /// The fast path of [`Self::insert`], for a key whose leaf has room. Otherwise returns the value as the error. Only
+    /// the last branch's prefix is checked, because it includes the prefixes of the branches above.
     fn put(&mut self, key: u128, value: V) -> Result<Option<V>, V> {
         let (mut node, mut last) = (self, None);
         loop {
@@ -322,7 +322,7 @@ impl<V: Clone> Node<V> {
         }
     }
 
-    /// The key must be there.
+    /// The key must exist.
     fn remove(&mut self, key: u128) -> Option<V> {
         match self {
             Self::Branch(branch) => Arc::make_mut(branch).remove(key),
@@ -330,7 +330,7 @@ impl<V: Clone> Node<V> {
         }
     }
 
-    /// A branch with one child is that child.
+    /// Replaces a branch that has one child with that child.
     fn shorten(&mut self) {
         if let Self::Branch(branch) = self
             && let [only] = &branch.children[..]
@@ -340,19 +340,16 @@ impl<V: Clone> Node<V> {
     }
 }
 
-/// Where a key lies, seen from a branch.
+/// A key's position relative to the range that a branch covers.
 #[derive(PartialEq)]
 enum Place {
-    /// Before every key below it.
     Before,
-    /// Among them.
     Below,
-    /// After them.
     After,
 }
 
 impl<V> Branch<V> {
-    /// The child that has the key, if any has.
+    /// The index of the child that would hold the key.
     fn child(&self, key: u128) -> usize {
         self.places[digit(key, self.shift) as usize].into()
     }
@@ -368,7 +365,8 @@ impl<V> Branch<V> {
 }
 
 impl<V: Clone> Branch<V> {
-    /// A branch for two children that have keys like this one above the digit. The second has the digits from `from` on.
+    /// A branch with two children whose keys match `like` above the digit. The second child covers the digits from
+    /// `from` on.
     fn of_two(like: u128, shift: u32, children: Vec<Node<V>>, from: u32) -> Node<V> {
         let lowest = like >> shift >> DIGIT_BITS << DIGIT_BITS << shift;
         let places = std::array::from_fn(|digit| u8::from(digit >= from as usize));
@@ -380,16 +378,16 @@ impl<V: Clone> Branch<V> {
         self.children.insert(place, node);
     }
 
-    /// The key belongs below.
+    /// The key must be in this branch's range.
     fn insert(&mut self, key: u128, value: V) -> Option<V> {
         let (place, other) = (self.child(key), digit(key, self.shift));
         let own = match &mut self.children[place] {
             Node::Leaf(leaf) if leaf.len == ROOM && leaf.find(key).is_none() => {
-                // In two here, if its keys have several digits, before it becomes a branch.
+                // If the leaf's keys differ in this digit, split it here rather than adding a level.
                 if let Some((second, from)) = Arc::make_mut(leaf).split(self.shift) {
                     self.add(place + 1, from, Node::Leaf(Arc::new(second)));
                     let old = self.insert(key, value);
-                    // Keys that come in order would leave a row of halves behind them.
+                    // Without this merge, sequential keys would leave a row of half-empty leaves.
                     if place > 0 {
                         self.join(place - 1, ROOM);
                     }
@@ -421,13 +419,14 @@ impl<V: Clone> Branch<V> {
         old
     }
 
-    /// Makes one leaf of two that have no more than `most` entries between them; tells whether it did.
+    /// Merges the leaves at `place` and `place + 1` if they have at most `most` entries in total. Returns whether it
+    /// did.
     fn join(&mut self, place: usize, most: usize) -> bool {
         let [Node::Leaf(first), Node::Leaf(second), ..] = &mut self.children[place..] else { return false };
         if first.len + second.len > most {
             return false;
         }
-        // Moved: to count references would touch each object.
+        // Move the values: cloning the `Arc`s would touch each object.
         let (first, second) = (Arc::make_mut(first), Arc::make_mut(second));
         for (key, value) in second.keys.iter().zip(&mut second.values).take(second.len) {
             first.push(*key, value.take().expect("a leaf has as many values as its length says"));
@@ -436,7 +435,7 @@ impl<V: Clone> Branch<V> {
         true
     }
 
-    /// Its neighbour gets its digits: the one before, or of the first the one after.
+    /// Removes a child. Its digits go to the previous child, or to the next if it was the first.
     fn drop_child(&mut self, place: usize) {
         self.children.remove(place);
         let moved = place.max(1) as u8;
@@ -452,7 +451,7 @@ impl<V: Clone> Leaf<V> {
     fn find(&self, key: u128) -> Option<usize> {
         let wanted = EACH * u64::from(tag(key));
         for (word, tags) in self.tags.as_chunks().0.iter().enumerate() {
-            // The bytes that are zero now have their upper bit here, and at times one after such a byte.
+            // `alike` gets the top bit of each zero byte of `differ`. A byte after a zero byte may be a false positive.
             let differ = u64::from_le_bytes(*tags) ^ wanted;
             let mut alike = differ.wrapping_sub(EACH) & !differ & (0x80 * EACH);
             while alike != 0 {
@@ -466,7 +465,7 @@ impl<V: Clone> Leaf<V> {
         None
     }
 
-    /// There must be room.
+    /// The leaf must not be full.
     fn push(&mut self, key: u128, value: V) {
         self.put(self.len, key, Some(value));
         self.len += 1;
@@ -489,14 +488,15 @@ impl<V: Clone> Leaf<V> {
         old
     }
 
-    /// Keeps what comes first and gives what has this digit or a higher one, about half; `None`, and nothing changes, when all
-    /// keys have the same.
+    /// Splits the leaf about in half by the digit at `shift`. Returns the upper half and the digit where it starts.
+    /// Returns `None` and changes nothing if all keys have the same digit.
     fn split(&mut self, shift: u32) -> Option<(Self, u32)> {
         let mut digits = [u8::MAX; ROOM];
         digits.iter_mut().zip(&self.keys[..self.len]).for_each(|(it, key)| *it = digit(*key, shift) as u8);
-        // Counted and not sorted: there is no branch in it to guess wrong.
+        // Count instead of sorting, to avoid branch mispredictions.
         let below = |from: u8| digits.iter().map(|digit| u8::from(*digit < from)).sum::<u8>();
-        // The highest digit with at most half of the keys below it, bit by bit. Before and behind it is no cut only if all have it.
+        // Binary search for the highest digit with at most half of the keys below it. A cut just before or after that
+        // digit works unless all keys have it.
         let median = (0..DIGIT_BITS).rev().fold(0, |from, bit| {
             if usize::from(below(from | 1 << bit)) <= self.len / 2 { from | 1 << bit } else { from }
         });
@@ -514,7 +514,7 @@ impl<V: Clone> Leaf<V> {
     }
 }
 
-/// Something of every bit, because those that led to the leaf are the same for all its keys.
+/// A one-byte hash of the whole key. The leading bits alone would not do, because a leaf's keys share them.
 const fn tag(key: u128) -> u8 {
     ((key as u64 ^ (key >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
 }
@@ -523,8 +523,8 @@ const fn digit(key: u128, shift: u32) -> u32 {
     (key >> shift) as u32 & ((1 << DIGIT_BITS) - 1)
 }
 
-/// Where the digit begins that has the first bit that differs, which must not be one of the lowest two. Digits lie on a grid, so
-/// that a branch has none of the bits of the branches above it.
+/// The shift of the digit that holds the highest differing bit, which must not be one of the lowest two. Digits are
+/// aligned, so a branch never tests the same bits as its ancestors.
 const fn digit_between(one: u128, other: u128) -> u32 {
     let bit = u128::BITS - 1 - (one ^ other).leading_zeros();
     (bit - LOWEST_SHIFT) / DIGIT_BITS * DIGIT_BITS + LOWEST_SHIFT
@@ -537,7 +537,8 @@ mod tests {
     use super::*;
     use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
 
-    /// Looks at every node: keys where their bits lead, no bit looked at twice, no room wasted, entries counted.
+    /// Checks that keys are in the right nodes, no bit is tested twice, and no node is redundant. Returns the entry
+    /// count.
     fn check_shape<V>(node: &Node<V>, keys: RangeInclusive<u128>, shift_above: u32) -> usize {
         match node {
             Node::Leaf(leaf) => {
@@ -564,12 +565,12 @@ mod tests {
         }
     }
 
-    /// Does the same to a map and to one that is known to be right, with keys that `make` gives for random numbers.
+    /// Runs the same operations on a `Radix` and a `BTreeMap`. `make` turns random numbers into keys.
     fn check(make: impl Fn(u128) -> u128) {
         let mut entropy = SeededEntropy::new(1);
         let (mut map, mut expected, mut clones) = (Radix::default(), BTreeMap::new(), Vec::new());
         for step in 0..30_000_u64 {
-            // It grows, shrinks to next to nothing, and grows again.
+            // The map grows, shrinks to almost empty, and grows again.
             let grows = step / 6000 % 2 == 0;
             let key = make(entropy.next_u128());
             let present = expected.range(key..).next().map_or(key, |(key, _)| *key);

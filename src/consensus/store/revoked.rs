@@ -1,4 +1,4 @@
-//! Managers that were removed and whose certificates are still in force: replicated state, with an end for every entry.
+//! Removed managers whose certificates are still valid. This is replicated state, and every entry expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,24 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::{NodeId, Timestamp};
 
-/// A manager that this replica does not know may be one that joined while it was cut off, and its votes are needed. One
-/// that was removed has a certificate all the same: these are the ones not to be heard, each until its certificate means
-/// nothing any more.
+/// The managers to reject until their certificates expire. Rejecting all unknown managers would not work: one may have
+/// joined while this replica was partitioned, and its votes are needed.
 ///
-/// Written only together with a removal, and each writing drops a few entries whose time is over: as many as there were
-/// removals within the validity of a certificate, and never more.
+/// Only a removal adds an entry, and it also drops a few expired ones. The size is therefore bounded by the number of
+/// removals within a certificate's lifetime.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<NodeId, Timestamp>", into = "BTreeMap<NodeId, Timestamp>")]
 pub(super) struct Revocations {
     by_node: BTreeMap<NodeId, Timestamp>,
-    /// The same in order of their ends, so that the oldest are found without a search.
+    /// The same entries ordered by expiry, to find the oldest without a scan.
     by_end: BTreeSet<(Timestamp, NodeId)>,
 }
 
-/// Kept for so long after the certificate's end: clocks differ, and a log or a backup may be read late. Seven days, as
-/// swarmkit's blacklist.
+/// How long an entry outlives its certificate: clocks differ, and a log or backup may be read late. Seven days, as in
+/// SwarmKit's blacklist.
 pub(super) const KEPT_MS: u64 = 7 * 24 * 3_600_000;
-/// Entries dropped with each new one: more than one, so that a backlog goes away, and few, so that no change takes long.
+/// Expired entries dropped per revocation: more than one to clear a backlog, but few to keep each change fast.
 const DROPPED: usize = 8;
 
 impl Revocations {
@@ -35,14 +34,14 @@ impl Revocations {
         self.by_node.len()
     }
 
-    /// Lets a node be heard again.
+    /// Lifts a node's revocation.
     pub fn pardon(&mut self, node: NodeId) {
         if let Some(until) = self.by_node.remove(&node) {
             self.by_end.remove(&(until, node));
         }
     }
 
-    /// Revokes what a node has until `until`, or longer if that was said before; `now` is the change's own time.
+    /// Revokes a node until `until`, unless it is already revoked for longer. `now` is the change's timestamp.
     pub fn revoke(&mut self, node: NodeId, until: Timestamp, now: Timestamp) {
         let before = self.by_node.get(&node).copied();
         if before.is_none_or(|before| before < until) {
@@ -81,7 +80,7 @@ mod tests {
     use super::*;
     use crate::base::codec::envelope;
 
-    /// Revokes node, until and now in turn; what is left.
+    /// Applies each (node, until, now) of `script`, and checks that the entries in `left` remain.
     #[track_caller]
     fn check(script: &[(u128, u64, u64)], left: &[(u128, u64)]) {
         let mut revocations = Revocations::default();
@@ -101,7 +100,7 @@ mod tests {
         check(&[(1, 100, 0)], &[(1, 100)]);
         check(&[(1, 100, 0), (2, u64::MAX, end)], &[(1, 100), (2, u64::MAX)]);
         check(&[(1, 100, 0), (2, u64::MAX, end + 1)], &[(2, u64::MAX)]);
-        // One whose end is past when it is made is of no use to anyone.
+        // An entry that has already expired is dropped at once.
         check(&[(1, 100, end + 1)], &[]);
     }
 

@@ -1,25 +1,23 @@
-//! Looks for memory that no longer holds what was written to it, a little at a time.
+//! Scans the state for memory corruption, a little at a time.
 //!
-//! The state hash that replicas compare is a sum kept incrementally: an object that nobody writes never enters it again.
-//! When its memory rots, the sum goes on saying that all is well, while readers are told something false and the next
-//! update made from it spreads that to every replica. So each object is encoded again from time to time and its digest
-//! compared with the one that was taken when it was written.
+//! Replicas compare a state hash that is updated incrementally, so an object is hashed only when written. Later
+//! corruption leaves the hash unchanged. Readers then get wrong data, and the next update spreads it to every replica.
+//! The scrubber therefore re-encodes each object periodically and compares the digest with the stored one.
 //!
 //! A pass has three parts.
 //!
-//! 1. *Objects*, in order of kind and id, each against its own digest and its key. This needs no state that stands still:
-//!    an object and its digest are written together and never change. Every slice therefore looks at a fresh clone, goes
-//!    on behind the id where the last one ended, and drops the clone. A clone that is held makes the writer copy what it
-//!    touches; this way that costs it some tree nodes per slice. Objects written during the pass may be missed or seen
-//!    twice, which is no loss: they are young.
-//! 2. *Remembered changes*. Records have no digests of their own, only a sum over all, so the ring has to stand still
-//!    while it is looked through. The ring alone is held, without the tables; it is bounded (4 MiB), and so is what a
-//!    writer copies of it. Each record must also be the one that its id leads to.
-//! 3. *The sum*: do the digests in the tables add up to the incremental sum? An object that fell out of a tree, or a bit
-//!    of the sum itself, is found only here. It is one walk without encoding, over one clone, some 50 ns an object.
+//! 1. *Objects*, in order of kind and id, each against its own digest and key. This needs no frozen state, because an
+//!    object and its digest are written together and never change. Each slice takes a fresh clone, resumes at the next
+//!    id, and drops the clone, so the writer copies only a few tree nodes per slice. Objects written during the pass
+//!    may be missed or seen twice. That is harmless, because they were just hashed.
+//! 2. *Remembered changes*. Records have only a common sum, so this part needs a frozen ring. It clones the ring
+//!    without the tables, which bounds the writer's copying by the ring's size (4 MiB). A lookup by id must also find
+//!    each record.
+//! 3. *The sum*. The digests in the tables must add up to the incremental sum. Only this part detects an object lost
+//!    from a tree, or a corrupt sum. It walks one clone without encoding, at about 50 ns per object.
 //!
-//! What has no second copy in memory cannot be checked here: counters, members, the tables' indexes. Members and counters enter the
-//! state hash afresh at each mark, where the other replicas contradict them.
+//! Counters, members and the tables' indexes have no redundancy in memory and are not checked here. Members and
+//! counters are rehashed at each mark, so the comparison between replicas covers them.
 
 mod run;
 
@@ -30,25 +28,25 @@ use super::{State, hash};
 use crate::base::codec::envelope;
 use crate::base::types::{Kind, ObjectId};
 
-/// Memory that does not hold what was written to it.
+/// Memory corruption found by the scrubber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rot {
-    /// An object's encoding has another digest than when it was written.
+    /// An object no longer matches the digest taken when it was written.
     #[error("the {kind} {id} in memory is not what was written there")]
     Object {
-        /// Its table.
+        /// The object's kind.
         kind: Kind,
-        /// Its place in the table.
+        /// The object's key in its table.
         id: ObjectId,
     },
-    /// An object stands in another's place.
+    /// An object is stored under another object's id.
     #[error("the {kind} in the place of {key} in memory says that it is {found}")]
     Place {
         /// The table.
         kind: Kind,
-        /// The place.
+        /// The key in the table.
         key: ObjectId,
-        /// What stands there.
+        /// The id of the object stored under that key.
         found: ObjectId,
     },
     /// The digests of the remembered changes do not add up.
@@ -56,7 +54,7 @@ pub enum Rot {
     Changes {
         /// The incremental sum.
         expected: u128,
-        /// What the records give.
+        /// The sum recomputed from the records.
         found: u128,
     },
     /// The objects' digests do not add up.
@@ -64,25 +62,24 @@ pub enum Rot {
     Sum {
         /// The incremental sum.
         expected: u128,
-        /// What the objects' digests give.
+        /// The sum of the objects' stored digests.
         found: u128,
     },
 }
 
-/// How far a step came.
+/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The budget is used up; there is more.
+    /// The budget ran out before the end of the pass.
     More,
-    /// Everything was looked at. The next step begins again.
+    /// The pass is complete. The next step starts a new one.
     Passed,
 }
 
-/// One pass after another over a state that goes on changing.
+/// Makes repeated passes over a changing state.
 #[derive(Debug, Default)]
 pub struct Scrubber {
     next: Next,
-    /// Objects and records looked at since this was made.
     checked: u64,
 }
 
@@ -110,12 +107,12 @@ impl std::fmt::Debug for Next {
     }
 }
 
-/// What looking at anything costs besides its bytes, in bytes.
+/// The fixed cost charged to the budget for each object or record.
 const OVERHEAD_BYTES: u64 = 256;
 
 impl Scrubber {
-    /// Looks at about `budget_bytes` of `state`, which may be another one each time. The walk that ends a pass counts for
-    /// nothing.
+    /// Checks about `budget_bytes` of `state`, which may differ between calls. The final walk of a pass is not charged
+    /// to the budget.
     pub fn step(&mut self, state: &State, budget_bytes: u64) -> Result<Progress, Rot> {
         let mut left = budget_bytes;
         loop {
@@ -134,7 +131,7 @@ impl Scrubber {
         }
     }
 
-    /// Objects and remembered changes looked at so far.
+    /// The number of objects and remembered changes checked so far.
     pub const fn checked(&self) -> u64 {
         self.checked
     }
@@ -197,7 +194,7 @@ mod tests {
     use crate::base::types::{Change, ChangeId, Lineage, NodeId, Object, Operation, Revision, Term, Timestamp};
     use crate::consensus::store::Stored;
 
-    /// A state with so many configs; config and change `n` have the id `n`.
+    /// A state with `configs` configs. Config `n` and change `n` have the id `n`.
     fn state(configs: u128) -> State {
         let mut state = State::bootstrap(Lineage(1), NodeId(1), "a:1");
         (1..=configs).for_each(|n| create(&mut state, n));
@@ -213,7 +210,7 @@ mod tests {
         state.apply_change(change, Term(1));
     }
 
-    /// Passes over what `corrupt` has done to a state of 20 configs, with a small and a large budget.
+    /// Applies `corrupt` to a state of 20 configs, and scrubs it with small and large budgets.
     fn check(corrupt: impl Fn(&mut State), expected: Option<&str>) {
         for budget in [1, 1000, 1 << 20] {
             let mut state = state(20);

@@ -1,13 +1,13 @@
-//! A state as a stream of bytes, and back.
+//! Encodes a state as a byte stream, and decodes it.
 //!
 //! ```text
 //! record: kind u8 | length u32 (little-endian) | body: an envelope of `length` bytes
 //! stream: header, remembered changes (several records), objects in order of kind and id (one record each), end
 //! ```
 //!
-//! The end record carries the count of objects and the state hash. Both sides compute the hash from what they really
-//! write or read: a byte that changed in memory, on the way or in the encoder's own code is noticed here, before the
-//! snapshot replaces anything.
+//! The end record carries the object count and the state hash. Both sides compute the hash from the data that they
+//! actually write or read. Corruption in memory, in transit or by an encoder bug is thus detected before the snapshot
+//! replaces anything.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub enum SnapshotError {
     /// The bytes are not a snapshot of this or an older version.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// Records do not follow each other as they must.
+    /// The records violate the stream's structure.
     #[error("the snapshot is malformed: {0}")]
     Malformed(&'static str),
     /// The stream ended before its end record.
@@ -43,25 +43,25 @@ pub enum SnapshotError {
     /// The number of objects is not what the end record says.
     #[error("the snapshot holds {found} objects, and should hold {expected}")]
     Count {
-        /// What the end record says.
+        /// The count in the end record.
         expected: u64,
-        /// What came.
+        /// The number of objects read.
         found: u64,
     },
     /// An object in memory is no longer what was stored.
     #[error("the {kind} {id} in memory is not what was stored: faulty memory is likely")]
     ObjectChanged {
-        /// Its table.
+        /// The object's kind.
         kind: Kind,
-        /// Its id.
+        /// The object's id.
         id: ObjectId,
     },
-    /// The hash of the content is not what it should be.
+    /// The content does not match the state hash.
     #[error("the state's hash is {found:032x}, and should be {expected:032x}")]
     Hash {
-        /// What it should be.
+        /// The recorded hash.
         expected: u128,
-        /// What the content gives.
+        /// The hash computed from the content.
         found: u128,
     },
 }
@@ -94,7 +94,7 @@ const RECORD_HEADER_BYTES: usize = 5;
 /// Remembered changes in one record.
 const RECORDS_PER_BATCH: u64 = 1024;
 
-/// Writes a state, a chunk at a time: what it holds besides the state is two chunks and one object at most.
+/// Encodes a state chunk by chunk. It buffers at most two chunks and one object.
 pub struct SnapshotEncoder {
     state: State,
     buffer: Vec<u8>,
@@ -108,7 +108,7 @@ pub struct SnapshotEncoder {
 #[derive(Clone, Copy, Debug)]
 enum Next {
     Header,
-    /// The remembered change at this place and those after it.
+    /// The remembered changes from this position on.
     Remembered(u64),
     /// The objects of this kind from this id on.
     Objects(Kind, ObjectId),
@@ -124,7 +124,7 @@ impl std::fmt::Debug for SnapshotEncoder {
 }
 
 impl SnapshotEncoder {
-    /// Begins with nothing written. The state is a clone: writers are not disturbed.
+    /// Creates an encoder. `state` is a clone, so encoding does not block the writer.
     pub fn new(state: State) -> Self {
         Self { state, buffer: Vec::new(), next: Next::Header, objects: 0, objects_hash: 0, ring_hash: 0 }
     }
@@ -150,7 +150,8 @@ impl SnapshotEncoder {
             horizons: self.state.ring.horizons(),
         };
         let body = self.record(HEADER, |body| envelope::encode_into(&header, body));
-        // Members and revocations have no limit but reason; what nobody could read again must not take the log's place.
+        // Members and revocations have no hard limit. A snapshot that the decoder would reject must not replace the
+        // log.
         let (length, limit) = ((self.buffer.len() - body) as u64, MAX_FRAME_BYTES as u64);
         if length > limit {
             return Err(DecodeError::TooLong { length, limit }.into());
@@ -202,7 +203,7 @@ impl SnapshotEncoder {
         Ok(Next::Nothing)
     }
 
-    /// Appends a record whose body `write` appends; gives the place of the body.
+    /// Appends a record whose body `write` produces. Returns the body's offset in the buffer.
     fn record(&mut self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> usize {
         self.buffer.push(kind);
         let length = self.buffer.len();
@@ -218,7 +219,7 @@ impl SnapshotEncoder {
 impl Iterator for SnapshotEncoder {
     type Item = Result<Vec<u8>, SnapshotError>;
 
-    /// The next chunk. After an error there is none: a snapshot without its end record is not accepted anywhere.
+    /// The next chunk. An error ends the stream without an end record, so no decoder accepts it.
     fn next(&mut self) -> Option<Self::Item> {
         while self.buffer.len() < SNAPSHOT_CHUNK_BYTES && !matches!(self.next, Next::Nothing) {
             if let Err(error) = self.step() {
@@ -231,7 +232,7 @@ impl Iterator for SnapshotEncoder {
             return None;
         }
         let end = self.buffer.len().min(SNAPSHOT_CHUNK_BYTES);
-        // The next chunk's room at once: most objects are small, and to grow into it would copy it twice.
+        // Preallocate the next chunk: most objects are small, and growing the buffer would copy it twice.
         let room =
             if matches!(self.next, Next::Nothing) { 0 } else { SNAPSHOT_CHUNK_BYTES + SNAPSHOT_CHUNK_BYTES / 16 };
         let mut rest = Vec::with_capacity(room);
@@ -255,7 +256,7 @@ pub struct SnapshotDecoder {
 }
 
 impl SnapshotDecoder {
-    /// Begins before the first byte.
+    /// Creates a decoder at the start of a stream.
     pub fn new() -> Self {
         Self::default()
     }
@@ -263,7 +264,7 @@ impl SnapshotDecoder {
     /// Takes the next bytes of the stream. After an error the decoder is of no use.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let mut bytes = bytes;
-        // The record that began in an earlier piece is the only one that is copied.
+        // Only a record that spans pieces is copied.
         while !self.pending.is_empty() && !bytes.is_empty() {
             let mut pending = std::mem::take(&mut self.pending);
             let length = pending.first_chunk().map_or(Ok(0), body_length)?;
@@ -279,7 +280,7 @@ impl SnapshotDecoder {
         Ok(())
     }
 
-    /// Takes the whole records that `rest` begins with, and gives what follows them.
+    /// Decodes the complete records at the start of `rest`, and returns the remainder.
     fn records<'a>(&mut self, mut rest: &'a [u8]) -> Result<&'a [u8], SnapshotError> {
         while let Some((header, tail)) = rest.split_first_chunk::<RECORD_HEADER_BYTES>() {
             let Some((body, after)) = tail.split_at_checked(body_length(header)?) else { break };
@@ -289,7 +290,7 @@ impl SnapshotDecoder {
         Ok(rest)
     }
 
-    /// The state, once everything was pushed and what came is what was sent.
+    /// Verifies that the stream is complete and intact, and returns the state.
     pub fn finish(self) -> Result<State, SnapshotError> {
         let (Some(mut state), Some(end)) = (self.state, self.end) else { return Err(SnapshotError::Truncated) };
         if !self.pending.is_empty() {
@@ -299,7 +300,7 @@ impl SnapshotDecoder {
             return Err(SnapshotError::Count { expected: end.objects, found: self.objects });
         }
         (*state.tables, state.objects_hash) = (self.tables.map(Loading::finish), self.objects_hash);
-        // Every share of it was computed from the decoded objects and records.
+        // The state's hash was computed entirely from the decoded objects and records.
         if !state.has_hash(end.hash) {
             return Err(SnapshotError::Hash { expected: end.hash, found: state.hash() });
         }
@@ -360,7 +361,7 @@ fn body_length(&[_, length @ ..]: &[u8; RECORD_HEADER_BYTES]) -> Result<usize, D
 }
 
 fn begin(header: Header) -> Result<State, SnapshotError> {
-    // Counters that no swarm reaches would overflow later, where it is too late for an error.
+    // Reject impossibly large counters now. They would overflow later, where no error can be returned.
     let next_raft_id = header.membership.next_raft_id.0;
     let counters = [header.revision.0, header.applied.index.0, header.applied.term.0, header.forgotten, next_raft_id];
     if counters.iter().any(|counter| *counter > u64::MAX / 2) {

@@ -23,7 +23,7 @@ use crate::base::types::{
     Position, RaftId, Refusal, Revision, Role, Selector, Standing, Term, Timestamp,
 };
 
-/// An object as the store keeps it. Packed for the digest's sake, which would align all of it to 16 bytes.
+/// An object as the store keeps it. Packed, because the `u128` digest would force 16-byte alignment.
 #[repr(Rust, packed(8))]
 pub struct Stored {
     /// The object.
@@ -54,24 +54,23 @@ impl Stored {
     }
 }
 
-/// Objects that an ambiguous reference is found to mean. One letter is the beginning of every thirtieth id, and a reference is
-/// resolved while the writer waits.
+/// The maximum matches listed for an ambiguous reference. A one-letter prefix matches every thirtieth id, and resolving
+/// a reference blocks the writer.
 pub const MAX_CANDIDATES: usize = 100;
 
-/// Objects that are in the processor's cache anyway while somebody writes them.
+/// A table with at most this many objects stays in the CPU cache while it is written, and needs no prefetch.
 const CACHED: usize = 200;
 
-/// Objects of a state that is worth a thread to drop it.
+/// A state with more objects than this is dropped on another thread.
 const LARGE: usize = 20_000;
 
-/// A reference that names no one object.
+/// Why a reference does not resolve to exactly one object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
     /// Nothing has this name, id or id prefix.
     #[error("not found")]
     NotFound,
-    /// Several objects have this name or id prefix: these, or so many that they were not all looked for
-    /// ([`MAX_CANDIDATES`]).
+    /// Several objects have this name or id prefix. At most [`MAX_CANDIDATES`] are listed.
     #[error("ambiguous: several objects match")]
     Ambiguous(Vec<ObjectId>),
 }
@@ -128,18 +127,17 @@ impl State {
         }
     }
 
-    /// The object of this id.
+    /// The object with this id.
     pub fn get(&self, kind: Kind, id: ObjectId) -> Option<&Arc<Stored>> {
         self.table(kind).get(id)
     }
 
-    /// The object of this name, ignoring the case of ASCII letters. Where names may repeat (nodes, tasks), the one of
-    /// the lowest id.
+    /// The object with this name, ignoring ASCII case. If names may repeat (nodes, tasks), the one with the lowest id.
     pub fn by_name(&self, kind: Kind, name: &str) -> Option<&Arc<Stored>> {
         self.table(kind).first_named(name.as_bytes())
     }
 
-    /// The object that a person means: by id, by name, or by the beginning of an id that no other object's has.
+    /// Resolves a user's reference: an id, a name, or a unique id prefix.
     pub fn resolve(&self, kind: Kind, reference: &str) -> Result<Arc<Stored>, ResolveError> {
         if reference.is_empty() {
             return Err(ResolveError::NotFound);
@@ -158,18 +156,18 @@ impl State {
         self.find_some(kind, any_of, usize::MAX)
     }
 
-    /// The first so many of [`Self::find`].
+    /// The first `at_most` results of [`Self::find`].
     pub fn find_some(&self, kind: Kind, any_of: &[Selector], at_most: usize) -> Vec<&Arc<Stored>> {
         self.table(kind).find(any_of, at_most)
     }
 
-    /// How to find what [`Self::find`] does and has this id or a later one, for whoever cannot look at all of it in one go.
-    /// Takes one millisecond, or a few.
+    /// Plans a [`Self::find`] that starts at id `from`, for callers that page through the results. Takes up to a few
+    /// milliseconds.
     pub fn search(&self, kind: Kind, any_of: &[Selector], from: ObjectId) -> Search {
         self.table(kind).search(any_of, from)
     }
 
-    /// What a search in this state goes through from this id on, as it is asked for.
+    /// Lazily yields the candidates of a search planned on this state, starting at id `from`.
     pub fn candidates<'a, 's>(
         &'a self,
         kind: Kind,
@@ -212,7 +210,7 @@ impl State {
         })
     }
 
-    /// How many changes were committed: the version of what the last one wrote.
+    /// The number of committed changes, which is also the version of the objects that the last change wrote.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -232,12 +230,12 @@ impl State {
         &self.membership.members
     }
 
-    /// The member that this node is.
+    /// This node's entry in the Raft group, if it is a member.
     pub fn member_of(&self, node_id: NodeId) -> Option<&Member> {
         self.membership.of_node(node_id)
     }
 
-    /// Who votes and who learns.
+    /// The voters and learners.
     pub fn configuration(&self) -> Configuration {
         self.membership.configuration()
     }
@@ -247,7 +245,7 @@ impl State {
         self.membership.next_raft_id
     }
 
-    /// What a node may act as.
+    /// The role that a node may act in.
     pub fn standing(&self, node_id: NodeId) -> Standing {
         if self.is_revoked(node_id) {
             return Standing::Removed;
@@ -278,19 +276,19 @@ impl State {
         self.membership.is_removed(raft_id)
     }
 
-    /// Log indexes that members are known to have had on disk, from the marks: one that comes back with less was rolled
-    /// back.
+    /// The log index that each member is known from marks to have had on disk. A member that returns with a shorter log
+    /// was rolled back.
     pub fn floors(&self) -> &BTreeMap<RaftId, Index> {
         &self.membership.floors
     }
 
-    /// What became of a change, while the ring remembers it.
+    /// The outcome of a change, if the ring still remembers it.
     pub fn remembered(&self, change: ChangeId) -> Option<Outcome> {
         self.ring.get(change)
     }
 
-    /// The newest revision that the ring of remembered changes does not cover: a change made after it or an earlier one
-    /// is answered [`Outcome::Forgotten`] unless it is remembered. `None` while nothing that matters was forgotten.
+    /// The newest revision that the ring of remembered changes does not cover. An unknown change whose `after` is at
+    /// most this revision gets [`Outcome::Forgotten`]. `None` if the ring covers all revisions.
     pub fn horizon(&self) -> Option<Revision> {
         self.ring.horizon(self.revision)
     }
@@ -305,12 +303,12 @@ impl State {
         self.total(self.objects_hash, self.ring.hash())
     }
 
-    /// Whether a snapshot or backup that names this hash holds this state: it may be of the time when the hash was another one.
+    /// Whether `hash`, from a snapshot or backup, matches this state under the current or the older hash algorithm.
     pub fn has_hash(&self, hash: u128) -> bool {
         self.hash() == hash || hash::earlier(self) == hash
     }
 
-    /// The state hash from what is stored: differs from [`Self::hash`] when memory changed behind the store's back.
+    /// Computes the state hash from scratch. The result differs from [`Self::hash`] if memory is corrupt.
     pub fn recompute_hash(&self) -> u128 {
         let objects = Kind::ALL
             .into_iter()
@@ -323,7 +321,7 @@ impl State {
         hash::counters(&self.counters()).wrapping_add(objects).wrapping_add(ring)
     }
 
-    /// What is there once, for the hash.
+    /// The counters and membership, as input to the hash.
     pub(super) fn counters(&self) -> impl Serialize {
         (self.lineage, self.applied, self.revision, &*self.membership, self.ring.forgotten(), self.ring.horizons())
     }
@@ -332,8 +330,8 @@ impl State {
         &self.tables[kind as usize]
     }
 
-    /// Moves on to the next entry. Every entry is applied once and in order; anything else means that raft and the store
-    /// no longer agree on where they are, and going on would let this replica diverge.
+    /// Advances to the next entry. Panics unless entries come exactly once and in order: Raft and the store would
+    /// disagree on their position, and this replica could diverge.
     pub fn advance(&mut self, position: Position) {
         assert!(
             position.index == self.applied.index.next() && position.term >= self.applied.term,
@@ -343,13 +341,13 @@ impl State {
         self.applied = position;
     }
 
-    /// Whether to [`Self::fetch`] is worth while.
+    /// Whether the state is large enough for [`Self::fetch`] to help.
     pub fn is_out_of_cache(&self) -> bool {
         self.tables.iter().any(|table| table.len() > CACHED)
     }
 
-    /// Fetches into the processor's cache what changes of these ids and operations will touch. Each waits several times for memory,
-    /// one wait after the other; asked for side by side the waits of several changes take hardly longer than those of one.
+    /// Prefetches the memory that these change ids and operations will touch. Each change incurs several dependent
+    /// cache misses. Overlapped, the misses of several changes take hardly longer than those of one.
     pub fn fetch<'a>(
         &self,
         ids: impl Iterator<Item = ChangeId>,
@@ -379,7 +377,7 @@ impl State {
                 meets_old |= matches!(step, Step::AsGiven(_));
             }
         }
-        // In a replay another processor has prepared them.
+        // In a replay, the new objects were prepared on another core.
         touch(&created);
         paths.go();
         if meets_old {
@@ -387,10 +385,10 @@ impl State {
         }
     }
 
-    /// Judges a change against this state and carries it out if it passes, all of it or nothing. `term` is its entry's.
+    /// Checks a change against this state, and applies it atomically if it passes. `term` is the term of its log entry.
     ///
-    /// A repeated id gets its first answer. Only a committed change has a revision and events. By value, because the
-    /// objects of a committed change move into their tables.
+    /// A repeated change id gets its first outcome. Only a committed change has a revision and events. The change is
+    /// taken by value, because its objects move into the tables.
     pub fn apply_change(&mut self, mut change: Change, term: Term) -> (Outcome, Option<EventBatch>) {
         let operations = std::mem::take(&mut change.operations);
         self.apply_operations(&change, operations.into_iter().map(Prepared::from), term)
@@ -427,7 +425,7 @@ impl State {
         (outcome, batch)
     }
 
-    /// Puts an object in its table without judging it; gives back what was there. For decoding and roll-back too.
+    /// Stores or removes an object without checks, and returns the previous one. Also used for rollback.
     pub(super) fn replace(&mut self, kind: Kind, id: ObjectId, stored: Option<Arc<Stored>>) -> Option<Arc<Stored>> {
         let added = stored.as_ref().map_or(0, |new| new.hash);
         let old = self.tables[kind as usize].replace(id, stored);
@@ -436,7 +434,7 @@ impl State {
         old
     }
 
-    /// Puts in an object unless its id or its name is taken.
+    /// Inserts an object unless its id or name is taken.
     pub(super) fn create(&mut self, new: &New) -> Result<(), Taken> {
         let (kind, hash) = (new.kind, new.stored.hash);
         let unique = kind.has_unique_names() && !planted(Fault::NameUnchecked);
@@ -445,19 +443,19 @@ impl State {
         Ok(())
     }
 
-    /// Before a replay: until [`Self::settle`] the sum over remembered changes is not kept up, most of which leave again, and nobody
-    /// may ask for [`Self::hash`].
+    /// Stops hashing remembered changes during a replay, which evicts most of them anyway. [`Self::hash`] must not be
+    /// called until [`Self::settle`].
     pub fn defer(&mut self) {
         self.ring.defer();
     }
 
-    /// Ends what [`Self::defer`] began.
+    /// Brings the hash up to date after [`Self::defer`].
     pub fn settle(&mut self) {
         self.ring.settle();
     }
 
-    /// Changes an object in memory and neither its digest nor any index or sum, as a bit that flips does; false when there
-    /// is none. For tests of what finds it: nothing in the product calls this.
+    /// Simulates a bit flip: changes an object without updating its digest, the indexes or the hash. Returns false if
+    /// the object does not exist. Only for tests of corruption detection.
     #[doc(hidden)]
     pub fn rot(&mut self, kind: Kind, id: ObjectId, flip: impl FnOnce(&mut Object)) -> bool {
         let Some(stored) = self.get(kind, id) else { return false };
@@ -468,7 +466,7 @@ impl State {
         true
     }
 
-    /// Makes a membership change if the rules allow it; tells whether they do. A refused one changes nothing.
+    /// Applies a membership change if it is allowed, and returns whether it was. A refused change has no effect.
     pub fn apply_member_change(&mut self, change: &MemberChange) -> bool {
         let allowed = self.membership.allows(change);
         if allowed {
@@ -482,20 +480,20 @@ impl State {
         let Object::Node(node) = &self.get(Kind::Node, node.into())?.object else { return None };
         let mut node = node.clone();
         (node.spec.desired_role, node.spec.membership) = (Role::Worker, MembershipState::Leaving);
-        // The entry carries no time: the newest that this object knows stands for it.
+        // The entry has no timestamp, so reuse the object's last one.
         let (time, after) = (node.meta.updated_at, self.revision);
         let id = ChangeId(digest128(&[b"leave", &position.index.0.to_le_bytes()]));
         let change = Change { id, after, time, term: None, operations: vec![Operation::Update(Object::Node(node))] };
         self.apply_change(change, position.term).1
     }
 
-    /// Notes where a member listens; false, and nothing changes, when no member has both ids.
+    /// Sets a member's address. Returns false and changes nothing if no member has both ids.
     pub fn set_address(&mut self, raft_id: RaftId, node_id: NodeId, addr: &str) -> bool {
         Arc::make_mut(&mut self.membership).set_address(raft_id, node_id, addr)
     }
 
-    /// Notes how far each voter's log was, and gives the hash of the state at the mark, whose entry is the one applied
-    /// last. In a replay there is none, and nobody who compares it.
+    /// Applies a mark, which must be the current entry: records the voters' log positions and returns the state hash.
+    /// Returns `None` in a replay, where no hash is compared.
     pub fn mark(&mut self, floors: &[(RaftId, Index)]) -> Option<StateHash> {
         Arc::make_mut(&mut self.membership).raise_floors(floors);
         let hash = || StateHash { index: self.applied.index, revision: self.revision, sum: self.hash() };
@@ -515,10 +513,10 @@ impl State {
     }
 }
 
-/// Fetches objects and their names into the processor's cache, side by side.
+/// Prefetches objects and their names into the CPU cache, overlapping the misses.
 fn touch(objects: &[&Arc<Stored>]) {
     for stored in objects {
-        // Its first line and its last.
+        // Touch the object's first and last cache lines.
         black_box((Arc::strong_count(stored), stored.bytes));
     }
     for stored in objects {

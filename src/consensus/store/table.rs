@@ -1,5 +1,5 @@
-//! One table: objects by id, and the indexes that answer every selector without a scan. Here they are written; how they are
-//! read is in `search`.
+//! One table: objects by id, and the indexes that answer every selector without a scan. This file updates the indexes,
+//! and `search` queries them.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) use load::Loading;
 use relation::Relations;
 pub use search::Search;
 
-/// Objects by the numbers of their ids.
+/// Objects by id.
 pub(super) type Objects = Radix<Arc<Stored>>;
 
 /// The objects of one kind. A clone shares everything until one side writes.
@@ -31,12 +31,12 @@ pub(super) struct Table {
     names: Names,
     /// Lower-case kinds of resources, and the resources of each.
     kinds: OrdMap<Arc<[u8]>, ByAge>,
-    /// Custom indices: for each the values, and who has them.
+    /// Custom indexes by name, each a set of (value, object id).
     custom: OrdMap<Arc<str>, OrdSet<(Arc<str>, ObjectId)>>,
     relations: Relations,
 }
 
-/// An object that is to be created, and beside it what finds its places: whoever looks for those does not wait for the object.
+/// An object to create, with a copy of its index keys. Reading the keys then causes no cache miss on the object.
 #[derive(Debug)]
 pub(super) struct New {
     pub stored: Arc<Stored>,
@@ -52,12 +52,12 @@ impl New {
     }
 }
 
-/// Why an object was not put in.
+/// Why an object was not inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// Another one has its id.
+    /// Another object has the same id.
     Id,
-    /// This one has its name.
+    /// The given object has the same name.
     Name(ObjectId),
 }
 
@@ -66,7 +66,7 @@ impl Table {
         self.objects.get(id.0)
     }
 
-    /// Adds the ways to where an object stands by its id and by its name.
+    /// Adds an object's paths in the id and name indexes to a prefetch.
     pub fn add_ways<'a>(&'a self, id: ObjectId, name: Option<NameKey>, paths: &mut Paths<'a, Arc<Stored>>) {
         paths.add(&self.objects, id.0);
         if let Some(key) = name {
@@ -78,20 +78,20 @@ impl Table {
         self.objects.iter().map(|(_, stored)| stored)
     }
 
-    /// The objects of this id and the ones after it.
+    /// The objects from `id` on, in id order.
     pub fn since(&self, id: ObjectId) -> impl Iterator<Item = &Arc<Stored>> {
         self.objects.range(id.0..=u128::MAX).map(|(_, stored)| stored)
     }
 
-    /// The same with the places they stand in.
+    /// Like [`Self::since`], with the key that each object is stored under.
     pub fn entries_since(&self, id: ObjectId) -> impl Iterator<Item = (ObjectId, &Arc<Stored>)> {
         self.objects.range(id.0..=u128::MAX).map(|(key, stored)| (ObjectId(key), stored))
     }
 
-    /// Puts `stored` in a place without a change in any index, as a fault of memory would.
+    /// Stores `stored` under `id` without reindexing, to simulate memory corruption.
     pub fn corrupt(&mut self, id: ObjectId, stored: Arc<Stored>) {
         let old = self.objects.insert(id.0, stored.clone());
-        // Both trees lead to one object, which is what rots.
+        // Both trees point to the same object, so both must see the corruption.
         if let Some(key) = old.and_then(|old| NameKey::of_object(&old.object)) {
             self.names.renew(key, &stored);
         }
@@ -105,9 +105,9 @@ impl Table {
         self.bytes
     }
 
-    /// Puts in an object unless its id is taken or, where `unique`, its name.
+    /// Inserts an object. Fails if its id is taken, or if `unique` is set and its name is taken.
     pub fn create(&mut self, new: &New, unique: bool) -> Result<(), Taken> {
-        // One way down each of the trees, and back where something is taken, which is rare.
+        // Conflicts are rare, so insert first and undo on conflict. Each tree is then traversed once.
         let &New { ref stored, id, name, .. } = new;
         if let Some(before) = self.objects.insert(id.0, stored.clone()) {
             self.objects.insert(id.0, before);
@@ -116,7 +116,7 @@ impl Table {
         if let Some(key) = name
             && let Err(stored) = self.names.claim(key, stored.clone())
         {
-            // It may be another name with this key.
+            // The key may belong to a different name.
             if let Some(holder) = self.holder(&stored.object).filter(|_| unique) {
                 self.objects.remove(id.0);
                 return Err(Taken::Name(holder));
@@ -128,12 +128,12 @@ impl Table {
         Ok(())
     }
 
-    /// Who has this object's name; the first of several.
+    /// The lowest id of an object with the same name as `object`.
     fn holder(&self, object: &Object) -> Option<ObjectId> {
         self.first_named(object.name_bytes()?).map(|holder| holder.object.id())
     }
 
-    /// Puts `stored` in the place of what has its id, or removes what is there; gives back what was.
+    /// Replaces the object with this id, or removes it if `stored` is `None`. Returns the previous object.
     pub fn replace(&mut self, id: ObjectId, stored: Option<Arc<Stored>>) -> Option<Arc<Stored>> {
         let old = match &stored {
             Some(new) => self.objects.insert(id.0, new.clone()),
@@ -146,7 +146,7 @@ impl Table {
         old
     }
 
-    /// Takes the old object out of every index but that of names and puts the new one in, leaving alone what both have.
+    /// Updates all indexes except the name index from `old` to `new`. Unchanged entries are not touched.
     fn reindex(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
         self.swap_kind(old, new);
         self.swap_custom(id, old, new);
@@ -220,7 +220,7 @@ fn lower(text: &[u8]) -> Arc<[u8]> {
     if text.iter().any(u8::is_ascii_uppercase) { text.to_ascii_lowercase().into() } else { text.into() }
 }
 
-/// A resource's place among those of its kind.
+/// A resource's key in the index of its kind.
 fn place(object: &Object) -> Place {
     (object.meta().created_at, object.id())
 }
@@ -268,13 +268,15 @@ pub(super) mod tests {
         let find =
             |table: &Table, kind: &str| ids(table.find(&[Selector::Kind(kind.to_owned())], usize::MAX).into_iter());
         let mut table = Table::default();
-        // Of all of these the first 80 bits and the time are the same, and they have settled.
+        // All resources share the time and the first 80 bits of the id, and there are enough to flush the insertion
+        // buffer.
         for id in 0..200 {
             table.create(&New::of(of_kind(id, if id.is_multiple_of(2) { "even" } else { "odd" }, 7)), true).unwrap();
         }
         let of = |rest: u128| (0..200).filter(|id| id % 2 == rest).collect::<Vec<u128>>();
         assert_eq!((find(&table, "even"), find(&table, "odd")), (of(0), of(1)));
-        // One changes its kind, one its time, one the case of its kind, and one goes: perhaps the one that has the place.
+        // Change one resource's kind, one's time and one's kind case, and remove one. Any of them may own the short
+        // key.
         for id in [0, 2, 4, 100, 102] {
             table.replace(ObjectId(id), Some(of_kind(id, "odd", 7)));
             table.replace(ObjectId(id + 6), Some(of_kind(id + 6, "even", 8)));
@@ -317,7 +319,8 @@ pub(super) mod tests {
             assert_eq!((table.bytes(), table.len(), table.named(b"new").count()), (bytes, 4, 0));
             assert_eq!((ids(table.named(one.as_bytes())), ids(table.named(other.as_bytes()))), (vec![2, 3], vec![1]));
             assert_eq!(ids(table.find(&[Selector::NamePrefix(one[..17].to_owned())], usize::MAX).into_iter()), [2, 3]);
-            // Whatever is written over is found as it is now: the first of those with a key, another one, and the next first.
+            // Lookups by name return the updated object, whether it is the key's first object, a later one, or the new
+            // first.
             let check = |table: &Table, name: &str| {
                 table.named(name.as_bytes()).all(|it| Arc::ptr_eq(it, table.get(it.object.id()).unwrap()))
             };

@@ -1,4 +1,4 @@
-//! The thread that scrubs: its pace, and whom it tells.
+//! The scrub thread: rate limiting and reporting.
 
 use std::io;
 use std::sync::Arc;
@@ -11,35 +11,34 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::consensus::store::Store;
 
-/// How fast to go.
+/// The scrubber's rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     /// Bytes of objects in one slice.
     pub slice_bytes: u64,
-    /// At least so long between slices.
+    /// The minimum pause between slices.
     pub pause: Duration,
-    /// Between slices also so many times what the last one took.
+    /// The pause is also at least this multiple of the last slice's duration.
     pub rest: u32,
-    /// From the begin of one pass to that of the next, and before the first: what was just read from disk was checked on
-    /// the way.
+    /// The wait before each pass. The first pass waits too, because the state was verified when it was read from disk.
     pub every: Duration,
 }
 
 impl Pace {
-    /// About 2.5 MB a second and at most one part in a hundred of a core, whichever is less, once an hour. A slice takes
-    /// a millisecond or two; 100 MB of objects take 40 s of each hour, and an empty store next to nothing.
+    /// One pass an hour, at about 2.5 MB/s or 1 % of a core, whichever is slower. A slice takes 1 to 2 ms. A pass over
+    /// 100 MB of objects takes 40 s, and one over an empty store almost no time.
     pub const PRODUCT: Self =
         Self { slice_bytes: 256 << 10, pause: Duration::from_millis(100), rest: 99, every: Duration::from_secs(3600) };
 }
 
-/// An order: begin a pass now, or go on with the one that is under way.
+/// A request to start a pass now. Ignored if a pass is running.
 #[derive(Clone, Copy, Debug)]
 pub struct Pass;
 
-/// The scrubbing thread; it ends when this is dropped.
+/// A handle to the scrub thread. Dropping it stops the thread.
 pub type Scrub = Sender<Pass>;
 
-/// Starts the thread. It ends when the [`Scrub`] is dropped, or with its first find, which `on_rot` is told.
+/// Starts the thread. It ends when the [`Scrub`] is dropped, or after it reports the first corruption to `on_rot`.
 pub fn spawn(
     store: Arc<Store>,
     pace: Pace,
@@ -77,7 +76,7 @@ struct Runner {
 }
 
 impl Runner {
-    /// What was found; `None` when the thread is to end.
+    /// Returns the first corruption found, or `None` when the handle is dropped.
     fn run(mut self) -> Option<Rot> {
         loop {
             let begin = monotonic() + self.pace.every;
@@ -92,7 +91,7 @@ impl Runner {
         }
     }
 
-    /// One pass; false when the thread is to end.
+    /// Runs one pass. Returns false if the handle was dropped.
     fn pass(&mut self) -> Result<bool, Rot> {
         let begin = monotonic();
         loop {
@@ -108,7 +107,7 @@ impl Runner {
             }
             let slice = monotonic().since(slice_begin);
             let until: Instant = monotonic() + self.pace.pause.max(slice * self.pace.rest);
-            // An order to begin a pass finds one under way.
+            // Ignore requests for a pass: one is already running.
             while monotonic() < until {
                 if let Received::Closed = self.inbox.recv_until(until) {
                     return Ok(false);

@@ -6,11 +6,11 @@ use std::thread;
 
 use super::{NameKey, Place, Stored, Table, lower, place, resource_kind};
 
-/// Objects that are worth a thread to put them in.
+/// From this many objects on, the name index is built on a second thread.
 pub(super) const MANY: usize = 10_000;
 
-/// A table that is being filled. Each object is looked at once, while it is in the processor's cache, and ids, names and kinds are
-/// each filled in their own order, so that each insertion finds its neighbours there: a million objects take a second instead of ten.
+/// A table being bulk-loaded. Each object is read once, while it is in the CPU cache. The id, name and kind indexes are
+/// each filled in key order, so insertions hit cached nodes. A million objects load in one second instead of ten.
 #[derive(Default)]
 pub struct Loading {
     table: Table,
@@ -25,7 +25,7 @@ impl std::fmt::Debug for Loading {
 }
 
 impl Loading {
-    /// No other has its id. Fastest in order of id.
+    /// Adds an object, whose id must be new. Fastest in id order.
     pub fn add(&mut self, stored: Arc<Stored>) {
         let (id, object) = (stored.object.id(), &stored.object);
         self.names.extend(object.name_bytes().map(|name| (NameKey::new(name), stored.clone())));
@@ -41,13 +41,13 @@ impl Loading {
         self.table.objects.insert(id.0, stored);
     }
 
-    /// Fills the indexes that have another order than ids.
+    /// Builds the name and kind indexes.
     pub fn finish(self) -> Table {
         let Self { mut table, mut names, kinds } = self;
         let many = table.len() >= MANY;
         let mut load_names = || table.names.load(std::mem::take(&mut names));
         let names_are_loaded = thread::scope(|scope| {
-            // Many are worth a thread for a moment, if there is one.
+            // Use a second thread for a large table, if one can be spawned.
             let spawned = many && thread::Builder::new().spawn_scoped(scope, &mut load_names).is_ok();
             for (kind, mut members) in kinds {
                 table.kinds.entry(kind).or_default().settle(&mut members);

@@ -1,4 +1,4 @@
-//! What objects have to do with others, and are found by.
+//! The indexes of objects by state and by reference to other objects.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -6,17 +6,17 @@ use crate::base::types::object::{MembershipState, TaskState};
 use crate::base::types::{Object, ObjectId, Role, Selector};
 use crate::consensus::store::radix::Radix;
 
-/// Who has which relation. A clone shares everything until one side writes.
+/// Maps relations to object ids. A clone shares everything until one side writes.
 #[derive(Clone, Default)]
 pub(super) struct Relations {
-    /// States are few and each is had by many, whose ids are found without a comparison in a tree of their own.
+    /// There are few states, each with many objects, so each state has its own radix tree of ids.
     states: OrdMap<Relation, Radix<()>>,
-    /// The others are many, and a tree for each would be mostly empty.
+    /// References share one set: there are many, and a tree for each would be mostly empty.
     references: OrdSet<(Relation, ObjectId)>,
 }
 
 impl Relations {
-    /// Takes the old object out and puts the new one in, leaving alone what both have.
+    /// Updates the indexes from `old` to `new`. Unchanged entries are not touched.
     pub fn swap(&mut self, id: ObjectId, old: Option<&Object>, new: Option<&Object>) {
         if !new.or(old).is_some_and(Relation::may_have) {
             return;
@@ -40,7 +40,7 @@ impl Relations {
         }
     }
 
-    /// Who has this relation, from this id on, in order.
+    /// The ids of the objects with this relation, in order, starting at `from`.
     pub fn holders(&self, relation: Relation, from: ObjectId) -> impl Iterator<Item = ObjectId> {
         let in_state = self.states.get(&relation).into_iter().flat_map(move |ids| ids.range(from.0..=u128::MAX));
         let referring = self.references.range((relation, from)..=(relation, ObjectId(u128::MAX)));
@@ -48,7 +48,7 @@ impl Relations {
     }
 }
 
-/// What an object is found by besides text: of fixed size, so that an index entry costs no allocation.
+/// An indexed attribute other than text. It has a fixed size, so an index entry needs no allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Relation {
     Role(Role),
@@ -68,12 +68,12 @@ impl Relation {
         matches!(self, Self::Role(_) | Self::Membership(_) | Self::DesiredState(_) | Self::TaskState(_))
     }
 
-    /// Resources, the many and small, have none.
+    /// Resources, which are small and numerous, have no relations.
     const fn may_have(object: &Object) -> bool {
         !matches!(object, Object::Resource(_))
     }
 
-    /// What `object` is found by; may repeat.
+    /// The relations of `object`, possibly with duplicates.
     pub fn of(object: Option<&Object>) -> Vec<Self> {
         let Some(object) = object.filter(|object| Self::may_have(object)) else { return Vec::new() };
         let mut relations = Vec::new();
@@ -96,7 +96,7 @@ impl Relation {
         relations
     }
 
-    /// What objects must have to do with others, or with a state, to be selected.
+    /// The relation that `selector` matches on, if any.
     pub const fn asked_for(selector: &Selector) -> Option<Self> {
         Some(match selector {
             Selector::Role(role) => Self::Role(*role),

@@ -1,4 +1,4 @@
-//! Finding: which way leads to what is asked for, through an index or past every object.
+//! Query planning: chooses between an index lookup and a table scan.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use crate::consensus::store::Stored;
 use crate::consensus::store::by_age::ByAge;
 use crate::consensus::store::names::NameKey;
 
-/// Selectors that each of many objects may be compared with.
+/// The maximum number of kind selectors for which a scan is preferred. A scan tests each against every object.
 const FEW: usize = 8;
-/// Objects that an index may name before whoever looks for them had better look at every object, in order of id: an index is
-/// in another order, and all that it names is gone through for each page. One millisecond, and up to ten for resources of a
-/// kind that few have, each of which is found by a way of its own.
+/// If the indexes yield more candidates than this, scan the table instead. Indexes are not in id order, so every page
+/// must collect all candidates. That takes 1 ms at this limit, or up to 10 ms for resources of a rare kind, which need
+/// one lookup each.
 const CANDIDATES: usize = 10_000;
 
-/// A way through the objects of one kind, in order of id. All that was asked for is on it, and perhaps others: for whoever
-/// compares each object anyway, and wants to stop after having looked at so many.
+/// A query plan: candidates of one kind, in id order. It includes all matches and possibly other objects. The caller
+/// filters the candidates, and can stop after any number of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Search {
-    /// These, in order: the indexes name no others.
+    /// The sorted ids that the indexes yielded.
     Few(Vec<ObjectId>),
-    /// All of them from the one id to the other.
+    /// A scan of all objects in this inclusive id range.
     Range(ObjectId, ObjectId),
 }
 
@@ -35,21 +35,21 @@ impl Table {
         self.names.holders(key, &self.objects).filter(has_it)
     }
 
-    /// The first of [`Self::named`], without what only several with one name or key need.
+    /// The first result of [`Self::named`], with a fast path for an unshared key.
     pub fn first_named(&self, name: &[u8]) -> Option<&Arc<Stored>> {
         let key = NameKey::new(name);
         let first = self.names.first(key)?;
         if key.is_exact() || first.has_name(name) { Some(first) } else { self.named(name).next() }
     }
 
-    /// At most so many of those that match any of the selectors, in order of id, each once.
+    /// Up to `at_most` objects that match any selector, in id order, each once.
     pub fn find(&self, any_of: &[Selector], at_most: usize) -> Vec<&Arc<Stored>> {
         let search = self.search(any_of, ObjectId(0));
         let matches = |stored: &&Arc<Stored>| any_of.iter().any(|selector| selector.matches(&stored.object));
         self.candidates(&search, ObjectId(0)).filter(matches).take(at_most).collect()
     }
 
-    /// How to find what matches any of the selectors and has this id or a later one.
+    /// Plans a search for the objects that match any selector, starting at id `from`.
     pub fn search(&self, any_of: &[Selector], from: ObjectId) -> Search {
         self.search_with(any_of, from, CANDIDATES)
     }
@@ -66,7 +66,7 @@ impl Table {
         }
     }
 
-    /// What a search goes through, from this id on: all that matches, and perhaps others.
+    /// The candidates of a search, starting at id `from`: all matches, and possibly other objects.
     pub fn candidates<'a, 's>(
         &'a self,
         search: &'s Search,
@@ -82,10 +82,10 @@ impl Table {
             .chain(range.into_iter().flat_map(|range| objects.range(range)).map(|(_, stored)| stored))
     }
 
-    /// Whether these are a few kinds of so many resources that a page of them is found sooner by looking at each object.
+    /// Whether the selectors name a few resource kinds so common that a scan fills a page faster than the index.
     ///
-    /// Of `n` objects of which `m` are of these kinds a page of 1000 takes a look at `1000 n / m`; through the index it takes
-    /// the way from each of the `m` to its object, which costs about four looks. They are equal where `m * m = 250 n`.
+    /// If `m` of `n` objects match, a scan visits `1000 n / m` objects for a page of 1000. The index needs `m` lookups,
+    /// each costing about four visits. The costs are equal at `m * m = 250 n`.
     fn are_kinds_of_many(&self, any_of: &[Selector]) -> bool {
         let sizes = any_of.iter().map(|selector| match selector {
             Selector::Kind(kind) => Some(self.of_kind(kind).map_or(0, ByAge::len)),
@@ -95,13 +95,12 @@ impl Table {
             && sizes.sum::<Option<usize>>().is_some_and(|many| many > (250 * self.objects.len()).isqrt())
     }
 
-    /// The ids of everything that may match any of the selectors, from this one on, in order, each once; `None` when the
-    /// indexes name more than a few.
+    /// The sorted, distinct ids of all candidates, starting at `from`. `None` if the indexes yield more than `few`.
     fn few_ids(&self, any_of: &[Selector], from: ObjectId, few: usize) -> Option<Vec<ObjectId>> {
         let mut ids = Vec::new();
         for selector in any_of {
             let room = few - ids.len();
-            // Those of a kind are sorted to be found, and how many they are is known without.
+            // Check a kind's size first: collecting its ids requires a sort.
             if let Selector::Kind(kind) = selector
                 && self.of_kind(kind).map_or(0, ByAge::len) > room
             {
@@ -118,14 +117,14 @@ impl Table {
         Some(ids)
     }
 
-    /// What has this id or a later one, and an id whose printed form begins with `prefix`.
+    /// The objects whose printed id begins with `prefix`, starting at id `from`.
     pub fn with_id_prefix(&self, prefix: &str, from: ObjectId) -> impl Iterator<Item = &Arc<Stored>> + use<'_> {
         let range = prefix_range(prefix).map(|(first, last)| from.0.max(first)..=last);
         range.into_iter().flat_map(|range| self.objects.range(range)).map(|(_, stored)| stored)
     }
 
-    /// Adds the ids of what may match, in no order, no more than there is room for, except those of a kind; some may come more
-    /// than once, and some before `from`.
+    /// Appends up to `room` candidate ids; a kind selector ignores the limit. The ids are unordered, may repeat, and
+    /// may precede `from`.
     fn collect(&self, selector: &Selector, from: ObjectId, room: usize, ids: &mut Vec<ObjectId>) {
         let id = |stored: &Arc<Stored>| stored.object.id();
         match selector {
@@ -162,7 +161,7 @@ impl Table {
         self.kinds.get(&*lower(kind.as_bytes()))
     }
 
-    /// The values of a custom index from `value` on, and who has them.
+    /// The (value, id) entries of a custom index, starting at `value`.
     fn custom_from(&self, index: &str, value: &str) -> impl Iterator<Item = &(Arc<str>, ObjectId)> {
         let first = (Arc::from(value), ObjectId(0));
         self.custom.get(index).into_iter().flat_map(move |values| values.range(first.clone()..))
@@ -221,7 +220,7 @@ mod tests {
             assert_eq!(ids(table.find(&any_of, usize::MAX).into_iter()), all, "{any_of:?}");
             for from in [0, 1, 70 << 100, (70 << 100) + 1, 3999 << 100, u128::MAX] {
                 let expected: Vec<_> = all.iter().copied().filter(|id| *id >= from).collect();
-                // However many an index may name, nothing is missed.
+                // No match is missed, whatever the candidate limit.
                 for few in [0, 1, 99, 100, 4000, CANDIDATES] {
                     let search = table.search_with(&any_of, ObjectId(from), few);
                     let mut found = ids(table.candidates(&search, ObjectId(from)));

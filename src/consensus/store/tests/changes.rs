@@ -1,4 +1,4 @@
-//! What becomes of a change.
+//! The outcomes of changes.
 
 use super::*;
 use crate::base::types::change::InvalidChange;
@@ -218,7 +218,7 @@ fn a_commit_that_many_refusals_pushed_out_is_not_applied_twice() {
     }
     assert_eq!(log.state.remembered(change.id), None);
     assert_eq!(log.apply(&change).0, Outcome::Forgotten);
-    // And the swarm goes on although the ring holds nothing but refusals.
+    // New changes still commit although the ring holds only refusals.
     assert!(matches!(log.run(vec![Operation::Create(config(1, "one"))]), Outcome::Committed(_)));
 }
 
@@ -251,7 +251,7 @@ fn a_clone_does_not_see_what_comes_later() {
 #[test]
 fn a_reference_is_an_id_a_name_or_a_beginning_of_an_id() {
     let mut log = Log::new();
-    // Printed ids begin with 0000…, so that the third one's is its own beginning.
+    // Small ids print as 0000…, so only the third object has a short unique prefix.
     let far = u128::MAX / 2;
     log.run(vec![
         Operation::Create(config(1, "one")),

@@ -1,5 +1,5 @@
-//! The bytes that the product writes today. A change of them is a change of format: old logs and snapshots could not be
-//! read any more. `SKEP_GOLDEN=write cargo test golden` writes them anew.
+//! Golden tests of the encodings. Any difference is a format change that makes old logs and snapshots unreadable.
+//! `SKEP_GOLDEN=write cargo test golden` regenerates the files.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -93,7 +93,7 @@ fn every_kind_survives_its_encoding_and_has_a_json_form() {
 #[cfg(target_pointer_width = "64")]
 fn many_small_objects_do_not_pay_for_the_large_kinds() {
     assert_eq!(size_of::<Stored>(), 88);
-    // Of these the watch ring holds thousands.
+    // The watch ring holds thousands of batches.
     assert_eq!(size_of::<EventBatch>(), 56);
 }
 
@@ -156,7 +156,7 @@ fn a_snapshot_stream_keeps_its_golden_bytes() {
     decoder.push(&stream).unwrap();
     assert_eq!(decoder.finish().unwrap().hash(), log.state.hash());
 
-    // As it was written when the state hash was another one.
+    // A snapshot written with the older hash algorithm.
     let earlier = read("snapshot-stream-earlier");
     let mut decoder = SnapshotDecoder::new();
     decoder.push(&earlier).unwrap();

@@ -1,4 +1,4 @@
-//! Who is in the Raft group.
+//! Membership of the Raft group.
 
 use super::*;
 use crate::base::types::log::Configuration;
@@ -87,7 +87,7 @@ fn what_a_node_may_act_as_is_what_its_object_says_and_a_revocation_outlives_it()
     log.run(vec![Operation::Create(Node::new(two, Role::Worker).into())]);
     assert_eq!((log.state.standing(one), log.state.standing(two)), (Standing::Manager, Standing::Worker));
     let until = Timestamp(u64::MAX);
-    // Of a change that is refused nothing is left, whatever stood before the refusal.
+    // A refused change leaves no effect of its earlier operations.
     let refused = vec![Operation::Revoke { node: two, until }, Operation::Create(Node::new(one, Role::Worker).into())];
     assert!(matches!(log.run(refused), Outcome::Refused(Refusal::Exists { .. })));
     assert_eq!((log.state.standing(two), log.state.revocations()), (Standing::Worker, 0));
@@ -100,18 +100,17 @@ fn what_a_node_may_act_as_is_what_its_object_says_and_a_revocation_outlives_it()
     assert_eq!((log.state.standing(one), log.state.revocations()), (Standing::Removed, 1));
     assert_ne!(log.state.hash(), before);
     assert_eq!(log.state.hash(), log.state.recompute_hash());
-    // As a worker it leaves nothing behind.
+    // A removed worker leaves no revocation.
     log.run(vec![Operation::Remove { kind: Kind::Node, id: two.into(), version: None }]);
     assert_eq!((log.state.standing(two), log.state.revocations()), (Standing::Unknown, 1));
 }
 
-/// The encoded size of everything.
 fn snapshot_bytes(state: &State) -> usize {
     SnapshotEncoder::new(state.clone()).map(|chunk| chunk.unwrap().len()).sum()
 }
 
-/// Takes in a node and removes it again, so many times, at these intervals; the sizes of the snapshot after a warm-up and
-/// at the end, and the most revocations there were.
+/// Adds and removes a node `rounds` times. Returns the snapshot size after a warm-up, the final snapshot size, and the
+/// peak number of revocations.
 fn churn(role: Role, rounds: u64, interval_ms: u64, validity_ms: u64) -> (usize, usize, usize) {
     let mut log = Log::with_ring(1000);
     let (mut early, mut most) = (0, 0);
@@ -152,7 +151,7 @@ fn churn(role: Role, rounds: u64, interval_ms: u64, validity_ms: u64) -> (usize,
 fn a_hundred_thousand_workers_that_come_and_go_leave_nothing_behind() {
     let (early, late, revocations) = churn(Role::Worker, 100_000, 1000, 90 * 86_400_000);
     assert_eq!(revocations, 0);
-    // Counters are written in few bytes while they are small.
+    // Allow for the counters, whose variable-length encoding grows.
     assert!(late <= early + 64, "{early} bytes after a fifth, {late} in the end");
 }
 

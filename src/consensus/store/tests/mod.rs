@@ -17,7 +17,7 @@ use crate::base::types::*;
 use super::dedup::Limits;
 use super::{EventBatch, State};
 
-/// A state with a log of its own: ids and times are counted up, so that scripts are short and repeat exactly.
+/// A state driven by a simulated log. Change ids and times are sequential, so scripts are short and deterministic.
 pub(super) struct Log {
     pub state: State,
     pub term: Term,
@@ -29,7 +29,7 @@ impl Log {
         Self { state: State::bootstrap(Lineage(7), NodeId(1), "127.0.0.1:1"), term: Term(1), changes: 0 }
     }
 
-    /// One whose ring remembers so many changes.
+    /// A log whose ring remembers `records` changes.
     pub fn with_ring(records: u64) -> Self {
         let limits = Limits { records, ..Limits::PRODUCT };
         Self { state: State::with_limits(Lineage(7), limits), ..Self::new() }
@@ -56,7 +56,7 @@ impl Log {
         result
     }
 
-    /// The same of a state that is staging, of which no sum can be asked.
+    /// Like [`Self::apply`], without the hash check, for a state whose hashing is deferred.
     pub fn replay(&mut self, change: &Change) -> Outcome {
         let index = self.state.applied().index.next();
         self.state.advance(Position { term: self.term, index });

@@ -14,12 +14,12 @@ use crate::consensus::store::{Search, SnapshotDecoder, SnapshotEncoder, Stored};
 /// How many changes the ring remembers here.
 const RING: u64 = 6;
 
-/// What the store should be: every rule as plainly as it can be said.
+/// The reference implementation of the store's rules.
 #[derive(Default)]
 struct Model {
     objects: BTreeMap<(Kind, ObjectId), Object>,
     revision: u64,
-    /// Change, revision at which it was judged, answer; of all changes ever.
+    /// Every change so far: its id, the revision that it was checked against, and its outcome.
     judged: Vec<(ChangeId, u64, Outcome)>,
 }
 
@@ -144,15 +144,15 @@ impl Model {
     }
 }
 
-/// A change before its ids and versions are filled in from the state it meets.
+/// A template for a change. Ids and versions are filled in from the current state.
 #[derive(Clone, Debug)]
 struct Script {
     operations: Vec<Op>,
-    /// Repeats the change made so many before; zero makes a new one.
+    /// Repeats the change made this many steps earlier; zero makes a new one.
     repeats: usize,
-    /// Made so many revisions ago.
+    /// How many revisions ago the change was made.
     late: u64,
-    /// Bound to this term.
+    /// The term that the change is bound to.
     term: Option<u64>,
 }
 
@@ -173,7 +173,7 @@ enum Version {
     Wrong(u64),
 }
 
-/// A small world, so that things collide: which kind, which of few ids and names, and which attributes.
+/// A description of an object, drawn from few kinds, ids and names so that objects collide.
 #[derive(Clone, Debug)]
 struct Shape {
     kind: Kind,
@@ -186,7 +186,7 @@ const KINDS: [Kind; 7] =
     [Kind::Node, Kind::Service, Kind::Task, Kind::Config, Kind::Resource, Kind::Volume, Kind::Token];
 const NAMES: [&str; 8] =
     ["", "web", "WEB", "webber", "Ä-b", "x", "the-same-sixteen-bytes-a", "The-Same-Sixteen-Bytes-B"];
-/// Ids at both ends of what is printed, with common beginnings.
+/// Ids from both ends of the range, some with common prefixes.
 const IDS: [u128; 5] = [1, 1 | 1 << 64, 36, u128::MAX / 3, u128::MAX];
 
 impl Shape {
@@ -270,7 +270,7 @@ impl Shape {
     }
 }
 
-/// Every selector with every value that this world knows, and some that it does not.
+/// Every selector, with every value that generated objects can have and some that they cannot.
 fn selectors() -> Vec<Selector> {
     let mut all = vec![Selector::All];
     for name in NAMES.into_iter().chain([
@@ -338,7 +338,7 @@ fn script() -> impl Strategy<Value = Script> {
     })
 }
 
-/// Fills in what the script leaves to the state.
+/// Builds the change that `script` describes, for the current state.
 fn write(log: &mut Log, script: &Script, before: &[Change]) -> Change {
     if let Some(change) = script.repeats.checked_sub(1).and_then(|back| before.iter().rev().nth(back)) {
         return change.clone();
@@ -392,7 +392,7 @@ fn check_indexes(state: &State, selectors: &[Selector]) {
                 let search = state.search(kind, any_of, from);
                 let mut found: Vec<_> =
                     state.candidates(kind, &search, from).map(|stored| stored.object.id()).collect();
-                // An index that is more than a way to what may match has nothing that does not.
+                // Index lookups yield no false candidates, except by name prefix.
                 let is_exact = matches!(search, Search::Few(_))
                     && !any_of.iter().any(|one| matches!(one, Selector::NamePrefix(_)));
                 if !is_exact {
@@ -405,7 +405,7 @@ fn check_indexes(state: &State, selectors: &[Selector]) {
         selectors.iter().for_each(|selector| check(std::slice::from_ref(selector)));
         selectors.windows(3).for_each(check);
         check(&[]);
-        // By name an object is found as it is by its id, and with it everyone else who has the name.
+        // A lookup by name returns every object with that name, as the same allocation as a lookup by id.
         for name in objects.iter().filter_map(|object| object.name_bytes()) {
             let has_it = |stored: &&Arc<Stored>| {
                 stored.object.name_bytes().is_some_and(|other| other.eq_ignore_ascii_case(name))
@@ -430,7 +430,7 @@ proptest! {
     fn the_store_does_what_the_model_does(scripts in prop::collection::vec(script(), 1..60)) {
         let mut log = Log::with_ring(RING);
         let mut twin = Log::with_ring(RING);
-        // It replays the entries, once from nothing and once on top of what is there.
+        // Replays the entries in two halves: first from an empty state, then on top of the result.
         let mut replay = Log::with_ring(RING);
         replay.state.defer();
         let mut model = Model::default();
@@ -451,7 +451,7 @@ proptest! {
             }
             prop_assert_eq!(log.state.revision().0, model.revision);
             prop_assert!(contents(&log.state).iter().eq(model.objects.values()));
-            // A committed change has its events, and nothing else has.
+            // Only a committed change has events.
             let committed = outcome == Outcome::Committed(before.next());
             prop_assert_eq!(events.map(|batch| batch.revision), committed.then(|| before.next()));
             clones.push((log.state.clone(), log.state.hash()));

@@ -1,4 +1,4 @@
-//! One object of every kind with every part of it in use.
+//! One fully populated object of every kind.
 
 use std::collections::BTreeMap;
 

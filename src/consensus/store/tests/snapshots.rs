@@ -1,4 +1,4 @@
-//! Snapshots: out as a stream, and back.
+//! Snapshot encoding and decoding.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ fn some_state() -> State {
     log.state
 }
 
-/// The same state without the limits of the test's ring, as a decoder makes it.
+/// Checks that a decoded state equals the original, apart from the ring's limits.
 fn check_same(found: &State, expected: &State) {
     assert_eq!(contents(found), contents(expected));
     assert_eq!((found.hash(), found.recompute_hash()), (expected.hash(), expected.hash()));

@@ -1,4 +1,4 @@
-//! The watch ring, and the checks of a watch's promises: each must hold for what the ring gives, and notice its breach.
+//! Tests of the watch ring and of the watch checks. Each check must pass on the ring's output and detect a violation.
 
 use super::*;
 use crate::base::types::api::{Action, WatchEvent, WatchItem};
@@ -33,7 +33,8 @@ impl Rig {
         })
     }
 
-    /// Some changes: two objects made at once, each then changed, one removed, and a refusal and an empty change between.
+    /// Creates two objects in one change, updates one, and removes both. Includes a refusal and a change without
+    /// events.
     fn script(&mut self) {
         let base = self.store.revision().0;
         let (a, b) = (u128::from(base) + 1, u128::from(base) + 2);
@@ -47,7 +48,7 @@ impl Rig {
         self.run(vec![Operation::Remove { kind: Kind::Config, id: ObjectId(a), version: None }]);
     }
 
-    /// What a service that shows `wants` sends for the batches that the cursor has not seen, and a mark.
+    /// The items that a watch filtered by `wants` sends for the batches after the cursor, followed by a mark.
     fn stream(&self, cursor: &mut Cursor, wants: &dyn Fn(&Object) -> bool, old: bool, max: usize) -> Vec<WatchItem> {
         let mut items = Vec::new();
         loop {
@@ -117,7 +118,7 @@ fn a_resumed_stream_goes_on_where_the_first_ended() {
     assert!(check::resumable(&rig.history, &a, &Watched { items: &second[1..], ..b }).is_err());
 }
 
-/// Breaks a good stream and expects exactly this promise to notice.
+/// Corrupts a valid stream and expects the check named `promise` to fail.
 fn check_breach(promise: &str, break_it: impl FnOnce(&mut Vec<WatchItem>)) {
     let mut rig = Rig::new(1 << 20);
     rig.script();

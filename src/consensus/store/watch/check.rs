@@ -1,14 +1,18 @@
-//! The nine promises of a watch, each a check of what a watcher really got against what really happened.
+//! The nine guarantees of a watch, as checks of a received stream against the actual history.
 //!
-//! For tests and the simulator, whatever the stream came through: the ring itself, a connection, a reconnection to
-//! another manager. [`History`] records what happened, [`Watched`] is what was asked for and what came; [`all`] runs every
-//! check.
+//! Tests and the simulator use them on any stream: from the ring, over a connection, or across a reconnection to
+//! another manager. [`History`] records the changes, [`Watched`] holds the request and the received items, and [`all`]
+//! runs every check.
 //!
-//! 1. *ordered*: revisions rise; 2. *unique*: no change comes twice; 3. *atomic*: a change comes whole, its events in the
-//!    order of its operations; 4. *reliable*: no change is missing; 5. *resumable*: two streams, the second resumed where
-//!    the first ended, are one; 6. *bookmarked*: a mark comes only after everything up to it; 7. *old value*: an update
-//!    carries what it replaced, if that was asked for; 8. *told apart*: a create is of what was not there, an update and a
-//!    removal of what was; 9. *filtered*: nothing comes that was not asked for.
+//! 1. *ordered*: revisions increase.
+//! 2. *unique*: no change arrives twice.
+//! 3. *atomic*: a change arrives whole, with its events in operation order.
+//! 4. *reliable*: no change is missing.
+//! 5. *resumable*: a stream and its resumption form one valid stream.
+//! 6. *bookmarked*: a mark arrives only after all changes up to its revision.
+//! 7. *old value*: an update carries the previous object, if requested.
+//! 8. *told apart*: a create concerns a new object, and an update or removal an existing one.
+//! 9. *filtered*: only requested events arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,25 +34,25 @@ type Objects = BTreeMap<(Kind, ObjectId), Object>;
 /// What a watcher asked for and what it got.
 #[derive(Clone, Copy)]
 pub struct Watched<'a> {
-    /// The revision it resumed after; `None` when it began with a snapshot.
+    /// The revision that the watcher resumed after; `None` if it began with a snapshot.
     pub from: Option<Revision>,
-    /// Whether it wants events of this object: as it is after a change, or was before its removal.
+    /// The watcher's filter. It gets the object after a change, or before a removal.
     pub wants: &'a dyn Fn(&Object) -> bool,
-    /// How the service shows an object: what redaction leaves of it.
+    /// The redaction that the service applies to an object.
     pub shows: &'a dyn Fn(&Object) -> Object,
-    /// Whether it asked for what updates replaced.
+    /// Whether the watcher requested the previous object of each update.
     pub include_old: bool,
-    /// What came, in order.
+    /// The received items, in order.
     pub items: &'a [WatchItem],
 }
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a watch is not {promise} at revision {revision}: {detail}")]
 pub struct Violation {
-    /// Which promise.
+    /// The name of the guarantee.
     pub promise: &'static str,
-    /// Where in the stream.
+    /// The revision at which it was violated.
     pub revision: Revision,
     /// What was found.
     pub detail: String,
@@ -80,7 +84,8 @@ impl History {
         Self { start: state.revision(), objects: objects.collect(), changes: BTreeMap::new() }
     }
 
-    /// A change was committed. One that is known already, as from another replica, must be the same.
+    /// Records a committed change. Panics if a different change was recorded for the revision, as by a diverged
+    /// replica.
     pub fn record(&mut self, batch: &EventBatch) {
         let events: Vec<WatchEvent> = batch.events.iter().map(Event::to_watch_event).collect();
         let known = self.changes.entry(batch.revision).or_insert_with(|| events.clone());
@@ -101,7 +106,7 @@ impl History {
         objects
     }
 
-    /// The changes after one revision and up to another that `watched` wants something of, as it should see them.
+    /// The changes in `(after, until]` that `watched` should receive, filtered and redacted.
     fn expected(&self, watched: &Watched<'_>, after: Revision, until: Revision) -> Vec<(Revision, Vec<WatchEvent>)> {
         if after >= until {
             return Vec::new();
@@ -151,7 +156,7 @@ impl Watched<'_> {
 }
 
 impl Event {
-    /// The event with everything in it, as a service sends it before redaction.
+    /// The complete event in API form, before redaction.
     pub fn to_watch_event(&self) -> WatchEvent {
         WatchEvent {
             action: self.action,
@@ -194,7 +199,7 @@ pub fn ordered(_: &History, watched: &Watched<'_>) -> Result<(), Violation> {
     Ok(())
 }
 
-/// No change comes twice, and none that the beginning included.
+/// No change arrives twice, or at or before the starting revision.
 pub fn unique(_: &History, watched: &Watched<'_>) -> Result<(), Violation> {
     let mut last = watched.start();
     for (revision, _) in watched.changes() {
@@ -239,7 +244,7 @@ pub fn reliable(history: &History, watched: &Watched<'_>) -> Result<(), Violatio
         })
         .flatten()
         .collect();
-    // Without any object the watcher may have asked for no snapshot.
+    // An empty snapshot may mean that the watcher requested none.
     if watched.from.is_none() && !snapshot.is_empty() {
         let objects = history.objects_at(start);
         let expected: Vec<Object> = objects.values().filter(|o| (watched.wants)(o)).map(watched.shows).collect();
@@ -262,7 +267,7 @@ pub fn resumable(history: &History, first: &Watched<'_>, second: &Watched<'_>) -
     all(history, &whole).map_err(|broken| Violation { promise: "resumable", ..broken })
 }
 
-/// When a mark comes, everything up to it has come, and nothing up to it follows.
+/// All changes up to a mark's revision arrive before the mark, and none after it.
 pub fn bookmarked(history: &History, watched: &Watched<'_>) -> Result<(), Violation> {
     let Some(start) = watched.start() else { return Ok(()) };
     let mut marked = start;
@@ -300,7 +305,7 @@ pub fn old_value(history: &History, watched: &Watched<'_>) -> Result<(), Violati
     Ok(())
 }
 
-/// A create is of an object that was not there; an update or a removal is of one that was; each shows it as it was.
+/// A create concerns a new object, and an update or removal an existing one. Each event carries the right object.
 pub fn told_apart(history: &History, watched: &Watched<'_>) -> Result<(), Violation> {
     let promise = "clear about what happened";
     let came: BTreeMap<Revision, &[WatchEvent]> = watched.changes().collect();
@@ -329,12 +334,12 @@ pub fn told_apart(history: &History, watched: &Watched<'_>) -> Result<(), Violat
     Ok(())
 }
 
-/// Everything that came was asked for.
+/// Every received event matches the filter.
 pub fn filtered(history: &History, watched: &Watched<'_>) -> Result<(), Violation> {
     for (revision, events) in watched.changes() {
         let happened = history.changes.get(&revision).map_or(&[][..], Vec::as_slice);
         for event in events {
-            // What came may be redacted, so that the filter is put to the object as it was.
+            // The received object may be redacted, so apply the filter to the original.
             let place = (event.object.kind(), event.object.id());
             let wanted =
                 |real: &&WatchEvent| (real.object.kind(), real.object.id()) == place && (watched.wants)(&real.object);

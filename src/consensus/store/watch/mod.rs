@@ -18,38 +18,38 @@ use crate::base::types::{Lineage, Revision};
 pub struct Event {
     /// What happened.
     pub action: Action,
-    /// The object after it; for a removal, the object removed.
+    /// The object after the change; for a removal, the removed object.
     pub object: Arc<Stored>,
     /// The object before an update.
     pub old: Option<Arc<Stored>>,
 }
 
-/// All events of one change, in the order of its operations. A change that only demanded something has none.
+/// All events of one change, in operation order. A change with only preconditions has none.
 #[derive(Debug)]
 pub struct EventBatch {
     /// The change's revision.
     pub revision: Revision,
-    /// What it did.
+    /// The change's events.
     pub events: Events,
-    /// A service's encoding for its watchers, made by the first that needs it and shared by all. In a box, because most
-    /// batches have none and the ring holds thousands.
+    /// The encoded batch, cached by the first watcher that needs it and shared by all. Boxed, because most batches have
+    /// none and the ring holds thousands.
     pub encoded: OnceLock<Box<Bytes>>,
-    /// What the batch counts for in the ring: the objects, their encoding, what they replaced (which only the ring keeps
-    /// alive), and a constant for each event.
+    /// The size charged to the ring's budget: the objects, their encoding, the previous objects (which only the ring
+    /// keeps alive), and a constant per event.
     pub bytes: u64,
 }
 
-/// The events of a change: nearly always one, which needs no place of its own.
+/// The events of a change. Nearly all changes have one, which is stored inline.
 #[derive(Debug)]
 pub enum Events {
-    /// One.
+    /// Exactly one event.
     One([Event; 1]),
-    /// None or several.
+    /// No events, or several.
     Others(Box<[Event]>),
 }
 
 impl Events {
-    /// These, and after them the last one.
+    /// `events` followed by `last`.
     pub(super) fn new(mut events: Vec<Event>, last: Option<Event>) -> Self {
         match last {
             Some(only) if events.is_empty() => return Self::One([only]),
@@ -88,10 +88,10 @@ impl EventBatch {
     }
 }
 
-/// Reference counts, the batch itself and its place in the ring, about.
+/// The approximate size of the reference counts, the batch and its slot in the ring.
 pub(super) const EVENT_OVERHEAD_BYTES: u64 = 96;
 
-/// How far a watcher has seen. Costs the store nothing: a watcher that is gone leaves nothing behind.
+/// A watcher's position. The store keeps no state per cursor, so an abandoned watch leaks nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     lineage: Lineage,
@@ -103,12 +103,12 @@ impl Cursor {
         Self { lineage, seen }
     }
 
-    /// The history that it watches.
+    /// The lineage being watched.
     pub const fn lineage(&self) -> Lineage {
         self.lineage
     }
 
-    /// The last revision that it was given.
+    /// The last revision delivered to the watcher.
     pub const fn seen(&self) -> Revision {
         self.seen
     }
@@ -118,15 +118,15 @@ impl Cursor {
     }
 }
 
-/// The newest changes, taken out of the ring once for many watchers.
+/// The newest changes, read from the ring once and shared by many watchers.
 #[derive(Debug)]
 pub struct News {
     lineage: Lineage,
     /// The revision before the first batch.
     base: Revision,
     batches: Vec<Arc<EventBatch>>,
-    /// The names in them, in lower case and in order, each with the place of its batch; made for the first who asks. Thousands
-    /// who each want one name find it here, where each would look at everything.
+    /// A sorted index of (lower-case name, batch index), built on first use. It saves thousands of single-name watchers
+    /// from each scanning every batch.
     names: OnceCell<Vec<(Vec<u8>, usize)>>,
 }
 
@@ -135,17 +135,18 @@ impl News {
         Self { lineage, base, batches, names: OnceCell::new() }
     }
 
-    /// The last revision in it.
+    /// The revision of the last change.
     pub fn revision(&self) -> Revision {
         Revision(self.base.0 + self.batches.len() as u64)
     }
 
-    /// What its changes count for in the ring; `None` unless they are all that came after this revision.
+    /// The size that these changes take in the ring. `None` unless they start directly after `revision`.
     pub fn bytes_after(&self, revision: Revision) -> Option<u64> {
         (self.base == revision).then(|| self.batches.iter().map(|batch| batch.bytes).sum())
     }
 
-    /// Moves the cursor to the end and gives what it had not seen. `None`, and the cursor stays, when that begins before this.
+    /// Advances the cursor to the end and returns the changes that it had not seen. Returns `None` and leaves the
+    /// cursor alone if it needs older changes or belongs to another lineage.
     pub fn pass(&self, cursor: &mut Cursor) -> Option<Unseen<'_>> {
         if cursor.lineage != self.lineage {
             return None;
@@ -172,22 +173,22 @@ impl News {
     }
 }
 
-/// What one watcher has not seen of the [`News`].
+/// The part of [`News`] that one watcher has not seen.
 #[derive(Clone, Copy, Debug)]
 pub struct Unseen<'a> {
     news: &'a News,
-    /// The place of the first of them, perhaps beyond the last.
+    /// The index of the first unseen batch; may be past the end.
     first: usize,
 }
 
 impl<'a> Unseen<'a> {
-    /// All of it, in order.
+    /// All unseen changes, in order.
     pub fn all(self) -> impl Iterator<Item = &'a Arc<EventBatch>> {
         self.news.batches.iter().skip(self.first)
     }
 
-    /// The changes, in order, of objects that have or had one of these names or a name that begins with one of these
-    /// prefixes, in whatever case.
+    /// The unseen changes, in order, to objects whose old or new name matches one of `names` or `prefixes`, ignoring
+    /// case.
     pub fn named(self, names: &[String], prefixes: &[String]) -> impl Iterator<Item = &'a Arc<EventBatch>> {
         let known = self.news.names();
         let from = |name: &[u8]| &known[known.partition_point(|(known, _)| &known[..] < name)..];
