@@ -1,4 +1,4 @@
-//! One committed entry at a time, in log order, into the store.
+//! Applies committed entries to the store, one at a time and in log order.
 
 use std::sync::Arc;
 
@@ -16,15 +16,15 @@ use crate::consensus::store::{Event, EventBatch, Prepared, State, Store};
 pub struct Applier {
     store: Arc<Store>,
     departed: Vec<NodeId>,
-    /// During a replay the first entry whose events are kept: of the ones before it hardly any would stay in the ring.
+    /// During a replay, the first entry whose events are kept. The ring would evict nearly all earlier events.
     watched_from: Index,
-    /// Empty between two calls; here for its room.
+    /// A read-ahead buffer. It is empty between calls, and kept for its capacity.
     ahead: Commands,
 }
 
-/// The most entries that are read before the first of them is applied.
+/// The maximum number of entries decoded ahead.
 const AHEAD: usize = 32;
-/// The most bytes of them, but for the last one's.
+/// Decoding ahead stops once this many bytes are reached.
 const AHEAD_BYTES: usize = 256 << 10;
 
 /// What an entry did.
@@ -32,13 +32,13 @@ const AHEAD_BYTES: usize = 256 << 10;
 pub enum Effect {
     /// Nothing: the first entry of a leader's term, or a mark in a replay.
     None,
-    /// A change was judged.
+    /// A change was decided, with this outcome.
     Outcome(Outcome),
-    /// A membership change was judged. Raft takes up the configuration only if it was accepted.
+    /// A membership change was decided. Raft adopts the configuration only if it was accepted.
     Member {
-        /// What was asked.
+        /// The requested change.
         change: MemberChange,
-        /// Whether it was made.
+        /// Whether the change was applied.
         accepted: bool,
     },
     /// A member's address was noted, or refused because no such member exists.
@@ -47,23 +47,24 @@ pub enum Effect {
     Mark(StateHash),
 }
 
-/// An entry that this build cannot apply. The node must stop: skipping it would make this replica differ from the others.
+/// An entry that this build cannot apply. The node must stop: skipping it would make this replica differ from the
+/// others.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The bytes are not what any build writes, or a newer build's.
+    /// The entry is corrupt, or was written by a newer build.
     #[error("log entry {index} cannot be read: {source}")]
     Undecodable {
-        /// The entry.
+        /// The entry's index.
         index: Index,
-        /// Why.
+        /// The decoding error.
         source: DecodeError,
     },
     /// The entry is of a kind that this build does not know.
     #[error("log entry {index} is {what}, which this version of skep does not understand")]
     NotUnderstood {
-        /// The entry.
+        /// The entry's index.
         index: Index,
-        /// What it is.
+        /// A description of the entry's kind.
         what: &'static str,
     },
 }
@@ -74,7 +75,7 @@ impl Applier {
         Self { store, departed: Vec::new(), watched_from: Index(0), ahead: Commands::default() }
     }
 
-    /// Nodes that were removed, or are managers no more, since this was asked last: whatever they hold open must be looked at.
+    /// Takes the nodes that were removed or demoted since the last call. Their open connections must be rechecked.
     pub fn take_departed(&mut self) -> Vec<NodeId> {
         std::mem::take(&mut self.departed)
     }
@@ -84,9 +85,9 @@ impl Applier {
         &self.store
     }
 
-    /// Lets `feed` apply the entries of a log up to `last` at a start, in less time than one by one. Until it returns nobody may ask
-    /// for the state's hash. May be called again with what follows, and whatever `feed` returns, all is as it should be then. `last`
-    /// decides which events are kept, and nothing else.
+    /// Runs `feed`, which applies the log up to `last` at startup, in a faster replay mode. The state hash must not be
+    /// read until this returns. The state is then consistent even if `feed` failed, and another replay may follow.
+    /// `last` only determines which events are kept.
     pub fn replay<T>(&mut self, last: Index, feed: impl FnOnce(&mut Self) -> T) -> T {
         self.watched_from = Index(last.0.saturating_sub(self.store.most_watched()));
         self.store.write(|state| (state.defer(), None));
@@ -107,9 +108,8 @@ impl Applier {
         Ok(self.carry_out(head, operations.collect::<Vec<_>>().into_iter()))
     }
 
-    /// [`Self::apply`] for many that follow each other, each of which `each` is called for. What several of them will touch is
-    /// fetched from memory side by side before the first of these is applied. After an error some of the entries before the one
-    /// it speaks of may not have been applied.
+    /// Like [`Self::apply`] for consecutive entries, calling `each` with every effect. Entries are decoded and
+    /// prefetched in groups. After an error, some entries before the failing one may therefore be unapplied.
     pub fn apply_all<'a>(
         &mut self,
         entries: impl IntoIterator<Item = &'a Entry>,
@@ -140,12 +140,12 @@ impl Applier {
         }
     }
 
-    /// For the entries after the last one applied.
+    /// A decoder for the entries after the last one applied.
     pub fn decoder(&self) -> Decoder {
         Decoder::after(self.store.revision())
     }
 
-    /// [`Self::apply_all`] for what another thread has decoded. Leaves it empty, with its room.
+    /// Like [`Self::apply_all`] for entries decoded on another thread. Empties `decoded` and keeps its capacity.
     pub fn apply_decoded(&mut self, decoded: &mut Decoded) {
         while let count @ 1.. = decoded.commands.heads.len().min(AHEAD) {
             self.carry_out_together(count, &mut decoded.commands, drop);
@@ -153,7 +153,7 @@ impl Applier {
         decoded.led_to(self.store.revision());
     }
 
-    /// Applies the first so many of `commands`, which are few.
+    /// Prefetches and applies the first `count` commands. `count` should be small.
     fn carry_out_together(&mut self, count: usize, commands: &mut Commands, mut each: impl FnMut(Effect)) {
         if count > 1 {
             self.store.view(|state| commands.fetch(count, state));
@@ -223,7 +223,7 @@ impl Applier {
     }
 }
 
-/// The node that an event took away something from.
+/// The node that the event removes or demotes, if any.
 fn gone(event: &Event) -> Option<NodeId> {
     let Object::Node(node) = &event.object.object else { return None };
     let was_manager =
@@ -271,7 +271,7 @@ pub(super) mod tests {
         entry(index, super::super::encode(&Command::Change(change)))
     }
 
-    /// A membership entry as raft proposes it, with an outer account of its own.
+    /// A membership entry as Raft proposes it: `change` inside a `ConfChange` of `kind` and `raft_id`.
     pub fn member(index: u64, kind: ConfChangeType, raft_id: u64, change: &MemberChange) -> Entry {
         let outer = ConfChange {
             change_type: kind,
@@ -380,7 +380,7 @@ pub(super) mod tests {
             (member(4, ConfChangeType::AddLearnerNode, 2, &add(2, 20)), judged(&add(2, 20), true)),
             (member(5, ConfChangeType::AddLearnerNode, 3, &add(3, 30)), judged(&add(3, 30), true)),
             (member(6, ConfChangeType::AddLearnerNode, 4, &add(4, 40)), judged(&add(4, 40), true)),
-            // A member without an object goes as well; the last voter does not, and is not marked.
+            // A member without a node object can leave. The last voter cannot, and is not marked.
             (member(7, ConfChangeType::RemoveNode, 4, &leave(4)), judged(&leave(4), true)),
             (member(8, ConfChangeType::RemoveNode, 1, &leave(1)), judged(&leave(1), false)),
             (member(9, ConfChangeType::RemoveNode, 3, &remove), judged(&remove, true)),
@@ -510,7 +510,7 @@ pub(super) mod tests {
             member(4, ConfChangeType::AddLearnerNode, 2, &learner(2)),
             member(5, ConfChangeType::AddNode, 2, &promote),
             entry(6, super::super::encode(&mark)),
-            // Has an event, and others follow.
+            // This entry produces an event, and more events follow.
             member(7, ConfChangeType::RemoveNode, 2, &leave),
             entry(8, super::super::encode(&address)),
             create(9, "two"),
@@ -518,7 +518,8 @@ pub(super) mod tests {
             create(11, "TWO"),
             create(12, "three"),
         ];
-        // A ring for everything, for the last entries, for the newest event alone, and each with a second replay after any entry.
+        // Ring sizes that hold all events, the last few, and only the newest. For each, split the replay at every
+        // entry.
         for ring in [1 << 20, 400, 0] {
             let new = || Applier::new(Arc::new(Store::new(State::bootstrap(Lineage(1), NodeId(1), "a:1"), ring)));
             let mut applied = new();

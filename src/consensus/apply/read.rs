@@ -1,7 +1,7 @@
-//! Log entries read into commands, ahead of their turn and perhaps on another thread. Nothing here changes a store.
+//! Decodes log entries into commands ahead of time, possibly on another thread. Nothing here changes the store.
 //!
-//! What a create will store carries the revision that its change takes, which is known only once the changes before it are judged.
-//! It is made here under the guess that none of them is refused; where that was wrong, the store makes it again.
+//! A created object carries the revision of its change, which is known only once all earlier changes are decided. The
+//! decoder builds the object assuming that none is refused. If that guess is wrong, the store rebuilds the object.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,23 +19,23 @@ use crate::base::types::workload::change::{TaskChange, TaskOperation};
 use crate::base::types::{Change, Index, MemberChange, Operation, Position, Revision, Term};
 use crate::consensus::store::{Prepared, State};
 
-/// Reads the entries of a replay on another thread, and does there what it can of the applier's work.
+/// Decodes and prepares the entries of a replay on another thread, to offload the applier.
 #[derive(Debug)]
 pub struct Decoder {
-    /// The revision after what was read, if every change took one.
+    /// The revision after the decoded entries, assuming that every change commits.
     counted: u64,
-    /// By how much that was too high when the applier looked last.
+    /// How far `counted` exceeded the actual revision at the applier's last report.
     excess: Arc<AtomicU64>,
 }
 
 impl Decoder {
-    /// For the entries that follow a state of this revision.
+    /// A decoder for the entries that follow a state at `revision`.
     pub(super) fn after(revision: Revision) -> Self {
         Self { counted: revision.0, excess: Arc::default() }
     }
 
-    /// Puts the entries that follow those of the last call into `decoded`, which is new or was applied. After an error it holds
-    /// some of them.
+    /// Decodes the next entries into `decoded`, which must be new or already applied. After an error, `decoded` holds
+    /// only some of them.
     pub fn decode(&mut self, entries: &[Entry], decoded: &mut Decoded) -> Result<(), ApplyError> {
         let excess = self.excess.load(Relaxed);
         for entry in entries {
@@ -46,17 +46,17 @@ impl Decoder {
     }
 }
 
-/// What a [`Decoder`] made of entries, for [`Applier::apply_decoded`](super::Applier::apply_decoded).
+/// The output of a [`Decoder`], for [`Applier::apply_decoded`](super::Applier::apply_decoded).
 #[derive(Debug, Default)]
 pub struct Decoded {
     pub(super) commands: Commands,
-    /// The [`Decoder`]'s.
+    /// The [`Decoder`]'s `counted` after these entries.
     counted: u64,
     excess: Arc<AtomicU64>,
 }
 
 impl Decoded {
-    /// All of it is applied, and the store has this revision: the decoder corrects its guesses by that.
+    /// Reports the store's revision after these entries, so that the decoder can correct its guesses.
     pub(super) fn led_to(&self, revision: Revision) {
         self.excess.store(self.counted.wrapping_sub(revision.0), Relaxed);
     }
@@ -76,7 +76,7 @@ pub(super) enum Content {
     Command(Command),
     Member {
         change: MemberChange,
-        /// Raft reads its own account of the change and the store this one: whether they say the same.
+        /// Whether `change`, which the store reads, matches the enclosing `ConfChange`, which raft-rs reads.
         agrees: bool,
     },
 }
@@ -90,15 +90,16 @@ impl Head {
 /// The commands of entries that were read and are not applied yet, in order.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
-    /// With the number of their operations.
+    /// Each entry's head and its number of operations.
     pub(super) heads: VecDeque<(Head, usize)>,
-    /// In one list. If each change kept its own, glibc would cut new objects out of the many freed ones, and the remainders fit
-    /// nothing: 40 bytes lost for each resource.
+    /// The operations of all entries. A list per change would fragment the heap: glibc allocates new objects from the
+    /// freed lists and leaves unusable remainders, 40 bytes per resource.
     pub(super) operations: VecDeque<Prepared>,
 }
 
 impl Commands {
-    /// Adds an entry that will probably find the store at this revision; tells whether it is a change, and so may take the next.
+    /// Adds an entry, assuming that the store will be at `revision` before it. Returns whether the entry is a change,
+    /// which may take the next revision.
     pub(super) fn push(&mut self, entry: &Entry, revision: Revision) -> Result<bool, ApplyError> {
         let (head, operations, of_tasks) = read(entry)?;
         let (count, is_change) = (operations.len() + of_tasks.len(), head.change().is_some());
@@ -113,7 +114,7 @@ impl Commands {
         Ok(is_change)
     }
 
-    /// Fetches into the processor's cache what the first so many will touch.
+    /// Prefetches the memory that the first `count` entries will touch.
     pub(super) fn fetch(&self, count: usize, state: &State) {
         let ids = self.heads.range(..count).filter_map(|(head, _)| Some(head.change()?.id));
         let operations: usize = self.heads.range(..count).map(|(_, operations)| operations).sum();
@@ -121,7 +122,7 @@ impl Commands {
     }
 }
 
-/// What an entry says, and apart from it the operations of its change.
+/// Decodes an entry into its head and the operations of its change.
 pub(super) fn read(entry: &Entry) -> Result<(Head, Vec<Operation>, Vec<TaskOperation>), ApplyError> {
     let position = Position { term: Term(entry.term), index: Index(entry.index) };
     let undecodable = |source| ApplyError::Undecodable { index: position.index, source };
@@ -144,7 +145,7 @@ pub(super) fn read(entry: &Entry) -> Result<(Head, Vec<Operation>, Vec<TaskOpera
         _ => Vec::new(),
     };
     if operations.iter().any(|operation| matches!(operation, Operation::Create(_))) {
-        // Of what is written over as much is given back.
+        // Count only creates: an update frees about as much memory as it allocates.
         memory::grown(entry.data.len());
     }
     Ok((Head { position, content }, operations, of_tasks))
@@ -156,7 +157,7 @@ fn read_member_change(payload: &[u8]) -> Result<Content, DecodeError> {
     Ok(Content::Member { agrees: agree(&outer, &change), change })
 }
 
-/// Whether raft's own account of a membership change says what ours says.
+/// Whether raft-rs's `ConfChange` describes the same membership change as `change`.
 fn agree(outer: &ConfChange, change: &MemberChange) -> bool {
     let (kind, raft_id) = match change {
         MemberChange::AddLearner { raft_id, .. } => (ConfChangeType::AddLearnerNode, raft_id),

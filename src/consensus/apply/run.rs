@@ -1,7 +1,7 @@
-//! The apply thread, and the way to it.
+//! The apply thread and its handle.
 //!
-//! A small request that is alone runs on the caller's thread if the stage is idle ([`crate::base::sys::stage`]), because the
-//! hop to this thread and back costs more than applying one small write.
+//! If the queue is empty and the stage is idle, a small request runs on the caller's thread
+//! ([`crate::base::sys::stage`]). Switching threads and back costs more than applying one small write.
 
 use std::io;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::base::types::log::StateHash;
 use crate::base::types::{Index, NodeId, Outcome, Position};
 use crate::consensus::store::State;
 
-/// Committed entries in log order. The token is the proposer's, where it waits at this manager.
+/// Committed entries in log order.
 #[derive(Debug)]
 pub struct Work {
-    /// Entry and token.
+    /// Each entry, with a token if its proposer waits at this manager.
     pub entries: Vec<(Entry, Option<u64>)>,
 }
 
@@ -30,14 +30,14 @@ pub struct Work {
 pub enum Request {
     /// Apply entries.
     Apply(Work),
-    /// Go on from a snapshot.
+    /// Replace the state with a snapshot.
     Install {
         /// The snapshot's state.
         state: Box<State>,
     },
 }
 
-/// How far a request brought the store.
+/// The result of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last entry applied.
@@ -46,18 +46,18 @@ pub struct Progress {
     pub members: Vec<(Index, bool)>,
     /// The last mark's hash.
     pub mark: Option<StateHash>,
-    /// Payload bytes of the entries, for whoever bounds what waits here.
+    /// The entries' payload bytes, for callers that bound the backlog.
     pub bytes: u64,
-    /// The Raft group's configuration is another than before.
+    /// Whether the Raft configuration changed.
     pub configuration_changed: bool,
-    /// Nodes that were removed, or are managers no more.
+    /// Nodes that were removed or demoted.
     pub departed: Vec<NodeId>,
-    /// The state was replaced as a whole, so that any node may have been.
+    /// A snapshot replaced the whole state, so any node may have departed.
     pub installed: bool,
 }
 
 impl Request {
-    /// Whether it takes no longer than waking another thread.
+    /// Whether applying this request costs no more than waking another thread.
     fn is_small(&self) -> bool {
         match self {
             Self::Apply(work) => {
@@ -69,12 +69,12 @@ impl Request {
     }
 }
 
-/// The most entries of a request that is carried out where it is handed in.
+/// The maximum entries in a request that runs on the caller's thread.
 const SMALL_ENTRIES: usize = 4;
-/// The most bytes of their payloads.
+/// The maximum payload bytes in a request that runs on the caller's thread.
 const SMALL_BYTES: usize = 16 << 10;
 
-/// Where requests are handed in. Dropping the last clone is the order to stop.
+/// A handle to the apply thread. Dropping the last clone stops the thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
     requests: Sender<Request>,
@@ -82,8 +82,8 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Has a request carried out after all earlier ones, by the apply thread or here and now; gives it back when too many
-    /// wait. Never waits.
+    /// Submits a request, which runs after all earlier ones, on the apply thread or inline. Returns the request if the
+    /// queue is full. Never blocks.
     pub fn give(&self, request: Request) -> Result<(), Full<Request>> {
         let here = self.requests.is_empty() && request.is_small();
         self.requests.put(request)?;
@@ -94,12 +94,12 @@ impl Handle {
     }
 }
 
-/// What is called once for each request with what it did, and with the outcomes of the changes that had a token.
+/// Called once per request, with its progress and the outcomes of the changes that had a token.
 type OnApplied = Box<dyn FnMut(Progress, Vec<(u64, Outcome)>) + Send>;
 
-/// Starts the apply thread, for which at most `capacity` requests wait. `on_applied` is called once per request, with the
-/// outcomes of the changes that had a token, on whichever thread carried it out, and must not block. The thread ends when
-/// the handle is dropped.
+/// Starts the apply thread with a queue of `capacity` requests. `on_applied` is called once per request, with the
+/// outcomes of the changes that had a token. It runs on the thread that executed the request, and must not block. The
+/// thread ends when the handle is dropped.
 ///
 /// An entry that cannot be applied ends the process with code 5: this replica cannot follow the others any more, and
 /// whatever it would serve might be wrong.
@@ -134,7 +134,7 @@ const EXIT_DAMAGED: i32 = 5;
 /// The one writer of the store.
 struct Apply {
     applier: Applier,
-    /// From raft.
+    /// Requests from Raft.
     inbox: Arc<Receiver<Request>>,
     entries: Counter,
     batch_time: Histogram,
