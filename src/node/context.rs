@@ -12,7 +12,6 @@ use crate::node::datadir::keys::Keys;
 use crate::transport::net::Pages;
 use crate::worker::agent::Own;
 
-/// What outlives a change of role.
 #[derive(Debug)]
 pub struct NodeContext {
     pub config: Config,
@@ -22,13 +21,13 @@ pub struct NodeContext {
     pub pages: Option<Pages>,
     pub metrics: Metrics,
     pub own: Own,
-    /// Key files and the like, as they were read; the certificate in use is that of `own`.
+    /// The keys as read at startup. The current certificate is in `own`.
     pub keys: Keys,
     pub progress: Progress,
     /// The machine's clock was never set when the node started.
     pub clock_unset: bool,
     /// Where other nodes reach this node's tasks while it is a worker. Empty: the address that it connects from.
     pub worker_host: String,
-    /// Why this node is not the manager that it is to be, for people; empty when nothing stands against it.
+    /// Why a promotion to manager has failed, for `skep status`. Empty if it has not.
     pub blocked_reason: Arc<Mutex<String>>,
 }

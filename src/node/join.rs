@@ -1,7 +1,7 @@
-//! Getting a certificate with a token, and a place in a swarm with the certificate.
+//! Joins a swarm: gets a certificate with a token, then Raft membership with the certificate.
 //!
-//! Both can be repeated: the request for a certificate has an id that is written down before it is sent, and joining
-//! again gives the same place. A crash between any two steps is followed by the same steps.
+//! Both steps are idempotent, so a node repeats them after a crash. The id of the certificate request is saved before
+//! the request is sent, and a repeated join returns the same Raft id.
 
 use std::time::Duration;
 
@@ -22,18 +22,18 @@ use crate::transport::client::{Client, ClientError, TlsTarget};
 use crate::transport::net::requests::is_unreachable_joiner;
 use crate::worker::agent::Own;
 
-/// One attempt may take so long.
 const ATTEMPT: Duration = Duration::from_secs(10);
-/// All attempts together, unless people are waited for: then since the last word of the swarm.
+/// The time limit for all attempts together. While the node waits for an operator, each answer that says so restarts
+/// it.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The first pause between attempts, and the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// For so long people who are waited for are most likely at it.
+/// How long to poll at the normal rate while waiting for an operator, who is most likely to act soon after the request.
 const ATTENDED: Duration = Duration::from_secs(600);
-/// The longest while people are waited for who are not.
+/// The longest pause while waiting for an operator, after [`ATTENDED`].
 const LONG_PAUSE: Duration = Duration::from_secs(5);
-/// Whether the node stops is looked at so often.
+/// How often a pause checks whether the node is stopping.
 const TURN: Duration = Duration::from_millis(100);
 
 fn what(addr: &str) -> String {
@@ -57,11 +57,11 @@ fn refused(addr: &str, error: &pki::PkiError) -> StartError {
     StartError::refused(what(addr), error, error.hint())
 }
 
-/// When to try again, and when not any more.
+/// Decides when to retry and when to give up.
 struct Patience {
-    /// What waits for a person waits as long as that takes.
+    /// Whether to wait indefinitely for an operator's action, such as an approval.
     for_people: bool,
-    /// Who asked a moment ago may have somebody beside them who approves it.
+    /// When a wait for an operator switches to [`LONG_PAUSE`].
     seldom_from: Instant,
     until: Instant,
     pause: Duration,
@@ -72,9 +72,9 @@ impl Patience {
         Self { for_people, seldom_from: now + ATTENDED, until: now + PATIENCE, pause: FIRST_PAUSE }
     }
 
-    /// The pause after an attempt that ended so; `None`: there is no use in another.
+    /// Returns the pause after an attempt that failed with `status`, or `None` to give up.
     fn after(&mut self, now: Instant, status: &Status) -> Option<Duration> {
-        // One that is silent is no reason not to ask the next.
+        // Retry after a timeout too: the next manager may answer.
         if !(status.code.is_transient() || status.code == Code::DeadlineExceeded) || status.hopeless {
             return None;
         }
@@ -91,8 +91,8 @@ impl Patience {
     }
 }
 
-/// Repeats a call while it may succeed later, and lets `progress` say so. What waits for people waits as long as they take if
-/// there is a `while_waiting` to hear of it.
+/// Retries a call while its errors are transient, and reports them to `progress`. With `while_waiting`, a request that
+/// needs an operator's action is retried indefinitely.
 fn patiently<T>(
     addr: &str,
     what_for: &str,
@@ -147,7 +147,7 @@ fn target(
     Ok(TlsTarget { addr: addr.to_owned(), server_name: pki::manager_name(), config, expected: None, hello })
 }
 
-/// Gets the root and a certificate with a token, and writes them to the directory. The token says which role it is for.
+/// Gets the root and a node certificate with a token, and writes them to the directory. The token determines the role.
 pub fn certificate(
     dir: &DataDir,
     file: &mut NodeFile,
@@ -168,14 +168,14 @@ pub fn certificate(
         StartError::refused(what(addr), error, hint)
     })?;
 
-    // Nobody is trusted before the root's digest is the token's.
+    // The server is untrusted until its root certificate matches the digest in the token.
     let root_pem = patiently(addr, "the swarm's root certificate", progress, None, |deadline| {
         let target = target(addr, None, Trust::Anything, None)
             .map_err(|error| ClientError::Refused(Status::new(Code::Internal, error.to_string())))?;
         let mut client = Client::tls(target, deadline.since(monotonic()))?;
         match client.call(Call::GetRoot, &(), deadline.since(monotonic())) {
             Ok(Answer::Root { root }) => Ok(root),
-            // For this nobody has to be let in, and who says so would be waited for without end.
+            // Fetching the root needs no approval. An untrusted server must not be able to keep the node waiting.
             Err(ClientError::Refused(status)) if ca::is_waiting(&status) => Err(odd_answer()),
             Err(error) => Err(error),
             Ok(_) => Err(odd_answer()),
@@ -193,12 +193,12 @@ pub fn certificate(
     let key = store.file().node_key;
     let csr = pki::signing_request(&key).map_err(|error| refused(addr, &error))?;
     let connect = target(addr, None, Trust::Roots(root_pem.clone()), None)?;
-    // Its request was taken, or perhaps was before the last start.
+    // `was_taken`: the swarm has accepted the request. `may_be_taken`: it may have done so before this start.
     let (mut was_taken, mut may_be_taken) = (false, file.request.is_some());
     let mut is_old = may_be_taken;
     let (node_id, chain) = patiently(addr, "a certificate", progress, while_waiting, |deadline| {
         let mut client = Client::tls(connect.clone(), deadline.since(monotonic()))?;
-        // Asked for by the node's id, which does not age: of an old request a swarm that writes much knows no more.
+        // Poll by node id, because a busy swarm soon forgets the ids of old requests.
         if let (Some((change, _)), true) = (file.request, was_taken || may_be_taken) {
             let node_id = ca::node_of_change(change);
             match client.call(Call::CertificateStatus, &node_id, deadline.since(monotonic())) {
@@ -244,11 +244,11 @@ pub fn certificate(
             && (session::is_forgotten(status)
                 || !status.code.is_transient() && !matches!(status.code, Code::Internal | Code::DeadlineExceeded))
         {
-            // What was refused stays refused under its id: the next start, with another token perhaps, asks anew. So does one
-            // whose request grew too old while it was kept waiting: there is no such node, or its status would have been told.
+            // A refused request id stays refused, so drop it; the next start may have another token. Also drop an id
+            // that the swarm has forgotten: it created no node, or the status call above would have found one.
             forget_request(dir, file)?;
             if (status.code == Code::NotFound || session::is_forgotten(status)) && std::mem::take(&mut is_old) {
-                // Made before the last start, and its node removed since.
+                // The request is from an earlier start, and its node has been removed since.
                 let message = "the join request of an earlier start is no longer valid: sending a new one";
                 return Err(refusal(Status::new(Code::Unavailable, message)));
             }
@@ -282,9 +282,12 @@ fn odd_answer() -> ClientError {
     refusal(Status::new(Code::Internal, "the manager sent an unexpected answer"))
 }
 
-/// Asks one of these managers for a place in the Raft group. The node must listen already: the leader calls back before it
-/// agrees. `is_first`: the node has nothing else to do than to start, and is called back again when that fails. `history`: the
-/// one that told it to join, if any; managers of another would take it in as well.
+/// Asks one of the managers at `addrs` to add this node to the Raft group. The node must already be listening, because
+/// the leader dials back before it agrees.
+///
+/// `is_first` is true at a first start and false for a promotion; only a first start retries a failed dial-back.
+/// `history` is the lineage that promoted the node, if any. Managers of other lineages are skipped, because they would
+/// accept the node too.
 pub fn place(
     addrs: &[String],
     keys: &Keys,
@@ -301,7 +304,7 @@ pub fn place(
     let connects = addrs.iter().map(connect).collect::<Result<Vec<_>, _>>()?;
     let request = JoinRequest { advertise: advertise.to_owned(), feature_level: FEATURE_LEVEL };
     let addr = addrs.first().map_or("a manager", String::as_str);
-    // An attempt that failed as a whole begins elsewhere the next time.
+    // Start at a random manager, so that repeated joins do not always fail on the same one.
     let mut turn = OsEntropy.next_u64() as usize % connects.len().max(1);
     patiently(addr, "a place among the managers", progress, Some(&mut |_| ()), |deadline| {
         let Some(connect) = connects.get(turn % connects.len().max(1)) else {
@@ -318,19 +321,20 @@ pub fn place(
         let answer = client.call(Call::Join, &request, deadline.since(monotonic()));
         match answer.map_err(|error| if is_first { not_reached_yet(error) } else { error })? {
             Answer::Joined(answer) => Ok(*answer),
-            // It had a place already, under another address, and has that place under this one now.
+            // The node was already a member under another address, which the leader has now updated. Ask again.
             Answer::Done => Err(refusal(Status::new(Code::Unavailable, "its address was another one"))),
             _ => Err(odd_answer()),
         }
     })
     .map_err(|error| match is_unreachable_joiner(&error.why) {
-        // What has not passed by now is for a person to mend: a node that never comes is forgotten after an hour.
+        // Still unreachable after all retries, so the operator must act. The swarm forgets a node that has not joined
+        // within an hour.
         true => StartError { failure: StartFailure::Refused, ..error },
         false => error,
     })
 }
 
-/// That the managers cannot reach a new one may pass: a name, a route or a firewall is a moment behind it.
+/// Makes a failed dial-back retryable: DNS, routes or firewall rules may lag behind a new machine.
 fn not_reached_yet(error: ClientError) -> ClientError {
     match error {
         ClientError::Refused(status) if is_unreachable_joiner(&status.message) => {
@@ -340,8 +344,8 @@ fn not_reached_yet(error: ClientError) -> ClientError {
     }
 }
 
-/// What the swarm's managers seal their keys under, so that a new manager's data key is never on its disk in the clear.
-/// `None` when nobody tells: the manager follows its own store as soon as it has one.
+/// Fetches the swarm's unlock key, so that a new manager never stores its data key in plaintext. Returns `None` if
+/// autolock is off or no manager answers. The manager then takes the setting from its own store, once it has one.
 pub fn lock(addrs: &[String], keys: &Keys, hello: &Hello) -> Option<Lock> {
     for addr in addrs {
         let trust = Trust::Roots(keys.root_pem.clone());
@@ -358,9 +362,8 @@ pub fn lock(addrs: &[String], keys: &Keys, hello: &Hello) -> Option<Lock> {
     None
 }
 
-/// Finds the managers behind `--peer` addresses: the hello of each says who it is. What is found is handed to `found`;
-/// addresses that do not answer are tried again until `ended`. Why one cannot be reached or turns this node away is
-/// handed to `failed`, each time.
+/// Dials `--peer` addresses and learns each manager's id from its hello. Calls `found` for each manager, and `failed`
+/// for each failed or rejected attempt. Retries the failed addresses until `ended` returns true.
 pub fn find_peers(
     addrs: Vec<String>,
     own: &Own,
@@ -374,7 +377,7 @@ pub fn find_peers(
     while !left.is_empty() && !ended() {
         let mut silent = Vec::new();
         for addr in left {
-            // The certificate as it is now: it may have been renewed since the last attempt.
+            // Use the current certificate: it may have been renewed since the last attempt.
             let connect = own.target(&addr, wall_ms(), hello).map_err(|error| refused(&addr, &error))?;
             match Client::tls(connect, Duration::from_secs(2)) {
                 Ok(client) => found(client.hello().node_id, addr),

@@ -69,10 +69,10 @@ use crate::base::types::Change;
 use crate::base::types::{NodeId, RaftId};
 use crate::transport::client::{Client, ClientError};
 
-/// A running node. The crate's own page shows how to embed one.
+/// A running node. The crate documentation shows how to embed one.
 ///
-/// It ends the program around it, with the reason on standard error if there is no logger, where going on could lose or forge
-/// what was acknowledged: when the disk fails a write, when a thread panics, and when the log holds what a newer version wrote.
+/// A node aborts the whole process when continuing could lose or corrupt acknowledged writes: when a disk write fails,
+/// a thread panics, or the log holds entries from a newer version. Without a logger, the reason goes to standard error.
 #[derive(Debug)]
 pub struct Node {
     shared: Arc<Shared>,
@@ -80,11 +80,11 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. When this returns a manager listens and has replayed its log; it may not have found a leader yet. A
-    /// worker has its certificate; it may not be in touch with a manager yet.
+    /// Starts a node. On return, a manager is listening and has replayed its log, but may not have a leader yet. A
+    /// worker has its certificate, but may not be connected to a manager yet.
     ///
-    /// A directory whose keys are locked is refused, unless [`Config::unlock_key`] opens it. Where a person has to let the node
-    /// in, this fails after half a minute; the next start goes on with the same request.
+    /// A directory whose keys are locked is refused, unless [`Config::unlock_key`] opens it. A join that needs approval
+    /// fails after 30 seconds without it; the next start resumes the same request.
     pub fn start(config: Config) -> Result<Self, StartError> {
         Self::start_with(config, Options::default())
     }
@@ -94,9 +94,8 @@ impl Node {
         lifecycle::start(config, options, None).map(Self::running)
     }
 
-    /// As [`Self::start`], but a locked directory is waited for: its control socket answers that it is locked, and takes
-    /// the unlock key. `while_waiting` is called with what is waited for as soon as that begins, or a wait for whoever lets the
-    /// node in, and then every few seconds.
+    /// As [`Self::start`], but waits for the unlock key on the control socket, and waits indefinitely for approval.
+    /// `while_waiting` is called with a status message when either wait begins, and then every few seconds.
     pub fn start_unlocked_by_others(config: Config, while_waiting: &mut dyn FnMut(&str)) -> Result<Self, StartError> {
         Self::start_waiting(config, Options::default(), while_waiting)
     }
@@ -119,7 +118,7 @@ impl Node {
         self.shared.node_id
     }
 
-    /// Its place in the Raft group; zero while it is a worker.
+    /// The node's id in the Raft group; zero while it is a worker.
     pub fn raft_id(&self) -> RaftId {
         match self.shared.active_role() {
             ActiveRole::Manager(manager) => manager.raft_id,
@@ -127,7 +126,7 @@ impl Node {
         }
     }
 
-    /// Where it listens for peers; port 0 while it is a worker, which listens nowhere.
+    /// The address of the peer listener. A worker has none, and returns port 0.
     pub fn listen_addr(&self) -> SocketAddr {
         match self.shared.active_role() {
             ActiveRole::Manager(manager) => manager.listen,
@@ -135,17 +134,17 @@ impl Node {
         }
     }
 
-    /// Whether it is a worker now.
+    /// Whether the node is currently a worker.
     pub fn is_worker(&self) -> bool {
         matches!(self.shared.active_role(), ActiveRole::Worker(_))
     }
 
-    /// Where it serves HTTP, if it does.
+    /// The address of the HTTP listener, if any.
     pub fn http_addr(&self) -> Option<SocketAddr> {
         self.shared.http
     }
 
-    /// Its control socket.
+    /// The path of the control socket.
     pub fn socket(&self) -> &Path {
         &self.shared.socket
     }
@@ -155,18 +154,18 @@ impl Node {
         &self.shared.metrics
     }
 
-    /// The state directory.
+    /// The data directory.
     pub fn data_dir(&self) -> &Path {
         &self.shared.data_dir
     }
 
-    /// A caller of this node.
+    /// Connects a client to this node's control socket.
     pub fn client(&self) -> Result<Client, ClientError> {
         Client::local(&self.shared.socket, Duration::from_secs(5))
     }
 
-    /// Blocks until the node has a reason to stop: it was asked to, it was removed from the swarm, or the others say that its data
-    /// cannot be trusted. The threads have ended when this returns.
+    /// Blocks until the node stops: on request, after its removal from the swarm, or because its data cannot be
+    /// trusted. The threads have ended when this returns.
     pub fn wait(&self) -> Stopped {
         let reason = self.shared.stop.wait();
         if reason != Stopped::Asked {
@@ -175,8 +174,9 @@ impl Node {
         reason
     }
 
-    /// Hands leadership over, stops the threads, and gives up after `deadline`: what was acknowledged is on disk whatever
-    /// happens. Threads that were given up hold the directory for some seconds more, in which another start is refused.
+    /// Hands over leadership and stops the threads. Gives up after `deadline`, which is safe because acknowledged
+    /// writes are already on disk. Threads that miss the deadline keep the directory locked for a few more seconds, and
+    /// a new start is refused meanwhile.
     pub fn stop(&self, deadline: Duration) {
         let until = monotonic() + deadline;
         self.shared.ask_to_stop();
@@ -189,7 +189,7 @@ impl Node {
         self.shared.stop.stop(Stopped::Asked);
     }
 
-    /// Waits for the thread that follows the node's role.
+    /// Joins the `node` thread.
     fn end(&self, deadline: Duration) {
         let role_loop = self.role_loop.lock().expect("no code panics while it holds this lock").take();
         if let Some(role_loop) = role_loop
@@ -207,8 +207,7 @@ impl Node {
         }
     }
 
-    /// Flips a bit of a config in memory behind the store's back, and looks through the memory now instead of within the
-    /// hour. For tests of what happens then.
+    /// For tests: corrupts one bit of a config in memory, and starts a scrub at once instead of within the hour.
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn rot(&self, config: &str) {
@@ -217,7 +216,7 @@ impl Node {
         }
     }
 
-    /// Looks through the memory now.
+    /// Starts a scrub of the in-memory state now.
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn scrub(&self) {
@@ -226,7 +225,7 @@ impl Node {
         }
     }
 
-    /// Makes a config in this replica only, so that its state hash differs from the others'. For tests.
+    /// For tests: applies `change` to this replica only, so that its state hash diverges.
     #[cfg(debug_assertions)]
     #[doc(hidden)]
     pub fn diverge(&self, change: Change) {
@@ -242,7 +241,7 @@ impl Drop for Node {
         match self.shared.active_role() {
             ActiveRole::Manager(manager) => {
                 manager.halt(Duration::from_secs(2), &Stopped::Asked);
-                // The thread that follows the node's role holds the directory, and waits for a reason to let go of it.
+                // The `node` thread holds the directory's lock until a stop reason is set.
                 manager.stop.stop(Stopped::Asked);
             }
             ActiveRole::Worker(worker) => worker.stop(Duration::from_secs(2)),

@@ -8,11 +8,11 @@ use crate::base::types::object::{Profile, Sensitive};
 /// How to start a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The state directory; made if it is missing.
+    /// The data directory; created if it is missing.
     pub data_dir: PathBuf,
     /// Where to listen, `host:port`; port 0 takes a free one.
     pub listen: String,
-    /// Where others reach it; `None`: where it listens. Port 0 means the port it listens on.
+    /// The address at which other nodes reach this one; `None` uses the listen address. Port 0 means the listen port.
     pub advertise: Option<String>,
     /// With an empty directory: join the swarm of this manager, `host:port`, instead of making a new one.
     pub join: Option<String>,
@@ -20,7 +20,7 @@ pub struct Config {
     pub token: Option<Sensitive>,
     /// Managers to try besides those remembered, `host:port`.
     pub peers: Vec<String>,
-    /// Refuse an empty directory: an unmounted disk must not make a new swarm.
+    /// Refuse an empty directory, so that an unmounted disk does not lead to a new swarm.
     pub existing: bool,
     /// The control socket; `None`: `skep.sock` in the directory.
     pub socket: Option<PathBuf>,
@@ -28,16 +28,16 @@ pub struct Config {
     pub socket_group: Option<String>,
     /// Where to serve `/healthz`, `/readyz` and `/metrics`; `None`: nowhere.
     pub http: Option<String>,
-    /// Timing of a new swarm; joiners take the swarm's.
+    /// The timing profile of a new swarm. A joining node adopts the swarm's profile.
     pub profile: Profile,
-    /// The node's name; `None`: the machine's.
+    /// The node's name; `None` uses the host name.
     pub name: Option<String>,
-    /// Opens a directory that is locked.
+    /// The unlock key, for a data directory that autolock has sealed.
     pub unlock_key: Option<UnlockKey>,
 }
 
 impl Config {
-    /// A node of its own on the loopback, in `data_dir`, on a free port.
+    /// Configures a standalone node in `data_dir` that listens on a free loopback port.
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),

@@ -19,7 +19,7 @@ pub fn with_links(mut description: NodeDescription) -> NodeDescription {
     description
 }
 
-/// What does not change while a node runs.
+/// Describes the properties of the machine that do not change while a node runs.
 pub fn describe_machine(name: Option<&str>) -> NodeDescription {
     let system = rustix::system::uname();
     let text = |name: &std::ffi::CStr| name.to_string_lossy().into_owned();
@@ -37,7 +37,7 @@ pub fn describe_machine(name: Option<&str>) -> NodeDescription {
     description
 }
 
-/// The hello of a node that has no place in the Raft group.
+/// The hello of a node that is not a member of the Raft group.
 pub fn hello_without_place(identity: &pki::Identity, boot: u64, nonce: u64, advertise: &str) -> Hello {
     Hello {
         protocol: PROTOCOL,

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// What a caller does about a failed start.
+/// The class of a failed start, which tells the caller whether to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartFailure {
-    /// Input or output failed, a port is in use.
+    /// A local failure, such as an I/O error or a port in use.
     Internal,
-    /// It will be refused again until something is changed.
+    /// Retrying will not help until the operator changes something.
     Refused,
-    /// The swarm cannot be reached or has no leader: later may do.
+    /// The swarm is unreachable or has no leader. A later attempt may succeed.
     Unavailable,
     /// Data is damaged or missing.
     Damaged,
@@ -24,7 +24,7 @@ pub struct StartError {
     pub what: String,
     /// Why it failed.
     pub why: String,
-    /// What to type next, or empty.
+    /// The suggested next step, or empty.
     pub hint: String,
 }
 

@@ -1,7 +1,7 @@
-//! From a node's flags to the addresses of its ports.
+//! Derives from a node's flags the addresses that its published ports and task ports listen on.
 //!
-//! An upgrade opens and closes nothing by itself. This version marks each data directory that it begins, and a directory
-//! without the mark keeps the defaults of version 0.1.0.
+//! An upgrade must not open or close ports by itself. New data directories therefore get a marker file, and a directory
+//! without the marker keeps the defaults of version 0.1.0.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
@@ -15,7 +15,7 @@ use crate::base::types::NodeId;
 use crate::manager::constraint::host_of;
 use crate::worker::executor::{Exposure, without_covered};
 
-/// The mark of a directory that has the current defaults.
+/// The marker file of a data directory that uses the current defaults.
 pub const DEFAULTS_FILE: &str = "defaults";
 /// Holds [`PortNotes`], if there are any.
 pub const NOTES_FILE: &str = "ports.json";
@@ -28,13 +28,13 @@ pub(crate) enum TaskPortClients {
     Nodes(Vec<IpNet>),
 }
 
-/// What `skep doctor` says of the ports of a running node.
+/// Facts about a running node's ports, for `skep doctor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PortNotes {
     /// Published ports listen only here, because the directory is from version 0.1.0.
     pub old_publish_ip: Option<IpAddr>,
-    /// Task ports are open to all, for the same reason.
+    /// Task ports are open to all clients, because the directory is from version 0.1.0.
     pub has_old_task_ports: bool,
     /// The addresses of `--publish-addr`.
     pub publish_ips: Vec<IpAddr>,
@@ -51,7 +51,7 @@ impl PortNotes {
         self.publish_ips.iter().copied().filter(|ip| !is_own(*ip)).collect()
     }
 
-    /// The node works without the file, as on a full disk.
+    /// Ignores errors such as a full disk: the node works without the file.
     pub fn write(&self, data_dir: &Path) {
         let path = data_dir.join(NOTES_FILE);
         let _ = match serde_json::to_vec(self) {
@@ -61,10 +61,9 @@ impl PortNotes {
     }
 }
 
-/// The addresses of a node.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// Where other nodes reach its tasks.
+    /// The address at which other nodes reach this node's tasks.
     pub task_ip: IpAddr,
     pub exposure: Exposure,
     pub notes: PortNotes,
@@ -75,7 +74,8 @@ impl Addresses {
         // A name that does not resolve must not open published ports to the world.
         let listen_ip = resolve(&config.listen).next().map_or(Ipv4Addr::LOCALHOST.into(), |address| address.ip());
         let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
-        // A worker has no listener that would tie it to `--listen`. An address that it lacks is translated on the way.
+        // A worker has no peer listener, so its tasks can use the advertised address instead of `--listen`. An
+        // advertised address that the machine does not have is taken to be behind NAT.
         let advertised_ips =
             advertised.filter(|_| is_worker && !listen_ip.is_unspecified()).into_iter().flat_map(resolve);
         let advertised_ips: Vec<IpAddr> = advertised_ips.map(|address| address.ip()).collect();
@@ -93,7 +93,7 @@ impl Addresses {
         Self { task_ip, exposure, notes }
     }
 
-    /// The ports that the node cannot publish, each with the daemon's flag.
+    /// The ports that cannot be published because the daemon uses them, each with the flag that sets it.
     pub fn daemon_ports(&self) -> Vec<(u16, &str)> {
         let ips = self.exposure.ingress_ips(self.task_ip);
         let clash = |port| Some((port, ips.iter().find_map(|ip| self.exposure.daemon_flag((*ip, port).into()))?));
@@ -103,7 +103,7 @@ impl Addresses {
     }
 }
 
-/// A worker's `--listen` counts too, because the worker may be promoted.
+/// The daemon's listen addresses, each with its flag. A worker's `--listen` counts too: the worker may be promoted.
 pub fn daemon_listeners(config: &Config) -> Vec<(String, SocketAddr)> {
     let flags = [("--listen", Some(&config.listen)), ("--http", config.http.as_ref())];
     let given = flags.into_iter().filter_map(|(flag, address)| Some((flag, address?)));
@@ -111,7 +111,7 @@ pub fn daemon_listeners(config: &Config) -> Vec<(String, SocketAddr)> {
     listeners.filter(|(_, address)| address.port() != 0).collect()
 }
 
-/// Replaces a port 0 by the one that the kernel has chosen, which the proxy must leave alone too.
+/// Replaces port 0 with the port that the kernel chose, so that the proxy avoids that port too.
 pub fn with_bound_ports(config: &Config, listen: Option<&TcpListener>, http: Option<&TcpListener>) -> Config {
     let bound = |given: &str, listener: Option<&TcpListener>| match listener.map(TcpListener::local_addr) {
         Some(Ok(address)) if given.ends_with(":0") => address.to_string(),
@@ -133,7 +133,7 @@ fn choose(options: &Options, listen_ip: IpAddr, task_ip: IpAddr, has_current_def
         exposure.old_ingress_ip = Some(listen_ip).filter(|ip| *ip != task_ip);
         notes.old_publish_ip = Some(listen_ip).filter(|ip| *ip != default_ip);
     }
-    // Nobody else reaches a port on the loopback.
+    // A loopback port needs no client filter: other machines cannot reach it.
     exposure.task_port_clients = match &options.task_port_clients {
         _ if task_ip.is_loopback() => None,
         Some(TaskPortClients::All) => None,
@@ -150,7 +150,7 @@ fn resolve(address: &str) -> impl Iterator<Item = SocketAddr> + use<> {
     address.to_socket_addrs().into_iter().flatten()
 }
 
-/// Binding would succeed for any address with `ip_nonlocal_bind`.
+/// Whether this machine has `ip`. A test bind is only the fallback, because it always succeeds with `ip_nonlocal_bind`.
 fn is_own(ip: IpAddr) -> bool {
     let is_listed = |links: Vec<IpNet>| links.iter().any(|link| link.addr() == ip);
     ip.is_loopback() || super::links::addresses().map_or_else(|_| UdpSocket::bind((ip, 0)).is_ok(), is_listed)
@@ -161,7 +161,7 @@ fn is_own(ip: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    /// Of a worker with `--http 127.0.0.1:4280`.
+    /// The addresses of a worker with `--http 127.0.0.1:4280`.
     fn addresses(listen: &str, advertise: Option<&str>, options: &Options, is_new: bool) -> Addresses {
         let dir = tempfile::tempdir().unwrap();
         if is_new {

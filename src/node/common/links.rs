@@ -9,8 +9,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::base::types::workload::addresses::is_relative;
 
-/// Each with the length of its prefix, without loopback and link-local ones. IPv4 comes first, and each family in the order of
-/// the links, which has network cards before the bridges of containers.
+/// Lists this machine's addresses with their prefix lengths, except loopback and link-local addresses. IPv4 comes
+/// first. Each family is sorted by link index, which puts network cards before container bridges.
 pub fn addresses() -> io::Result<Vec<IpNet>> {
     Ok(indexed_addresses()?.into_iter().map(|(_, address)| address).collect())
 }
@@ -73,7 +73,7 @@ fn parse<T>(mut datagram: &[u8], read: fn(&[u8]) -> Option<T>, found: &mut Vec<T
     Some(false)
 }
 
-/// An address with the index of its link.
+/// Parses an address message into the link index and the address.
 fn address(body: &[u8]) -> Option<(u32, IpNet)> {
     let (&[_, prefix_len, _, _, link @ ..], attributes) = body.split_first_chunk::<ADDRESS_HEADER_BYTES>()?;
     // On a point-to-point link, `IFA_ADDRESS` is the other end.
@@ -109,7 +109,7 @@ const LINK_HEADER_BYTES: usize = 16;
 const HEADER_BYTES: usize = 16;
 /// `struct ifaddrmsg`.
 const ADDRESS_HEADER_BYTES: usize = 8;
-/// The kernel's limit for a part of a dump.
+/// The largest datagram that the kernel sends in a dump.
 const DATAGRAM_BYTES: usize = 32 << 10;
 const PATIENCE: Duration = Duration::from_secs(1);
 

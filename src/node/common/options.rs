@@ -1,4 +1,4 @@
-//! What a node is started with besides its [`Config`](crate::node::Config).
+//! A node's start options besides its [`Config`](crate::node::Config).
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -13,9 +13,9 @@ use crate::worker::executor::Executor;
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// What runs tasks here. Each has a name of its own.
+    /// The executors that run this node's tasks. Their names must be unique.
     pub executors: Vec<Arc<dyn Executor>>,
-    /// What tasks can reserve besides processors and memory.
+    /// Resources that tasks can reserve besides CPU and memory.
     pub generic_resources: Vec<GenericResource>,
     /// The addresses of published ports; `::` is every IPv4 and IPv6 address. Empty means every address, unless the node listens
     /// on the loopback or its data directory is from version 0.1.0.
@@ -26,7 +26,7 @@ pub struct Options {
     pub(crate) task_ports: Option<RangeInclusive<u16>>,
     /// Answers the requests for the status page.
     pub(crate) pages: Option<Pages>,
-    /// The address to advertise was picked from the machine's, and not given. A worker then leaves the choice to the managers.
+    /// The advertise address was detected rather than configured. A worker then lets the managers choose its address.
     pub(crate) is_advertise_guessed: bool,
 }
 

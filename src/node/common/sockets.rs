@@ -1,4 +1,4 @@
-//! Listening: for peers, for the command line, for probes.
+//! Binds a node's listeners: the peer port, the control socket and the HTTP port.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -11,27 +11,27 @@ use rustix::fs::{Mode, OFlags};
 
 use super::{Config, StartError, StartFailure};
 
-/// `sun_path` holds this many bytes and a zero.
+/// The capacity of `sun_path`, without the terminating NUL.
 const MAX_SOCKET_PATH: usize = 107;
 
 /// Everything a node listens on.
 #[derive(Debug)]
 pub struct Sockets {
-    /// For peers, until the manager takes it; `None` for a worker.
+    /// The peer listener. `None` on a worker, and after the manager has taken it.
     pub listen: Option<TcpListener>,
-    /// For the command line.
+    /// The control socket.
     pub unix: UnixListener,
-    /// `unix` belongs to a group.
+    /// The control socket is open to the group of `--socket-group`.
     pub of_group: bool,
-    /// Where `unix` is.
+    /// The path of the control socket.
     pub path: PathBuf,
-    /// For probes.
+    /// The listener for health probes and metrics.
     pub http: Option<TcpListener>,
-    /// What others are told.
+    /// The address advertised to other nodes.
     pub advertise: String,
 }
 
-/// Keeps a way to the control socket after its file was removed.
+/// An `O_PATH` descriptor that keeps the control socket reachable after its file is removed.
 #[derive(Debug)]
 pub struct SocketAnchor(Option<OwnedFd>);
 
@@ -40,15 +40,15 @@ impl SocketAnchor {
         Self(rustix::fs::open(socket, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok())
     }
 
-    /// A path that leads to the socket, if its own no longer does.
+    /// Returns a `/proc` path to the socket if its file was removed.
     pub fn substitute(&self) -> Option<String> {
         let file = self.0.as_ref().filter(|file| rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink == 0))?;
         Some(format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()))
     }
 }
 
-/// Binds everything, before anything is written: a port in use must not leave half a node behind. A worker has no port
-/// for peers.
+/// Binds all listeners; a worker gets no peer listener. Call this before writing any state, so that a port in use does
+/// not leave a half-initialized node behind.
 pub fn bind(config: &Config, is_worker: bool) -> Result<Sockets, StartError> {
     let (listen, advertise) = match is_worker {
         true => (None, String::new()),
@@ -60,7 +60,7 @@ pub fn bind(config: &Config, is_worker: bool) -> Result<Sockets, StartError> {
     Ok(Sockets { listen, unix, of_group, path, http, advertise })
 }
 
-/// Listens for peers; where, and what others are told.
+/// Binds the peer listener. Also returns the address to advertise.
 pub fn bind_listen(config: &Config) -> Result<(TcpListener, String), StartError> {
     let listen = bind_tcp(&config.listen, "--listen")?;
     let local = listen.local_addr().map_err(|error| internal(format!("cannot listen on {}", config.listen), error))?;
@@ -76,7 +76,7 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
     let what = format!("cannot listen on {addr}");
     let addresses: Vec<SocketAddr> = addr
         .to_socket_addrs()
-        // The name may be known in a moment, such as when the network is up.
+        // Not a refusal: the name may resolve later, once the network is up.
         .map_err(|error| StartError::new(StartFailure::Internal, &what, error, format!("give {flag} an IP address")))?
         .collect();
     TcpListener::bind(&addresses[..]).and_then(with_system_backlog).map_err(|error| {
@@ -101,13 +101,13 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
     })
 }
 
-/// The standard library listens with a backlog of 128, which the nodes of a rack that comes back overflow. The kernel lowers a
-/// larger number to its own limit.
+/// Raises the standard library's backlog of 128, which overflows when a rack of nodes reconnects at once. The kernel
+/// caps the value at its own limit.
 fn with_system_backlog(listener: TcpListener) -> io::Result<TcpListener> {
     socket2::SockRef::from(&listener).listen(i32::MAX).map(|()| listener)
 }
 
-/// Port 0 in what is advertised means the port listened on; no advertised address means the one listened on.
+/// The address to advertise, by default the listen address. Port 0 is replaced with the listen port.
 fn advertise(config: &Config, local: SocketAddr) -> String {
     match config.advertise.as_deref() {
         None => local.to_string(),
@@ -129,7 +129,7 @@ fn bind_unix(config: &Config) -> Result<(UnixListener, PathBuf), StartError> {
     bind_private_socket(&path, config.socket_group.as_deref(), name).map(|listener| (listener, path))
 }
 
-/// How errors speak of a unix socket.
+/// How error messages refer to a Unix socket.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SocketName {
     pub noun: &'static str,
@@ -143,7 +143,7 @@ impl SocketName {
     }
 }
 
-/// Binds a socket that only its owner and `group` can open. Replaces one that nobody listens on.
+/// Binds a socket that only its owner and `group` can open. Replaces a stale socket file.
 pub(crate) fn bind_private_socket(
     path: &Path,
     group: Option<&str>,
@@ -156,7 +156,7 @@ pub(crate) fn bind_private_socket(
             let hint = format!("connect to that process, or choose another path with {flag}");
             return Err(StartError::refused(what, "another process is listening on it", hint));
         }
-        // Connecting to a file that is no socket is refused as well, and that file is somebody's.
+        // Connecting to a regular file is refused too, and such a file must not be deleted.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_socket(path) => {
             std::fs::remove_file(path).map_err(|error| internal(what.clone(), error))?;
         }
@@ -179,7 +179,7 @@ pub(crate) fn bind_private_socket(
             StartError::new(StartFailure::Internal, &what, error, hint)
         })?;
     }
-    // The group is set before it is let in.
+    // Grant group access only after the socket has the right group.
     let mode = if group.is_some() { 0o660 } else { 0o600 };
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
         .map_err(|error| internal(what.clone(), error))?;
@@ -190,7 +190,8 @@ fn is_socket(path: &Path) -> bool {
     std::fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket())
 }
 
-/// A name for a socket that the system takes: a long path is reached through its directory's descriptor.
+/// Returns a path to the socket that fits in `sun_path`. A long path is shortened through a descriptor of its
+/// directory, which the caller must keep open.
 fn reachable(path: &Path, socket: SocketName) -> Result<(PathBuf, Option<std::fs::File>), StartError> {
     if path.as_os_str().len() <= MAX_SOCKET_PATH {
         return Ok((path.to_owned(), None));
@@ -207,7 +208,7 @@ fn reachable(path: &Path, socket: SocketName) -> Result<(PathBuf, Option<std::fs
     Ok((short, Some(dir)))
 }
 
-/// A group's number, from `/etc/group` or itself a number.
+/// Resolves a numeric group id, or a name in `/etc/group`.
 fn group_id(group: &str) -> Option<u32> {
     if let Ok(id) = group.parse() {
         return Some(id);

@@ -1,8 +1,8 @@
-//! What a node answers before it is a manager at work: who it is, what it waits for, and little else.
+//! A minimal server for a node that is not a running manager. It reports the node's identity and status.
 //!
-//! Without a certificate there is no place in a swarm and nothing to listen for; but a person who types `skep status` then
-//! wants to know what the node is waiting for. [`StartupServer`] serves the control socket (and the probes) until the certificate
-//! is there; after that the node's own handler answers in the same words until it has its place.
+//! A node without a certificate cannot talk to peers, but `skep status` should still show what it waits for.
+//! [`StartupServer`] serves the control socket and the HTTP probes until the certificate arrives. The manager's own
+//! handler then gives the same answers until the node has joined the Raft group.
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
@@ -23,7 +23,7 @@ use crate::manager::control;
 use crate::transport::net::handler::{Handler, Incoming, Outbox, Reply, StreamId};
 use crate::transport::net::{self, NetHandle, routes};
 
-/// What a join waits for, in words; shared with whoever answers meanwhile.
+/// A message that says what a join is waiting for, shared with the handler of status requests.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     words: Arc<Mutex<String>>,
@@ -31,22 +31,19 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Replaces the words.
     pub fn say(&self, waiting_for: String) {
         *self.words.lock().expect("no code panics while it holds this lock") = waiting_for;
     }
 
-    /// The words.
     pub fn words(&self) -> String {
         self.words.lock().expect("no code panics while it holds this lock").clone()
     }
 
-    /// Nothing is waited for any more: the node stops.
+    /// Cancels the join because the node is stopping.
     pub fn cancel(&self) {
         self.cancelled.store(true, SeqCst);
     }
 
-    /// Whether the node stops.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(SeqCst)
     }
@@ -54,15 +51,14 @@ impl Progress {
 
 /// Answers for a node that has no state yet.
 pub trait StartupHandler: Send + 'static {
-    /// Who the node is; all zero while nobody knows.
+    /// The node and cluster ids; zero while they are unknown.
     fn identity(&self) -> (NodeId, ClusterId);
-    /// The answer to a request.
     fn answer(&self, request: &Incoming) -> Result<Bytes, Status>;
-    /// What whoever wants more is told.
+    /// The error for requests that this handler does not serve.
     fn refusal(&self) -> Status;
-    /// The answer to a probe: status, type, text.
+    /// Answers an HTTP probe with status code, content type and body.
     fn http(&self, path: &str) -> (u16, &'static str, String);
-    /// What answers the requests for the status page.
+    /// The handler of the status page, if any.
     fn pages(&self) -> Option<net::Pages> {
         None
     }
@@ -71,13 +67,11 @@ pub trait StartupHandler: Send + 'static {
 /// A node that is not a member yet.
 #[derive(Clone, Debug)]
 pub struct Joiner {
-    /// All zero before it has a certificate.
+    /// Zero until the node has a certificate.
     pub node_id: NodeId,
-    /// The same.
+    /// Zero until the node has a certificate.
     pub cluster_id: ClusterId,
-    /// Its name for people.
     pub hostname: String,
-    /// What it waits for.
     pub progress: Progress,
 }
 
@@ -113,7 +107,7 @@ impl StartupHandler for Joiner {
         Status::new(Code::Unavailable, message).with_hint("`skep status` shows how far it is")
     }
 
-    /// It lives, and is not ready.
+    /// A joining node is healthy but not ready.
     fn http(&self, path: &str) -> (u16, &'static str, String) {
         if path == "/healthz" {
             return (200, "text/plain", "ok\n".to_owned());
@@ -129,11 +123,11 @@ pub struct StartupServer {
     thread: Option<Thread>,
 }
 
-/// Callers that are being answered may take so long to read it.
+/// How long shutdown waits for callers to read their pending answers.
 const PARTING: Duration = Duration::from_secs(2);
 
 impl StartupServer {
-    /// Begins to serve. The listeners stay open after it, for the node itself.
+    /// Starts serving on clones of the listeners, so that the node can use the originals afterwards.
     pub fn open(
         unix: &UnixListener,
         of_group: bool,
@@ -163,7 +157,7 @@ impl StartupServer {
 
 impl Drop for StartupServer {
     fn drop(&mut self) {
-        // The loop ends when its last handle goes.
+        // The net loop ends when its last handle is dropped.
         self.net = None;
         if let Some(thread) = self.thread.take()
             && !thread.join(PARTING)
@@ -173,8 +167,8 @@ impl Drop for StartupServer {
     }
 }
 
-/// Answers on the net thread. There are no managers to talk to: nobody is dialled and nobody can connect but local callers.
-/// The handler is boxed so that the binary has one loop for all of them.
+/// Adapts a [`StartupHandler`] to the net thread. Only local callers can connect, and no peer is dialled. The handler
+/// is boxed so that the net loop is compiled once for all startup handlers.
 struct Doorkeeper(Box<dyn StartupHandler>);
 
 impl Handler for Doorkeeper {

@@ -9,22 +9,22 @@ use crate::consensus::raft::Stop;
 /// Why a node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stopped {
-    /// It was asked to.
+    /// A stop was requested.
     Asked,
-    /// It left the swarm or was removed from it; its log was moved aside.
+    /// The node left the swarm or was removed from it. Its log was moved aside.
     Removed,
-    /// It is a manager no more, and still a node of the swarm; its log was moved aside. A node goes on as a worker then, and
-    /// does not end.
+    /// The manager was demoted, and its log was moved aside. Only the manager role ends: the node continues as a
+    /// worker.
     Demoted,
-    /// It belongs to a former history of its swarm, and has had no leader for minutes.
+    /// A recovery or restore has superseded this manager's lineage, and the manager has had no leader for minutes.
     Outlived(String),
-    /// It has forgotten what it had acknowledged: it must not take part again.
+    /// The manager has lost acknowledged writes and must not take part in Raft again.
     Fenced(String),
-    /// Another process runs as this node: one of two copies of its directory.
+    /// Another process runs as this node, from a copy of the same data directory.
     Twice(String),
-    /// A majority of the managers has another state.
+    /// This manager's state differs from that of a majority of the managers.
     Outvoted(String),
-    /// Its memory cannot be trusted.
+    /// The manager's in-memory state is corrupt.
     Rotten(String),
 }
 
@@ -39,12 +39,12 @@ impl From<Stop> for Stopped {
     }
 }
 
-/// The first reason to stop, and who waits for one.
+/// Holds the first reason to stop, and lets threads wait for it.
 #[derive(Debug)]
 pub struct StopCell<R> {
     reason: Mutex<Option<R>>,
     changed: Condvar,
-    /// A person asked this node to leave the group.
+    /// An operator asked this node to leave the Raft group.
     leaving: AtomicBool,
 }
 
@@ -55,7 +55,7 @@ impl<R> Default for StopCell<R> {
 }
 
 impl<R: Clone + fmt::Debug> StopCell<R> {
-    /// Gives a reason; a later one changes nothing.
+    /// Sets the reason, unless one is already set.
     pub fn stop(&self, reason: R) {
         let mut slot = self.lock();
         if slot.is_none() {
@@ -65,12 +65,11 @@ impl<R: Clone + fmt::Debug> StopCell<R> {
         }
     }
 
-    /// Whether there is a reason.
     pub fn is_stopped(&self) -> bool {
         self.lock().is_some()
     }
 
-    /// Blocks until there is a reason.
+    /// Blocks until a reason is set.
     pub fn wait(&self) -> R {
         let mut slot = self.lock();
         loop {
@@ -87,17 +86,16 @@ impl<R: Clone + fmt::Debug> StopCell<R> {
 }
 
 impl StopCell<Stopped> {
-    /// Whether the reason is that the node is no longer a member, and nothing worse.
+    /// Whether the manager stopped because it was removed or demoted.
     pub fn has_departed(&self) -> bool {
         matches!(*self.lock(), Some(Stopped::Removed | Stopped::Demoted))
     }
 
-    /// A person asked this node to leave the group, or was refused.
+    /// Set when an operator asks this node to leave the Raft group, and cleared if the request is refused.
     pub fn ask_to_leave(&self, asked: bool) {
         self.leaving.store(asked, SeqCst);
     }
 
-    /// Whether a person asked this node to leave the group.
     pub fn was_asked_to_leave(&self) -> bool {
         self.leaving.load(SeqCst)
     }

@@ -1,4 +1,4 @@
-//! The node's task manager, its way to a manager in either role, and what the node says of itself.
+//! Hosts the node's task manager, connects it to a manager in either role, and builds the node's description.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The part of a node that runs tasks. Clones share it.
 #[derive(Clone, Debug)]
 pub struct TaskHost {
-    /// What does not change while the node runs.
+    /// The static part of the node's description.
     description: NodeDescription,
     /// `None` on a node without executors.
     manager: Option<Arc<TaskManager>>,
@@ -119,12 +119,13 @@ impl TaskHost {
         *self.uplink.lock() = Some(source);
     }
 
-    /// The role ends. Its control socket stays open without answering, so a new connection would wait there.
+    /// Call when a role ends. The control socket stays open but unserved, so a new connection to it would hang.
     pub fn unfollow(&self) {
         *self.uplink.lock() = None;
     }
 
-    /// The peers of a manager that has no leader; none while it has one. They may still reach the leader.
+    /// Sets the peers to get assignments from while this manager has no leader, since they may still reach the leader.
+    /// `peers` is empty while there is a leader.
     pub fn set_fallback(&self, peers: Vec<(NodeId, String)>) {
         let mut fallback = self.uplink.fallback();
         if fallback.len() != peers.len() || !peers.iter().all(|peer| fallback.contains(peer)) {
@@ -146,7 +147,7 @@ impl Uplink {
         self.fallback.lock().expect("no code panics while it holds this lock")
     }
 
-    /// Each in turn: a peer that has no leader either ends the stream.
+    /// Picks the peers round-robin. A peer that has no leader either closes the stream, and the next is tried.
     fn next_fallback(&self) -> Option<(NodeId, String)> {
         let mut fallback = self.fallback();
         let peer = fallback.pop_front()?;
@@ -177,7 +178,7 @@ impl Connector for Uplink {
             Source::Session { link, hello } => (link.state().manager.ok_or_else(none)?, *hello),
         };
         let mut target = self.own.target(&addr, wall_ms(), || hello)?;
-        // The session, or the link to the peer, has judged whether this manager belongs to the node's history.
+        // The session or the peer link has already checked this manager's lineage.
         target.expected = Some(manager);
         Client::tls(target, CONNECT_TIMEOUT).map_err(ClientError::into_status)
     }

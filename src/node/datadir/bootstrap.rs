@@ -1,4 +1,4 @@
-//! The first manager of a new swarm: root certificate, own certificate, cluster and node objects.
+//! Creates a new swarm: the root certificate, the first manager's certificate, and the cluster and node objects.
 
 use std::sync::Arc;
 
@@ -20,13 +20,14 @@ use crate::consensus::wal::{self, Wal};
 use crate::manager::ca;
 use crate::node::common::{StartError, StartFailure};
 
-/// 2026-01-01: no clock that was ever set shows a time before this program was written.
+/// 2026-01-01, before this program was written. A clock that shows an earlier time was never set.
 const OLDEST_MS: u64 = 1_767_225_600_000;
 
-/// The first manager's log is term 1, and its raft id is 1.
+/// The Raft id of the first manager.
 const FIRST: RaftId = RaftId(1);
 
-/// The time to sign a swarm's first certificate at, or the first of a new history: nobody is there who would know better.
+/// The signing time for the first certificate of a swarm or a new lineage. Fails if the clock is unset, because no
+/// other manager can supply the time.
 pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
     let now_ms = wall_ms();
     if now_ms >= OLDEST_MS {
@@ -37,7 +38,7 @@ pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
     Err(StartError::new(StartFailure::Unavailable, what, why, hint))
 }
 
-/// Makes a new swarm in an empty directory; `file` says `member` when this returns, and is not yet written so.
+/// Creates a swarm in an empty directory. Sets `file` to phase `member`; the caller must write it.
 pub fn create_swarm(
     dir: &DataDir,
     file: &mut NodeFile,

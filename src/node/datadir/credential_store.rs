@@ -1,4 +1,4 @@
-//! Writes down what the agent has got.
+//! Persists the certificates and keys that the agent obtains.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::node::common::StartError;
 use crate::worker::agent::reserve;
 use crate::worker::agent::run::Keep;
 
-/// The directory, as far as the agent may write to it. It stays locked as long as the agent runs.
+/// The agent's write access to the data directory. Keeps the directory locked while the agent runs.
 #[derive(Debug)]
 pub struct CredentialStore {
     dir: Arc<DataDir>,
@@ -23,7 +23,7 @@ impl CredentialStore {
         Self { dir, keys, has_reserve: false }
     }
 
-    /// Keeps space for the next certificate, on a node that has no log with a reserve of its own.
+    /// Reserves disk space for the next certificate. For workers, which cannot draw on a log's reserve.
     pub fn with_reserve(self) -> Self {
         reserve::fill(self.dir.disk().as_ref(), &self.dir.path().join("pki"));
         Self { has_reserve: true, ..self }

@@ -1,12 +1,12 @@
 //! The key file: reading it, and the one function that writes it.
 //!
-//! `pki/node.key` holds the private key of the node's certificate and the data keys of its disk, in the clear or sealed
-//! (`pki::keyfile` has the bytes). It is read once, when the node starts; from then on [`KeyStore`] is what it holds. Two
-//! threads change it, `key_manager` (the data keys and the lock) and whoever renews the certificate, each only its own part:
-//! [`KeyStore::change`] takes one after the other, and writes the whole file anew, at once or not at all.
+//! `pki/node.key` holds the node's private key and its data keys, in plaintext or sealed (`pki::keyfile` defines the
+//! format). It is read at startup into a [`KeyStore`]. Two threads change it: `key_manager` changes the data keys and
+//! the lock, and the agent changes the private key. [`KeyStore::change`] serializes their changes and replaces the
+//! whole file atomically.
 //!
-//! A new data key is in the file before anything is sealed with it, and an old one leaves it only when no file names it any
-//! more: at every moment the file on disk has the keys of all files on disk.
+//! Invariant: the key file on disk has the keys of all files on disk. A new data key is written before anything is
+//! sealed with it. An old key is removed only when no file refers to it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,18 +25,18 @@ use crate::node::common::{StartError, StartFailure};
 /// The key file, in the data directory.
 pub const KEY_FILE: &str = "pki/node.key";
 
-/// A node's identity and what seals its disk.
+/// A node's identity and its encryption keys.
 #[derive(Clone, Debug)]
 pub struct Keys {
     /// Certificate and key.
     pub identity: NodeIdentity,
     /// The swarm's root, PEM.
     pub root_pem: String,
-    /// The key file: seals log and snapshots.
+    /// The key file, whose data keys seal the log and snapshots.
     pub store: KeyStore,
 }
 
-/// What the key file holds, shared: clones see each other's changes.
+/// The contents of the key file. Clones share them.
 #[derive(Clone, Debug)]
 pub struct KeyStore(Arc<Inner>);
 
@@ -49,36 +49,36 @@ struct Inner {
 }
 
 impl KeyStore {
-    /// What was read from the key file of the data directory `dir`.
+    /// Wraps `file`, which was read from the data directory `dir`.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, file: KeyFile) -> Self {
         let keyring = Keyring::new(file.data_keys.iter().cloned());
         Self(Arc::new(Inner { disk, dir: dir.to_owned(), file: Mutex::new(file), keyring }))
     }
 
-    /// A new key file.
+    /// Writes a new key file.
     pub fn create(disk: Arc<dyn Disk>, dir: &Path, file: KeyFile) -> io::Result<Self> {
         let store = Self::new(disk, dir, file);
         store.change(|_| {})?;
         Ok(store)
     }
 
-    /// What it holds now.
+    /// Returns a copy of the current contents.
     pub fn file(&self) -> KeyFile {
         self.lock().clone()
     }
 
-    /// Its data keys at work: these follow every change.
+    /// Returns a shared keyring that tracks every change to the data keys.
     pub fn keyring(&self) -> Keyring {
         self.0.keyring.clone()
     }
 
-    /// Whether the private key was in the clear, or under another unlock key, and is to be replaced with a new certificate.
-    /// [`Self::replace_node_key`] ends that.
+    /// Whether the private key and its certificate must be replaced, because the key was once stored in plaintext or
+    /// under another unlock key. [`Self::replace_node_key`] clears the flag.
     pub fn wants_new_certificate(&self) -> bool {
         self.lock().renew
     }
 
-    /// Replaces the private key. When this returns the file is durable, and the key before is nowhere in it.
+    /// Replaces the private key durably. The file keeps no copy of the old key.
     pub fn replace_node_key(&self, key: PrivateKey) -> io::Result<()> {
         self.change(|file| {
             file.node_key = key;
@@ -86,14 +86,14 @@ impl KeyStore {
         })
     }
 
-    /// Takes the lock off the keys of a node that is no manager any more: nobody unlocks a worker. Nor may the disk tell then
-    /// what the log says that it had, so with `forget` all data keys are replaced.
+    /// Removes the lock from a former manager's keys, because a worker must start without an unlock key. With `forget`,
+    /// also replaces all data keys, so that the old logs on disk cannot be decrypted.
     pub fn unseal(&self, forget: bool) -> io::Result<()> {
         if self.file().lock.key.is_none() {
             return Ok(());
         }
         self.change(|file| {
-            // Nothing was heard of a lock, as far as a manager that this node may become again is concerned.
+            // Reset the lock's version too, so that the node adopts the swarm's lock if it is promoted again.
             file.lock = Lock::default();
             if forget {
                 file.data_keys = vec![DataKey::generate(&mut OsEntropy)];
@@ -108,8 +108,8 @@ impl KeyStore {
         Ok(())
     }
 
-    /// Changes what it holds, durably and as a whole. After an error nothing is changed here, and the file holds the one or
-    /// the other.
+    /// Changes the key file atomically and durably. After an error the copy in memory is unchanged, and the file has
+    /// either the old or the new contents.
     pub fn change(&self, change: impl FnOnce(&mut KeyFile)) -> io::Result<()> {
         let mut file = self.lock();
         let mut changed = file.clone();
@@ -153,7 +153,7 @@ pub fn read(dir: &Path) -> Result<Option<Read>, StartError> {
     keyfile::read(&text).map(Some).map_err(|error| damaged(what(), error))
 }
 
-/// Opens the key file of the data directory `dir`, with the unlock key if it takes one; `None` when there is none.
+/// Opens the key file in `dir`, with `key` if it is locked. Returns `None` if there is no key file.
 pub fn open(dir: &Path, key: Option<&UnlockKey>) -> Result<Option<KeyFile>, StartError> {
     match (read(dir)?, key) {
         (None, _) => Ok(None),
@@ -189,7 +189,7 @@ fn damaged(what: String, error: KeyFileError) -> StartError {
     }
 }
 
-/// [`KeyStore::unseal`], with an error for whoever starts the node.
+/// [`KeyStore::unseal`], with the error converted to a [`StartError`].
 pub fn unseal(keys: &KeyStore, dir: &DataDir, forget: bool) -> Result<(), StartError> {
     keys.unseal(forget).map_err(|error| {
         let what = format!("cannot write {}", dir.path().join(KEY_FILE).display());
@@ -197,7 +197,7 @@ pub fn unseal(keys: &KeyStore, dir: &DataDir, forget: bool) -> Result<(), StartE
     })
 }
 
-/// The swarm's word about the lock. `None` when its key is no key.
+/// The autolock setting of the cluster object. `None` if its unlock key is malformed.
 pub fn word(cluster: &Cluster) -> Option<Lock> {
     let key = match cluster.unlock_key() {
         Some(key) => Some(UnlockKey::from_bytes(&key.0)?),

@@ -20,15 +20,15 @@ struct ManagersFile {
     format: u32,
     /// The oldest format a reader must understand.
     min_reader: u32,
-    /// When it was written, milliseconds since 1970: no clock that shows less is right.
+    /// When the file was written, in Unix milliseconds. A lower bound for the time on a machine whose clock is unset.
     time_ms: u64,
     managers: Vec<(NodeId, String)>,
-    /// The history of the swarm that they belong to.
+    /// The lineage that the managers belong to.
     #[serde(default)]
     lineage: Option<Lineage>,
 }
 
-/// Writes down where the managers are. What cannot be written is told again by the next manager.
+/// Saves the managers' addresses. A failure is only logged: the next manager sends the list again.
 pub fn remember(dir: &DataDir, managers: &[(NodeId, String)], lineage: Option<Lineage>) {
     let (time_ms, managers) = (wall_ms(), managers.to_vec());
     let file = ManagersFile { format: FORMAT, min_reader: FORMAT, time_ms, managers, lineage };
@@ -43,16 +43,15 @@ fn read(dir: &DataDir) -> io::Result<ManagersFile> {
     serde_json::from_str(&text).map_err(io::Error::other)
 }
 
-/// The managers that were written down. A file that is damaged or of the future says nothing: whoever was named with
-/// `--join` or `--peer` is asked.
+/// The saved managers. Empty if the file is damaged or too new; the node then relies on `--join` and `--peer`.
 pub fn remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
     let mut managers = all_remembered(dir);
-    // They may be of another history, which would take this node in as well.
+    // Omitted managers may belong to another lineage, and would still let this node join.
     managers.retain(|(node, _)| *node != LEFT_OUT);
     managers
 }
 
-/// The same with those that a manager alone has left out ([`LEFT_OUT`]).
+/// As [`remembered`], but includes the earlier managers that a sole manager omitted from its list ([`LEFT_OUT`]).
 pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
     match read(dir) {
         Ok(file) if file.min_reader <= FORMAT => file.managers,
@@ -66,17 +65,17 @@ pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
     }
 }
 
-/// To which history of the swarm they belong, if that is written down.
+/// The lineage of the saved managers, if recorded.
 pub fn remembered_lineage(dir: &DataDir) -> Option<Lineage> {
     read(dir).ok().filter(|file| file.min_reader <= FORMAT)?.lineage
 }
 
-/// When the file was written, as far as there is one.
+/// When the file was written; 0 if it cannot be read.
 pub fn remembered_ms(dir: &DataDir) -> u64 {
     read(dir).map_or(0, |file| file.time_ms)
 }
 
-/// The managers in a store, without this one.
+/// The managers in `store`, except `own`.
 pub fn managers_of(store: &Store, own: NodeId) -> Vec<(NodeId, String)> {
     store.view(|state| {
         let others = state.members().values().filter(|member| member.node_id != own);

@@ -1,20 +1,20 @@
-//! The state directory: its lock, `node.json`, and the key files.
+//! The data directory: its lock, `node.json`, and the key files.
 //!
 //! ```text
 //! LOCK                     held while a process uses the directory
-//! node.json                who this node is and how far its start has come
-//! defaults                 the directory was begun by version 0.3.0 or later, and has its defaults for ports
-//! ports.json               what `skep doctor` says of the ports
-//! peers.json               the newest start seen of each peer
-//! managers.json            where the managers are, for a node that has no log to tell it
+//! node.json                the node's identity and setup phase
+//! defaults                 marks a directory created by version 0.3.0 or later, which has the new port defaults
+//! ports.json               facts about the ports, for `skep doctor`
+//! peers.json               the newest boot counter seen from each peer
+//! managers.json            the managers' addresses, for a node without a log
 //! pki/root.crt node.crt    the swarm's root and this node's chain (`node.crt.next` while it is replaced)
-//! pki/node.key             this node's key, and the keys that seal what is on disk (`keys`)
+//! pki/node.key             this node's private key and data keys (`keys`)
 //! raft/                    log and snapshots (`wal`)
-//! raft.next/               a log that is to take its place (`replace`)
+//! raft.next/               a log that will replace `raft/` (`replace`)
 //! ```
 //!
-//! `node.json` is written before the keys and the log of a new node and again when it has become a member: a start that a crash
-//! cut off is begun again, and a directory whose log is there but whose `node.json` is not is never taken for a new one.
+//! A new node writes `node.json` before its keys and log, and again once it is a member. A first start that a crash
+//! interrupted can therefore be repeated. A directory with a log but no `node.json` is never treated as new.
 
 pub mod bootstrap;
 pub mod credential_store;
@@ -51,79 +51,79 @@ use crate::worker::agent;
 pub(in crate::node) use retired::RETIRED_WITHIN;
 pub use retired::retired_logs;
 
-/// Who this node is and how far its start has come.
+/// The file that holds the node's identity and setup phase.
 pub const NODE_FILE: &str = "node.json";
 /// The format of `node.json`.
 const FORMAT: u32 = 1;
 
-/// How far a node's start has come.
+/// How far a node's setup has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// A new swarm is being made; nothing is worth keeping yet.
+    /// A new swarm is being created. The directory's contents can still be discarded.
     Founding,
-    /// A certificate is being asked for, or is there, and the swarm has not taken the node in yet.
+    /// The node is requesting a certificate, or has one but has not joined yet.
     Joining,
-    /// A backup is being restored; nothing is worth keeping yet.
+    /// A backup is being restored. The directory's contents can still be discarded.
     Restoring,
-    /// A member.
+    /// A manager: a member of the Raft group.
     Member,
     /// A worker: part of the swarm, and not of the Raft group.
     Worker,
 }
 
-/// `node.json`.
+/// The contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFile {
     /// The format of this file.
     pub format: u32,
     /// The oldest format a reader must understand.
     pub min_reader: u32,
-    /// How far the start has come.
+    /// How far the node's setup has progressed.
     pub phase: Phase,
-    /// The node.
+    /// The node's id, once it has a certificate.
     pub node_id: Option<NodeId>,
-    /// The swarm.
+    /// The swarm's id, once the node has a certificate.
     pub cluster_id: Option<ClusterId>,
-    /// Its place in the Raft group.
+    /// The node's id in the Raft group.
     pub raft_id: Option<RaftId>,
-    /// Where others were told to reach it at its first start, when that was not the address it listens on. A later start may
-    /// come before the network, or find more addresses.
+    /// The address advertised at the first start, unless it defaulted to the listen address. It is saved because a
+    /// later start may run before the network is up, or find more addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,
-    /// Its history.
+    /// The lineage of the node's log.
     pub lineage: Option<Lineage>,
-    /// The history before, after a recovery.
+    /// The previous lineage, after a recovery.
     pub parent_lineage: Option<Lineage>,
-    /// Raised and synced at each start.
+    /// The boot counter, incremented and synced at each start.
     pub boot: u64,
-    /// Timing.
+    /// The swarm's timing profile.
     pub profile: Profile,
-    /// The request for a certificate: the same one is sent again after a crash, and gives the same node.
+    /// The id of the certificate request. It is reused after a crash, so that the swarm creates only one node.
     pub request: Option<(ChangeId, Revision)>,
-    /// Where the swarm was to be joined.
+    /// The manager address given with `--join`.
     pub join: Option<String>,
-    /// What was cut off when the log was repaired. It may have been acknowledged, so that a member with this mark must
-    /// not take part in the group again: it would vote without what it had promised to remember.
+    /// Describes the part of the log that a repair cut off. Those entries may have been acknowledged, so a member with
+    /// this mark must never vote again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repaired: Option<String>,
-    /// Why this member must not take part again: it had forgotten what it had acknowledged, as the others found. One more start
-    /// does not mend that, and has a number that they may not know better than to welcome.
+    /// Set to the reason when peers find that this member has lost acknowledged writes. The mark blocks further starts,
+    /// because a restart raises the boot counter and peers might then accept the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fenced: Option<String>,
-    /// The log in `raft.next/` is the one that the rest of this file is about: it is to take the place of `raft/`, which is
-    /// kept under this name. Set from the moment that decides until all is done.
+    /// Set from the commit point of a log replacement until its end. `raft/` is renamed to this name, and `raft.next/`
+    /// replaces it. The other fields already describe the new log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_log: Option<String>,
-    /// What is to take its place in `pki/` with that log.
+    /// The certificates to install in `pki/` together with the new log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_certificate: Option<Issued>,
-    /// A person took the node out of the group here: it does not ask whether it is a worker now.
+    /// The operator ran `skep leave` on this node, so the node does not try to continue as a worker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
 }
 
-/// A node's certificate for the key that it has, and the root to trust with it.
+/// A certificate chain for the node's existing key, and the root certificate to trust.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issued {
     /// For `pki/node.crt`, PEM.
@@ -133,7 +133,7 @@ pub struct Issued {
 }
 
 impl NodeFile {
-    /// A node that begins.
+    /// The file of a new node, which has no ids yet.
     pub fn new(phase: Phase, profile: Profile) -> Self {
         Self {
             format: FORMAT,
@@ -158,9 +158,9 @@ impl NodeFile {
     }
 }
 
-/// What stands in a new state directory besides ours without meaning that it is somebody else's.
-/// Some of it a node writes that ends, when somebody has moved the rest away already.
-/// The shim makes its folder before the daemon starts, where it has a unit of its own.
+/// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
+/// operator has moved the other files away. A shim with its own systemd unit creates its folder before the daemon
+/// starts.
 const HARMLESS: [&str; 12] = [
     DEFAULTS_FILE,
     ".defaults.new",
@@ -178,19 +178,19 @@ const HARMLESS: [&str; 12] = [
 /// What version control, packages, file managers and storage systems put into a directory that is otherwise empty.
 const PLACEHOLDERS: [&str; 8] =
     [".keep", ".gitkeep", ".gitignore", ".placeholder", ".DS_Store", ".snapshot", ".snapshots", ".zfs"];
-/// After a file could not be read or written.
+/// The hint for a file that cannot be read or written.
 const MEND: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
-/// After `node.json` is missing or unreadable.
+/// The hint for a missing or unreadable `node.json`.
 const LOST: &str = "restore node.json as it was at the last start (a manager with an older copy is rejected), or \
      stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside and join again; if \
      this was the last manager, use `skep recover`";
 const OURS: [&str; 5] = [NODE_FILE, "peers.json", "managers.json", "pki", "raft"];
 
-/// An open state directory, which no other process can open.
+/// An open data directory, locked against other processes.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// What is kept is written through it, so that a test can let any system call fail.
+    /// Durable writes go through this disk, so that tests can fail any system call.
     disk: Arc<dyn Disk>,
     /// Holds the lock.
     _lock: File,
@@ -202,16 +202,16 @@ impl DataDir {
         Self::open_on(Arc::new(RealDisk), path)
     }
 
-    /// As [`Self::open`], on a disk that works on real paths.
+    /// As [`Self::open`], through `disk`, which must be backed by the real file system.
     pub fn open_on(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, StartError> {
         let dir = Self::lock(disk, path)?;
         dir.settle()?;
         Ok(dir)
     }
 
-    /// As [`Self::open_on`], for a manager that nobody else can replace, and what `node.json` holds. When that file is lost,
-    /// the manager's certificate and the beginning of its log tell what is needed to begin a new history, and nothing names its place
-    /// among the members.
+    /// As [`Self::open_on`], for recovery and repair; also returns the contents of `node.json`. If that file is lost or
+    /// damaged, its contents are rebuilt from the certificate and the start of the log. They then lack the Raft id, but
+    /// suffice to start a new lineage.
     pub fn rescue(disk: Arc<dyn Disk>, path: &Path) -> Result<(Self, Option<NodeFile>), StartError> {
         let dir = Self::lock(disk, path)?;
         match dir.settle().and_then(|()| dir.read()) {
@@ -235,13 +235,13 @@ impl DataDir {
             node_id: Some(identity.node_id),
             cluster_id: Some(identity.cluster_id),
             lineage: Some(lineage),
-            // Nodes that knew it before turn away a count that went back: more than there can have been.
+            // Peers reject a boot counter that went back, so use a value above any real count.
             boot: wall_ms(),
             ..NodeFile::new(Phase::Member, Profile::Lan)
         })
     }
 
-    /// Takes the directory, making it if it is missing. Nothing in it has been looked at.
+    /// Creates the directory if it is missing, and locks it. Does not check its contents.
     fn lock(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, StartError> {
         let what = || cannot_use(path);
         let fail = |error: io::Error| match error.kind() {
@@ -265,7 +265,7 @@ impl DataDir {
             .write(true)
             .mode(0o600)
             .open(path.join("LOCK"))
-            // A disk that can no longer be written is looked at all the same.
+            // A directory on a read-only file system can still be inspected.
             .or_else(|error| match error.kind() {
                 io::ErrorKind::ReadOnlyFilesystem => File::open(path.join("LOCK")),
                 _ => Err(error),
@@ -276,7 +276,7 @@ impl DataDir {
             Err(Errno::WOULDBLOCK) => {
                 let why = "another skep process is using it";
                 let hint = "query that process (`skep status --data-dir ...`), or stop it first";
-                // It may be about to end: killed, and held by a disk that does not answer.
+                // Worth a retry: the other process may have been killed and only be waiting for a slow disk.
                 return Err(StartError::new(StartFailure::Unavailable, what(), why, hint));
             }
             Err(error) => return Err(fail(error.into())),
@@ -284,7 +284,7 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), disk, _lock: lock })
     }
 
-    /// Refuses what is not ours, and finishes what a crash cut off.
+    /// Refuses a directory that is not skep's, and finishes operations that a crash interrupted.
     fn settle(&self) -> Result<(), StartError> {
         self.refuse_foreign(&cannot_use(&self.path))?;
         self.finish_replacement()?;
@@ -300,7 +300,8 @@ impl DataDir {
         let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names: io::Result<Vec<String>> = std::fs::read_dir(&self.path).map_err(internal)?.map(name).collect();
         let names = names.map_err(internal)?;
-        // Whatever else somebody put beside it. Others have directories for certificates too.
+        // Any of skep's files means a damaged directory, even beside foreign files. `pki` counts only with the key file
+        // in it, because other programs use that name too.
         let is_ours = |name: &str| OURS.contains(&name) && (name != "pki" || self.path.join(KEY_FILE).exists());
         if let Some(name) = names.iter().find(|name| is_ours(name)) {
             let why = format!("it holds {name} but no node.json: some of its files were removed");
@@ -315,7 +316,7 @@ impl DataDir {
         }
     }
 
-    /// A crash within a recovery, after it was decided: does the rest.
+    /// Finishes a recovery that crashed after its commit point.
     fn finish_replacement(&self) -> Result<(), StartError> {
         let Some(file) = self.read()? else { return Ok(()) };
         let finished = replace::finish(self.disk.as_ref(), &self.path, &file).map_err(|error| {
@@ -325,29 +326,29 @@ impl DataDir {
         if finished.is_some() {
             warn!("finished an interrupted recovery of {}", self.path.display());
         }
-        // One that was interrupted before it was decided on leaves the log that it had begun.
+        // A recovery that crashed before its commit point leaves a partial log.
         if let Err(error) = crate::base::sys::tree::remove(&self.path.join(NEXT_LOG)) {
             warn!("{NEXT_LOG} cannot be removed: {error}");
         }
         Ok(())
     }
 
-    /// The directory.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What the directory lies on.
+    /// The disk through which the directory is written.
     pub fn disk(&self) -> Arc<dyn Disk> {
         self.disk.clone()
     }
 
-    /// Log and snapshots.
+    /// The directory of the log and snapshots.
     pub fn raft(&self) -> PathBuf {
         self.path.join("raft")
     }
 
-    /// Who this node is; `None` in an empty directory.
+    /// Reads `node.json`; `None` if it does not exist.
     pub fn read(&self) -> Result<Option<NodeFile>, StartError> {
         let path = self.path.join(NODE_FILE);
         let what = || format!("cannot read {}", path.display());
@@ -369,7 +370,7 @@ impl DataDir {
         }
         let file: NodeFile =
             serde_json::from_value(value).map_err(|error| damaged(format!("it is malformed ({error})")))?;
-        // The next start counts one further, and peers refuse a count that went back.
+        // The next start would overflow the counter, and peers reject a counter that went back.
         if file.boot == u64::MAX {
             return Err(damaged("its boot counter is out of range".to_owned()));
         }
@@ -396,7 +397,7 @@ impl DataDir {
         })
     }
 
-    /// Removes what a start that never finished left behind.
+    /// Removes the log and keys of an unfinished first start.
     pub fn wipe_unfinished(&self) -> Result<(), StartError> {
         for name in ["raft", "pki"] {
             crate::base::sys::tree::remove(&self.path.join(name)).map_err(|error| {
@@ -415,24 +416,24 @@ impl DataDir {
         })
     }
 
-    /// What the key file holds, with the unlock key if it takes one; `None` when there is none.
+    /// Opens the key file, with `key` if it is locked. Returns `None` if there is no key file.
     pub fn open_keys(&self, key: Option<&UnlockKey>) -> Result<Option<KeyStore>, StartError> {
         Ok(keys::open(&self.path, key)?.map(|file| self.keys(file)))
     }
 
-    /// The key file that was read from here and holds this.
+    /// Wraps `file`, which was read from this directory, in a key store.
     pub fn keys(&self, file: KeyFile) -> KeyStore {
         KeyStore::new(self.disk.clone(), &self.path, file)
     }
 
-    /// Writes the node's chain and the swarm's root. Their key comes first: a chain without its key is of no use.
+    /// Writes the node's chain and the swarm's root. Write the private key first: a chain is useless without it.
     pub fn write_certificate(&self, identity: &NodeIdentity, root_pem: &str) -> Result<(), StartError> {
         self.replace("pki/node.crt", identity.chain_pem().as_bytes())?;
         self.replace("pki/root.crt", root_pem.as_bytes())
     }
 
-    /// Replaces the node's key and its chain, so that a crash leaves either both old ones or both new ones. What else is in
-    /// the key file stays.
+    /// Replaces the node's private key and chain. After a crash, both are old or both are new. The rest of the key file
+    /// is kept.
     pub fn renew_identity(&self, identity: &NodeIdentity, keys: &KeyStore) -> Result<(), StartError> {
         let pki = self.path.join("pki");
         let what = || format!("cannot write {}", pki.join("node.crt").display());
@@ -443,8 +444,8 @@ impl DataDir {
         wal::with_reserve(self.disk.as_ref(), &self.raft(), replace).map_err(internal)
     }
 
-    /// After a renewal that failed on the way: finishes or undoes it, as what `keys` holds belongs to the one chain or the other. Else
-    /// the next one would write over the only chain of the key in the file.
+    /// Finishes or rolls back a failed renewal, depending on which chain matches the key in `keys`. Otherwise the next
+    /// renewal could overwrite the only chain for that key.
     fn settle_identity(&self, keys: &KeyStore) -> io::Result<()> {
         let belongs = |chain: &str| {
             keys.change(|_| {})?;
@@ -453,7 +454,7 @@ impl DataDir {
         agent::files::recover(self.disk.as_ref(), &self.path.join("pki"), belongs).map(drop)
     }
 
-    /// Finishes or undoes a replacement of key and chain that a crash cut off. `unlock` opens a key file that is locked.
+    /// Finishes or rolls back a renewal of key and chain that a crash interrupted. `unlock` opens a locked key file.
     pub fn recover_identity(&self, unlock: Option<&UnlockKey>) -> Result<(), StartError> {
         let belongs = |chain: &str| -> Result<bool, Unfinished> {
             let file = keys::open(&self.path, unlock).map_err(Unfinished::Key)?;
@@ -473,7 +474,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// A text file of the directory, if it is there.
+    /// Reads a text file in the directory; `None` if it does not exist.
     pub fn read_text(&self, name: &str) -> Result<Option<String>, StartError> {
         match std::fs::read_to_string(self.path.join(name)) {
             Ok(text) => Ok(Some(text)),
@@ -486,7 +487,7 @@ impl DataDir {
     }
 }
 
-/// Why an unfinished replacement could not be judged.
+/// Why an interrupted renewal could be neither finished nor rolled back.
 enum Unfinished {
     Key(StartError),
     Io(io::Error),
@@ -498,18 +499,17 @@ impl From<io::Error> for Unfinished {
     }
 }
 
-/// `node.json` as it is written.
 pub fn encode(file: &NodeFile) -> Vec<u8> {
     serde_json::to_vec_pretty(file).expect("plain data")
 }
 
-/// Keeps every node from starting on the directory until the result is dropped. Fails if one runs there.
+/// Locks the directory until the result is dropped, so that no node can start on it. Fails if a node is running there.
 pub(crate) fn lock_data_dir(path: &Path) -> Result<impl Sized + use<>, StartError> {
     DataDir::lock(Arc::new(RealDisk), path)
 }
 
-/// Whether the directory says that its node has become a part of a swarm, a manager or a worker, and needs no token any more.
-/// False also when it cannot be read: whoever starts from it will be told why.
+/// Whether the directory's node has joined a swarm, as manager or worker, and so needs no token. Also false if the
+/// directory cannot be read; starting the node reports that error.
 pub fn is_member(path: &Path) -> bool {
     start(path).is_some_and(|start| match start.phase {
         Phase::Member | Phase::Worker => true,
@@ -524,17 +524,17 @@ pub fn is_worker(path: &Path) -> bool {
     phase(path) == Some(Phase::Worker)
 }
 
-/// Where others were told to reach the node of the directory when it began, if that is known.
+/// The address that the directory's node advertised at its first start, if recorded.
 pub fn first_advertised(path: &Path) -> Option<String> {
     start(path)?.advertise
 }
 
-/// How far the directory says that its node has come; `None` also when it cannot be read.
+/// The phase in `node.json`; `None` if the file is missing or unreadable.
 pub(crate) fn phase(path: &Path) -> Option<Phase> {
     start(path).map(|start| start.phase)
 }
 
-/// What is needed of [`NodeFile`] before a start, whatever format the rest has.
+/// The fields of [`NodeFile`] that are needed before a start. They parse regardless of the file's format version.
 #[derive(Deserialize)]
 struct Start {
     phase: Phase,
@@ -558,16 +558,16 @@ fn cannot_use(path: &Path) -> String {
     format!("cannot use the data directory {}", path.display())
 }
 
-/// Creates a directory and what is missing above it, each with its name durable: what is acknowledged lies below them.
+/// Creates a directory and its missing parents. Syncs each new entry, because acknowledged writes will depend on it.
 fn create(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    // That of the last one always: whoever made it may have been killed before it was.
+    // Always sync the entry of `path` itself: its creator may have been killed before syncing it.
     let is_new = |at: &&Path| *at == path || !at.as_os_str().is_empty() && !at.exists();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
     disk.create_dir(path)?;
     for path in new {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         match disk.sync_dir(parent) {
-            // One may make a directory where one may not read, and some file systems sync none.
+            // The parent may be writable but not readable, and some file systems cannot sync directories.
             Err(error) if !matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) => {
                 return Err(error);
             }
@@ -622,7 +622,7 @@ mod tests {
             testing::member(&root_ca, key, NODE, CLUSTER, NOW_MS)
         };
         let (first, second, third) = (identity(1), identity(2), identity(3));
-        // Gives the number of calls.
+        // Returns the number of disk calls.
         let check = |fault| {
             let root = tempfile::tempdir().unwrap();
             let dir = DataDir::open(root.path()).unwrap();
@@ -632,11 +632,11 @@ mod tests {
             dir.write_certificate(&first, root_ca.certificate_pem()).unwrap();
             drop(dir);
             let disk = FaultyDisk::new(RealDisk, fault);
-            // A start that fails changes nothing of it.
+            // A failed open leaves the key and chain unchanged.
             let Ok(dir) = DataDir::open_on(Arc::new(disk.clone()), root.path()) else { return disk.calls() };
             let keys = dir.open_keys(None).unwrap().unwrap();
             let _ = dir.renew_identity(&second, &keys);
-            // The next one is cut off when its chain is written and its key is not.
+            // Interrupt the next renewal after it writes its chain and before it writes its key.
             if dir.settle_identity(&keys).is_ok() {
                 std::fs::write(root.path().join("pki/node.crt.next"), third.chain_pem()).unwrap();
             }

@@ -1,5 +1,4 @@
-//! What a directory holds of a node that was there before: its certificate and keys, its log; and what to say when they cannot
-//! be used.
+//! Opens an existing node's certificate, keys and log, and turns failures into errors with hints.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,10 +16,10 @@ use crate::consensus::wal::{self, SEGMENT_BYTES, SEGMENT_BYTES_SDCARD, Wal, WalE
 use crate::node::common::error::internal;
 use crate::node::common::{StartError, StartFailure};
 
-/// What a manager or worker begins with.
+/// The keys and log that a manager or worker starts with.
 pub(in crate::node) struct Opened {
     pub keys: Keys,
-    /// `None` for a joiner: its history is not known yet.
+    /// `None` for a worker, and for a joining manager, whose lineage is not known yet.
     pub log: Option<(Wal, Recovery)>,
 }
 
@@ -32,7 +31,7 @@ pub(in crate::node) fn ring_bytes(profile: Profile) -> usize {
     if profile == Profile::Sdcard { WATCH_RING_BYTES_SDCARD } else { WATCH_RING_BYTES }
 }
 
-/// Certificate, root and keys, if a certificate was issued already. `unlock` opens a key file that is locked.
+/// Reads the certificate, root and keys; `None` if no certificate was issued yet. `unlock` opens a locked key file.
 pub(in crate::node) fn read_keys(
     dir: &DataDir,
     file: &NodeFile,
@@ -50,7 +49,7 @@ pub(in crate::node) fn read_keys(
         let hint = "restore the files of pki/ that belong to this node.json";
         return Err(StartError::new(StartFailure::Damaged, what(), "it names another node than node.json", hint));
     }
-    // One that is over, or not yet valid by this machine's clock, is renewed.
+    // Accept a certificate that has expired or is not yet valid by the local clock: the agent renews it.
     match identity.verify_at_its_time(&root_pem, wall_ms()) {
         Ok(()) => {}
         Err(error @ pki::PkiError::Tls(_)) => return Err(StartError::refused(what(), &error, error.hint())),
@@ -62,7 +61,7 @@ pub(in crate::node) fn read_keys(
     Ok(Some(Keys { identity, root_pem, store }))
 }
 
-/// What to do about the roots that a node trusts.
+/// The hint for a missing or unusable `pki/root.crt`.
 const ROOT_HINT: &str = "copy the file from any other manager; it is the same on all";
 
 /// The certificate and keys of a node that is part of a swarm.
@@ -83,8 +82,8 @@ pub(in crate::node) fn node_keys(
     })
 }
 
-/// What a member needs to read its log, whether its certificate is in force or not. Every way to an existing log leads
-/// through here.
+/// Reads the keys for a member's log, even if its certificate has expired. Fails if the log is missing. Both startup
+/// and recovery pass this check before they open an existing log.
 pub(in crate::node) fn member_keys(
     dir: &DataDir,
     file: &NodeFile,
@@ -111,7 +110,7 @@ pub(in crate::node) fn member_keys(
     Ok(keys)
 }
 
-/// The keys and the log of a member, or the keys alone of one that was taken out of the group.
+/// Opens a member's keys and log. A node that was removed from the Raft group gets only its keys.
 pub(in crate::node) fn reopen(
     dir: &DataDir,
     file: &NodeFile,
@@ -126,8 +125,8 @@ pub(in crate::node) fn reopen(
     Ok(Opened { log: Some(log), keys })
 }
 
-/// Removes unfinished snapshots. Each may be as large as the state, and neither a writer nor a fetch outlives its process; a
-/// start on a full disk needs the room.
+/// Removes unfinished snapshots, because a start on a full disk needs the space. Each may be as large as the state, and
+/// none is resumed after a restart.
 pub(in crate::node) fn make_room(dir: &DataDir) {
     if has_log(dir)
         && let Err(error) = wal::remove_unfinished_snapshots(&RealDisk, &dir.raft())
@@ -140,7 +139,8 @@ pub(in crate::node) fn has_log(dir: &DataDir) -> bool {
     has_raft_log(dir.path())
 }
 
-/// Empties a directory whose first start has failed before the node had an identity, so that the next may decide otherwise.
+/// Empties a directory whose first start failed before the node had an identity, so that the next start can use
+/// different options.
 pub(crate) fn forget_failed_start(path: &Path) -> Result<(), StartError> {
     if matches!(super::phase(path), Some(Phase::Founding | Phase::Joining)) && !super::is_member(path) {
         let dir = DataDir::open(path)?;
@@ -162,7 +162,7 @@ pub(in crate::node) fn lineage(dir: &DataDir, file: &NodeFile) -> Result<Lineage
     })
 }
 
-/// The log, and the state that it leads to.
+/// Opens the log and replays it.
 pub(in crate::node) fn open_log(
     dir: &DataDir,
     keys: &Keys,

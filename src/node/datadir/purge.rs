@@ -8,12 +8,13 @@ use super::retired::RETIRED;
 use super::{HARMLESS, NODE_FILE, OURS};
 use crate::base::sys::tree;
 
-/// Returns a warning for each entry that stays. The directory goes too, if it is empty and no mount point.
+/// Returns a warning for each entry that is not deleted. Also removes the directory, if it is then empty and not a
+/// mount point.
 pub fn purge(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.retain(|name| name != "lost+found");
-    // Last, so that a purge that was interrupted still finds a node.
+    // Delete `node.json` last, so that an interrupted purge can be repeated.
     names.sort_by_key(|name| name == NODE_FILE);
     let has_node = dir.join(NODE_FILE).exists();
     let remove = |name: &String| match dir.join(name) {
@@ -25,7 +26,8 @@ pub fn purge(dir: &Path) -> Vec<String> {
     warnings
 }
 
-/// Without a node, only what a failed first start leaves counts: others have directories called `pki` or `containers` too.
+/// Whether skep created `name`. Without `node.json`, only the leftovers of a failed first start count, because other
+/// programs also use names such as `pki` and `containers`.
 fn is_ours(name: &str, has_node: bool) -> bool {
     let name = name.strip_prefix('.').and_then(|it| it.strip_suffix(".new")).unwrap_or(name);
     let is_log = name == NEXT_LOG || [RETIRED, "raft.before-recover-"].iter().any(|start| name.starts_with(start));

@@ -7,37 +7,37 @@ use super::{NODE_FILE, NodeFile, encode};
 use crate::base::sys::files::{self, Disk};
 use crate::consensus::wal;
 
-/// Where a log is built that will take the place of `raft`.
+/// The directory in which the replacement for `raft` is built.
 pub const NEXT_LOG: &str = "raft.next";
 pub const LOG: &str = "raft";
 
-/// Why a log was not put in the place of another one.
+/// Why replacing the log failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
     /// Nothing has changed.
     #[error(transparent)]
     Undecided(io::Error),
-    /// The new log counts; the next start does what is left.
+    /// The replacement is committed, and the next start finishes it.
     #[error(transparent)]
     Decided(io::Error),
 }
 
-/// Puts the log in [`NEXT_LOG`] in the place of the present one, which is kept under the name `aside`, the certificate that
-/// `file` names, if any, in the place of the node's, and the rest of `file` in the place of `node.json`.
+/// Replaces the current log with the one in [`NEXT_LOG`], and keeps the old log under the name `aside`. Also installs
+/// the certificate in `file`, if any, and writes `file` as `node.json`.
 ///
-/// The first replacement of `node.json` decides: before it the directory is what it was, after it [`finish`] can do the
-/// rest at any time.
+/// The first write of `node.json` is the commit point. Before it, the directory is unchanged. After it, [`finish`] can
+/// do the rest at any time.
 pub fn replace_log(disk: &dyn Disk, path: &Path, file: &NodeFile, aside: &str) -> Result<(), ReplaceError> {
     let deciding = NodeFile { replaced_log: Some(aside.to_owned()), ..file.clone() };
     if let Err(error) = write(disk, path, &deciding) {
-        // It may be there though it could not be made durable, and then the next start goes by it.
+        // The new `node.json` may be in place although its sync failed. The next start would then follow it.
         let decided = files::read(disk, &path.join(NODE_FILE)).is_ok_and(|found| found == encode(&deciding));
         return Err(if decided { ReplaceError::Decided(error) } else { ReplaceError::Undecided(error) });
     }
     finish(disk, path, &deciding).map(drop).map_err(ReplaceError::Decided)
 }
 
-/// Finishes a replacement that was decided and interrupted; gives back what `node.json` is then. Does nothing otherwise.
+/// Finishes a committed replacement and returns the new contents of `node.json`. Returns `None` if none is pending.
 pub fn finish(disk: &dyn Disk, path: &Path, file: &NodeFile) -> io::Result<Option<NodeFile>> {
     let Some(aside) = &file.replaced_log else { return Ok(None) };
     if Path::new(aside).file_name() != Some(aside.as_ref()) {
@@ -47,7 +47,7 @@ pub fn finish(disk: &dyn Disk, path: &Path, file: &NodeFile) -> io::Result<Optio
         ));
     }
     let (log, next, aside) = (path.join(LOG), path.join(NEXT_LOG), path.join(aside));
-    // That it is there is durable before anything rests on it: the process that decided may have failed to make it so.
+    // Make `node.json` durable first: the process that wrote it may have failed to sync the directory.
     disk.sync_dir(path)?;
     if exists(disk, &next)? {
         if exists(disk, &log)? {
@@ -57,7 +57,7 @@ pub fn finish(disk: &dyn Disk, path: &Path, file: &NodeFile) -> io::Result<Optio
         disk.rename(&next, &log)?;
         disk.sync_dir(path)?;
     }
-    // A log that nobody writes needs no space kept for it, and this process may need it now.
+    // The old log no longer needs its reserve, and the writes below may need the space.
     wal::abandon_reserve(disk, &aside);
     if let Some(issued) = &file.replaced_certificate {
         replace(disk, path, "pki/node.crt", issued.chain.as_bytes())?;

@@ -1,5 +1,5 @@
-//! The log of a node that is no longer a member: moved aside, so that the directory cannot take part in the group with it, and
-//! kept until the node has the swarm's state again or is told that it is a worker.
+//! Retires the log of a node that is no longer a member. The log is moved aside so that the node cannot vote with it.
+//! It is kept until the node has the swarm's state again, or is confirmed as a worker.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use super::DataDir;
 use crate::consensus::wal;
 
-/// What the log of a node that is no longer a member is called from then on.
+/// The name prefix of a retired log.
 pub(super) const RETIRED: &str = "raft.removed-";
-/// The same in the log's directory, where that cannot be renamed.
+/// The name prefix of a retired log inside `raft/`, used when `raft/` is a mount point and cannot be renamed.
 pub(in crate::node) const RETIRED_WITHIN: &str = "removed-";
-/// How the name of such a directory ends while files are moved to it.
+/// The extension of a retired log's directory while files are still being moved into it.
 const PART: &str = "part";
 
-/// The logs that lie aside in a data directory, oldest first, by their names in it.
+/// The retired logs in a data directory, oldest first, as paths relative to `dir`.
 pub fn retired_logs(dir: &Path) -> Vec<String> {
     let find = |dir: &Path, beginning: &str| -> Vec<String> {
         let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -28,29 +28,29 @@ pub fn retired_logs(dir: &Path) -> Vec<String> {
 }
 
 impl DataDir {
-    /// Moves the log of a node that is no longer a member aside, so that the directory cannot take part any more and
-    /// nothing is lost; the new place. Of those that were moved aside before only the first stays: if there still is one, the
-    /// node has not had the swarm's state since, and the first may be the only one that holds it. A node that is promoted and
-    /// demoted again and again must not fill its disk.
+    /// Moves a former member's log aside, so that the node cannot vote with it, and returns the new path.
+    ///
+    /// Earlier retired logs are deleted, so that repeated promotions and demotions do not fill the disk. The oldest is
+    /// kept: the node has not had the swarm's state since, so that log may be the only copy.
     pub fn retire(&self, now_ms: u64) -> io::Result<PathBuf> {
-        // A clock may be set back between two demotions, and the order is told by the names.
+        // The names must sort by age, even if the clock was set back between two demotions.
         let number = |name: &String| name.rsplit_once('-')?.1.parse::<u64>().ok();
         let now_ms = retired_logs(&self.path).iter().filter_map(number).map(|last| last + 1).fold(now_ms, u64::max);
         let aside = self.path.join(format!("{RETIRED}{now_ms}"));
         let aside = match std::fs::rename(self.raft(), &aside) {
             Ok(()) => aside,
-            // A disk of its own is mounted there.
+            // `raft/` is a mount point.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => self.retire_within(now_ms)?,
             Err(error) => return Err(error),
         };
         self.disk.sync_dir(&self.path)?;
-        // Nobody will write it again.
+        // A retired log is never written again.
         wal::abandon_reserve(self.disk.as_ref(), &aside);
         self.forget_between(&aside);
         Ok(aside)
     }
 
-    /// Finishes what a crash cut off.
+    /// Finishes any retirement that a crash interrupted.
     pub(super) fn finish_all_retiring(&self) -> io::Result<()> {
         for part in retired_logs(&self.path).into_iter().filter(|name| name.ends_with(PART)) {
             let aside = self.finish_retiring(&self.path.join(part))?;
@@ -60,7 +60,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Moves what is in the log's directory to one in it.
+    /// Moves the files of `raft/` into a subdirectory of it.
     fn retire_within(&self, now_ms: u64) -> io::Result<PathBuf> {
         let aside = self.raft().join(format!("{RETIRED_WITHIN}{now_ms}"));
         let part = aside.with_extension(PART);
@@ -68,12 +68,12 @@ impl DataDir {
         self.finish_retiring(&part)
     }
 
-    /// Moves what is left there to `part`, which gets its name with the last of it.
+    /// Moves the remaining files of `raft/` into `part`, then gives `part` its final name.
     fn finish_retiring(&self, part: &Path) -> io::Result<PathBuf> {
         let (raft, aside) = (self.raft(), part.with_extension(""));
         for entry in std::fs::read_dir(&raft)? {
             let entry = entry?;
-            // Of directories there is `lost+found`, which may be the file system's own.
+            // Skip directories, such as the file system's `lost+found`.
             if entry.file_type()?.is_file() {
                 std::fs::rename(entry.path(), part.join(entry.file_name()))?;
             }
@@ -84,13 +84,13 @@ impl DataDir {
         Ok(aside)
     }
 
-    /// Removes what [`Self::retire`] has moved aside: the node is a member again and has what the others have, or they
-    /// have told it that it is a worker. A log that a member misses from now on is missed.
+    /// Deletes the logs that [`Self::retire`] moved aside. Call this once the node has the swarm's state again, or is
+    /// confirmed as a worker. Afterwards, a member without a log is treated as having lost it.
     pub fn forget_retired(&self) {
         retired_logs(&self.path).iter().for_each(|old| self.forget(&self.path.join(old)));
     }
 
-    /// Of what was moved aside leaves the first and the last.
+    /// Deletes all retired logs except the oldest and `last`.
     fn forget_between(&self, last: &Path) {
         let earlier = retired_logs(&self.path).into_iter().map(|name| self.path.join(name)).filter(|old| old != last);
         earlier.skip(1).for_each(|old| self.forget(&old));
@@ -102,7 +102,7 @@ impl DataDir {
         }
     }
 
-    /// Where [`Self::retire`] has moved the log of a node that is no longer a member, if it has.
+    /// The name of the oldest log that [`Self::retire`] moved aside, if any.
     pub fn retired(&self) -> Option<String> {
         retired_logs(&self.path).into_iter().next()
     }
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(std::fs::read_dir(dir.raft()).unwrap().count(), 2);
         dir.forget_retired();
         assert_eq!(dir.retired(), None);
-        // Cut off after the first file.
+        // Simulate a crash after the first file was moved.
         std::fs::create_dir(dir.raft().join("removed-8.part")).unwrap();
         std::fs::write(dir.raft().join("removed-8.part/wal-00000001"), "log").unwrap();
         std::fs::write(dir.raft().join("wal-00000002"), "log").unwrap();

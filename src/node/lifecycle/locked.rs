@@ -1,8 +1,7 @@
-//! A manager whose keys are locked: it tells that it is, takes the unlock key, and does nothing else.
+//! A manager whose keys are locked. It only reports its status and accepts the unlock key.
 //!
-//! Without its data key it cannot read its log, and without its private key it cannot talk to a peer: it holds neither, and
-//! listens for peers no more than a manager that is down, so that they do not wait for it. What it knows is who it is, from
-//! `node.json`.
+//! A locked manager has no data key to read its log, and no private key to talk to peers. It closes its peer port, so
+//! that peers see it as down and do not wait for it. It knows its ids from `node.json`.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -25,17 +24,17 @@ use crate::node::datadir::keys::{self, WRONG_KEY_HINT};
 use crate::node::datadir::{DataDir, NodeFile};
 use crate::transport::net::handler::Incoming;
 
-/// Between two calls of whoever wants to know that the manager is still locked.
+/// The interval between calls of `while_waiting`.
 const TELL: Duration = Duration::from_secs(1);
 
-/// Whether the key file in the data directory `dir` is sealed. False also when it cannot be read: whoever starts from the
-/// directory finds out why.
+/// Whether the key file in the data directory `dir` is sealed. Also false if the file cannot be read; starting the node
+/// reports that error.
 pub fn is_locked(dir: &Path) -> bool {
     matches!(keys::read(dir), Ok(Some(Read::Locked(_))))
 }
 
-/// The key that opens the directory's key file, from the configuration or from whoever asks on the control socket; `None`
-/// when it takes none. `while_waiting` is called as soon as the manager waits, and then about every [`TELL`].
+/// Gets the unlock key from the configuration, or waits for it on the control socket. The key is `None` if the key file
+/// is not locked. `while_waiting` is called when the wait begins, and then about every [`TELL`].
 pub(super) fn unlock(
     config: &Config,
     dir: &DataDir,
@@ -46,8 +45,8 @@ pub(super) fn unlock(
     let Some(Read::Locked(locked)) = keys::read(dir.path())? else { return Ok((sockets, None)) };
     if let Some(key) = &config.unlock_key {
         match locked.unlock(key) {
-            // It was stored before the unlock key was replaced, perhaps on all managers, and a service that does not start
-            // could not be given the other one.
+            // The configured key may predate a rotation, perhaps on all managers. Keep running, because a daemon that
+            // has exited cannot be given the right key.
             Err(KeyFileError::WrongKey) if while_waiting.is_some() => warn!(
                 "the unlock key given at the start does not open this manager's keys: correct the stored key, and \
                  run `skep unlock` with the right one"
@@ -59,7 +58,7 @@ pub(super) fn unlock(
         }
     }
     let Some(while_waiting) = while_waiting else {
-        // Nobody waits for one: the same words as from whoever only reads the directory.
+        // The caller does not want to wait. Fail with the same error as the offline commands.
         return keys::open(dir.path(), None).map(|_| (sockets, None));
     };
     let Sockets { listen, unix, of_group, path, http, advertise } = sockets;
@@ -89,7 +88,7 @@ pub(super) fn unlock(
     Ok((Sockets { listen, unix, of_group, path, http, advertise }, Some(key)))
 }
 
-/// What the waiting manager knows, and what it waits for.
+/// The startup handler of a manager that waits for its unlock key.
 #[derive(Debug)]
 struct Waiting {
     node_id: NodeId,
@@ -156,7 +155,7 @@ impl StartupHandler for Arc<Waiting> {
         let hint = "run `skep unlock`; `skep unlock-key show` prints the key on any running manager (add `--stale` \
              if there is no leader); if autolock was turned off meanwhile, use the previous key";
         Status {
-            // Asking again does not help before somebody has acted.
+            // Retrying is useless until an operator unlocks the manager.
             hopeless: true,
             ..Status::new(Code::Unavailable, "this manager is locked: it needs its unlock key to read its state")
                 .with_hint(hint)
@@ -224,7 +223,6 @@ mod tests {
         node.client().unwrap().write(write, PATIENCE).unwrap();
     }
 
-    /// The data keys in a directory.
     fn data_keys(dir: &Path, unlock: Option<&UnlockKey>) -> Vec<crate::base::pki::seal::DataKey> {
         keys::open(dir, unlock).unwrap().unwrap().data_keys
     }
@@ -243,20 +241,20 @@ mod tests {
             let keys = data_keys(dir, Some(&key(1)));
             (keys.len() == 1 && keys != plain).then_some(keys)
         });
-        // It works all the while, also for one who says that it is to be unlocked.
+        // The running manager is not locked, so it refuses an unlock request.
         let refused = node.client().unwrap().call(Call::Unlock, &UnlockRequest { key: sensitive(&key(1)) }, PATIENCE);
         assert_eq!(refused.unwrap_err().into_status().code, Code::FailedPrecondition);
         node.stop(Duration::from_secs(5));
         drop(node);
 
-        // Without the key, and with another.
+        // A start fails without the key, and with a wrong key.
         let error = Node::start(Config::local(dir)).unwrap_err();
         assert!(error.failure == StartFailure::Refused && error.why.contains("locked"), "{error:?}");
         let wrong = Config { unlock_key: Some(key(2)), ..Config::local(dir) };
         let error = Node::start(wrong).unwrap_err();
         assert!(error.failure == StartFailure::Refused && error.why.contains("not the unlock key"), "{error:?}");
 
-        // One that waits for it.
+        // A start that waits for the key.
         let http = "127.0.0.1:0".to_owned();
         let config = Config { http: Some(http), ..Config::local(dir) };
         let waiting = std::thread::spawn(move || {
@@ -282,7 +280,7 @@ mod tests {
             node.client().unwrap().list(crate::base::types::Kind::Config, &Default::default(), false, PATIENCE);
         assert_eq!(configs.unwrap().len(), 1);
 
-        // Off again: in the clear, and the data key stays.
+        // Turning autolock off unseals the key file and keeps the data key.
         autolock(&node, Autolock::Off);
         eventually("the key file is in the clear", || (!is_locked(dir)).then_some(()));
         assert_eq!(data_keys(dir, None), sealed);

@@ -57,7 +57,7 @@ impl AttachmentRelay {
     }
 }
 
-/// Each takes a thread and a connection.
+/// The limit on concurrent requests. Each needs a thread and a connection.
 const MAX_REQUESTS: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// An answer that its caller has not fetched after this time is dropped.

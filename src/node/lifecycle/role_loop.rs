@@ -1,4 +1,4 @@
-//! The thread `node`: follows the node from one role to the other, and to its end.
+//! The `node` thread: switches the node between manager and worker until the node stops.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,18 +27,18 @@ use crate::node::manager::Manager;
 use crate::node::manager::assemble::Starter;
 use crate::worker::executor::Detach;
 
-/// What a node does now. Clones are the same.
+/// The role that a node currently runs. Clones share it.
 #[derive(Clone, Debug)]
 pub enum ActiveRole {
     /// Takes part in the Raft group.
     Manager(Arc<Manager>),
     /// Keeps a session with a manager.
     Worker(Arc<Worker>),
-    /// On its way from one to the other.
+    /// Between two roles.
     Changing,
 }
 
-/// What the node's handle and this thread share.
+/// The state shared by the node's handle and the `node` thread.
 #[derive(Debug)]
 pub struct Shared {
     pub node_id: NodeId,
@@ -55,16 +55,15 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// What the node does now.
     pub fn active_role(&self) -> ActiveRole {
         self.lock().clone()
     }
 
-    /// Nothing begins any more.
+    /// Cancels a running join and prevents any new role from starting.
     pub fn ask_to_stop(&self) {
         self.asked.store(true, SeqCst);
         self.progress.cancel();
-        // Before the role stops answering. The thread `tasks` would connect to it again, and be late for its own stop.
+        // Do this before the role stops answering. Otherwise the `tasks` thread would reconnect, hang, and stop late.
         self.tasks.unfollow();
     }
 
@@ -76,7 +75,7 @@ impl Shared {
         self.asked.load(SeqCst)
     }
 
-    /// Becomes this, unless the node is to stop: then this is given back, to be stopped.
+    /// Makes `active_role` current. If the node is stopping, returns the role instead, and the caller must stop it.
     fn enter_role(&self, active_role: ActiveRole) -> Result<(), ActiveRole> {
         let mut slot = self.lock();
         if self.is_asked() {
@@ -87,14 +86,14 @@ impl Shared {
     }
 }
 
-/// Before another attempt at a change that failed.
+/// The first pause before a failed role change is retried.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest such pause.
+/// The longest pause before a failed role change is retried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// The same while the managers do not let this node in: each attempt writes to the disk, and what is in the way, such as a closed
-/// port, may stay for months.
+/// The longest pause between failed promotions. Each attempt writes to disk, and the cause, such as a closed port, may
+/// persist for months.
 const PROMOTION_PAUSE: Duration = Duration::from_secs(120);
-/// Threads that end with a role have so long.
+/// How long to wait for a role's threads to stop.
 const PARTING: Duration = Duration::from_secs(2);
 
 /// Starts the `node` thread for a node that runs as `active_role`.
@@ -124,9 +123,9 @@ struct RoleLoop {
     shared: Arc<Shared>,
     /// The last pause before a change of role was tried again.
     pause: Duration,
-    /// When it is over.
+    /// When the current pause ends.
     rested: Instant,
-    /// The log of the manager that this was could not be moved aside.
+    /// Retiring the log failed at the last demotion, and must be retried before the next join.
     unretired: bool,
 }
 
@@ -134,16 +133,16 @@ impl RoleLoop {
     fn run(mut self) {
         let reason = self.follow();
         self.context.tasks.stop(if reason == Stopped::Removed { Detach::RemoveTasks } else { Detach::KeepTasks });
-        // Whoever asks for the node's end next finds nobody.
+        // Leave no role for a later `Node::stop` to act on.
         *self.shared.lock() = ActiveRole::Changing;
         let _ = std::fs::remove_file(&self.context.sockets.path);
         let shared = self.shared.clone();
-        // The directory is free before anybody hears of the end.
+        // Release the directory's lock before announcing the stop.
         drop(self);
         shared.stop.stop(reason);
     }
 
-    /// From one role to the next, until the node ends.
+    /// Runs one role after another until the node stops.
     fn follow(&mut self) -> Stopped {
         loop {
             let next = match self.shared.active_role() {
@@ -158,8 +157,8 @@ impl RoleLoop {
                         return Stopped::Removed;
                     }
                     WorkerEnd::Promoted => {
-                        // After an attempt that failed it works on until the pause is over, and then begins anew as a
-                        // worker: the swarm may want something else of it by now.
+                        // After a failed promotion, stay a worker until the pause ends. Then restart as a worker,
+                        // because the desired role may have changed meanwhile.
                         let is_early = monotonic() < self.rested;
                         self.rest();
                         *self.shared.lock() = ActiveRole::Changing;
@@ -192,17 +191,17 @@ impl RoleLoop {
         }
     }
 
-    /// Waits for the end of a manager: the reason to end the node with it, or `None` for one that was taken out of the
-    /// group and may be a worker now.
+    /// Waits until the manager stops. Returns the reason if the whole node must stop. Returns `None` if the manager was
+    /// removed from the Raft group and may now be a worker.
     fn manage(&mut self, manager: &Arc<Manager>) -> Option<Stopped> {
         let reason = manager.stop.wait();
         self.context.tasks.unfollow();
         if reason != Stopped::Asked {
-            // Before anything is written, which may take as long as a disk likes: it must not vote meanwhile.
+            // Stop raft first: the writes below may block, and the manager must not vote meanwhile.
             manager.raft.stop();
         }
         if let Stopped::Fenced(why) = &reason {
-            // At once: the next start must know, whatever ends this one.
+            // Persist the mark at once, so that the next start sees it however this process ends.
             self.file.fenced = Some(why.clone());
             if let Err(error) = self.context.dir.write(&self.file) {
                 error!("{error}");
@@ -212,14 +211,14 @@ impl RoleLoop {
         let left = reason == Stopped::Removed && manager.stop.was_asked_to_leave();
         if departed {
             let managers = managers::managers_of(&manager.store, self.shared.node_id);
-            // One that was taken out before it had any state needs those it knew.
+            // A manager that was removed before it received any state must keep its saved addresses.
             if !managers.is_empty() {
                 managers::remember(
                     &self.context.dir,
                     &managers,
                     Some(manager.store.view(crate::consensus::store::State::lineage)),
                 );
-                // This log has the state, so that no earlier one is needed.
+                // The current log has the state, so earlier retired logs are not needed.
                 self.context.dir.forget_retired();
             }
         }
@@ -246,11 +245,11 @@ impl RoleLoop {
         left.then_some(reason)
     }
 
-    /// A worker, or with `in_doubt` what perhaps is one.
+    /// Starts the worker role. `in_doubt` means that the swarm has not yet confirmed that the node is a worker.
     fn become_worker(&mut self, in_doubt: bool) -> Result<ActiveRole, StartError> {
         let in_doubt = in_doubt || self.file.phase == Phase::Member;
         if !in_doubt {
-            // A log that it has begun meanwhile is opened again when it joins.
+            // Keep the data keys: a failed promotion may have created a log, which the next join reopens.
             unseal(&self.context.keys.store, &self.context.dir, false)?;
         }
         Worker::start(&self.context, &self.file, in_doubt).map(|worker| ActiveRole::Worker(Arc::new(worker)))
@@ -269,7 +268,7 @@ impl RoleLoop {
             ));
             self.file.phase = Phase::Worker;
             self.context.dir.write(&self.file)?;
-            // A worker until the next attempt: what keeps it out, such as a port that is closed to the others, may last.
+            // Run as a worker until the next attempt: the cause, such as a closed port, may persist.
             self.put_off(PROMOTION_PAUSE);
             return Ok(ActiveRole::Changing);
         }
@@ -284,14 +283,14 @@ impl RoleLoop {
 
     fn join(&mut self, managers: Vec<String>) -> Result<ActiveRole, StartError> {
         if self.unretired {
-            // Perhaps half of it is left, and its keys may be gone.
+            // The old log must not be reused: it may be half moved, and its keys may be gone.
             self.context.dir.retire(wall_ms()).map_err(internal)?;
             self.unretired = false;
         }
         let (listen, advertise) = sockets::bind_listen(&self.context.config)?;
         self.file = self.context.dir.read()?.unwrap_or_else(|| self.file.clone());
         self.file.phase = Phase::Joining;
-        // Peers take each manager of this node for a start of its own.
+        // Peers treat each promotion as a new start, which needs a higher boot counter.
         self.file.boot += 1;
         self.context.dir.write(&self.file)?;
         let mut keys = self.context.keys.clone();
@@ -303,13 +302,13 @@ impl RoleLoop {
         Ok(ActiveRole::Manager(Arc::new(manager)))
     }
 
-    /// Begins a pause, longer each time.
+    /// Schedules the next attempt, with exponential backoff.
     fn put_off(&mut self, longest: Duration) {
         self.pause = (self.pause * 2).clamp(FIRST_PAUSE, longest);
         self.rested = monotonic() + self.pause;
     }
 
-    /// Waits until the pause is over, or the node is to stop.
+    /// Sleeps until the pause ends or a stop is requested.
     fn rest(&self) {
         while monotonic() < self.rested && !self.shared.is_asked() {
             std::thread::sleep(Duration::from_millis(50));
@@ -338,7 +337,7 @@ mod tests {
         let worker = Node::start(Config {
             join: Some(manager.listen_addr().to_string()),
             token: Some(token),
-            // Where the leader's call back finds nobody.
+            // Nothing listens here, so the leader's dial-back fails.
             advertise: Some("127.0.0.1:1".to_owned()),
             ..Config::local(dir.path().join("w"))
         })
@@ -352,7 +351,7 @@ mod tests {
             if_version: None,
         };
         client.write(promote, PATIENCE).unwrap();
-        // To hear that it is to manage takes a worker much less than a second.
+        // A worker learns of its promotion in well under a second, so a full second as a worker proves the backoff.
         let until = monotonic() + PATIENCE;
         let (mut has_tried, mut since) = (false, monotonic());
         while !has_tried || monotonic().since(since) < Duration::from_secs(1) {

@@ -1,4 +1,4 @@
-//! From a directory to a running node.
+//! Starts a node from its data directory.
 
 use std::sync::Arc;
 
@@ -27,15 +27,14 @@ use crate::node::join;
 use crate::node::manager::assemble::Starter;
 use crate::worker::agent::Own;
 
-/// Starts a node as `config` says. While its keys are locked and nobody has given the unlock key, or nobody has let it in yet,
-/// `while_waiting` is called with what is waited for, at once and then every few seconds; without it a locked directory is
-/// refused.
+/// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status
+/// message, at once and then every few seconds. Without `while_waiting`, a locked directory is refused.
 pub fn start(
     mut config: Config,
     options: Options,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
-    // The program around the node may go to another directory.
+    // The embedding program may change its working directory.
     for path in [Some(&mut config.data_dir), config.socket.as_mut()].into_iter().flatten() {
         *path = std::path::absolute(&*path).map_err(internal)?;
     }
@@ -44,8 +43,8 @@ pub fn start(
     if let Some(file) =
         known.as_mut().filter(|file| file.phase == Phase::Joining && !managers::remembered(&dir).is_empty())
     {
-        // Its promotion was cut off. As a worker it hears whether it is still to manage, and knows more managers than the
-        // one that it joined by.
+        // A promotion was interrupted. Restart as a worker, which learns whether the promotion still stands, and knows
+        // more managers than the `--join` address.
         file.phase = Phase::Worker;
         if config.join.is_some() {
             file.join.clone_from(&config.join);
@@ -89,7 +88,7 @@ pub fn start(
         info!("{} already belongs to a member of a swarm: --join and --token are ignored", dir.path().display());
     }
     if file.phase == Phase::Founding && config.join.is_some() {
-        // A first start that was cut off left nothing worth keeping, and the operator has decided otherwise since.
+        // Creating a swarm was interrupted, and the operator now wants to join one. The leftovers can be discarded.
         dir.wipe_unfinished()?;
         file.phase = Phase::Joining;
     }
@@ -119,12 +118,13 @@ pub fn start(
         }
         Phase::Member => {
             make_room(&dir);
-            // Raised and synced before anybody hears of this start.
+            // Sync the new boot counter before any peer sees it.
             dir.write(&file)?;
             reopen(&dir, &file, unlock.as_ref())?
         }
         Phase::Worker => {
-            // Only a manager's starts must be counted. A worker on a full disk is needed to stop the task that fills it.
+            // Only a manager must persist its boot counter. A worker must start even on a full disk, so that it can
+            // stop the task that fills the disk.
             if let Err(error) = dir.write(&file) {
                 warn!("{}: {}; starting all the same", error.what, error.why);
             }
@@ -135,7 +135,7 @@ pub fn start(
     };
     let role = opened.keys.identity.identity().role;
     if role == Role::Worker && file.phase == Phase::Joining {
-        // The token was a worker's.
+        // The node joined with a worker token.
         file.phase = Phase::Worker;
         dir.write(&file)?;
         info!("joined the swarm as a worker");
@@ -163,7 +163,7 @@ pub fn start(
         worker_host,
         blocked_reason: Arc::default(),
     };
-    // A member without a log was taken out of the group: it asks what it is now.
+    // A member without a log was removed from the Raft group. It starts as a worker and asks the managers for its role.
     let takes_part = opened.log.is_some() || file.phase == Phase::Joining;
     let active_role = match listen {
         Some(listen) if takes_part => {
@@ -181,7 +181,7 @@ pub fn start(
     role_loop::begin(context, file, active_role).map_err(internal)
 }
 
-/// Why a member must not take part again: it has forgotten what it may have acknowledged.
+/// Returns an error if this member may have lost acknowledged writes, and so must not vote again.
 fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
     let (failure, why) = match (&file.repaired, &file.fenced) {
         (Some(cut), _) => (
@@ -200,11 +200,11 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
     Some(StartError::new(failure, format!("cannot start from {}", dir.path().display()), why, hint))
 }
 
-/// A machine without a battery for its clock begins in the past. One that shows a time before this node's own certificate
-/// was made was never set: then the time goes on from the newest that the node knows of. True when that is so.
+/// Detects an unset clock, as on a machine without a clock battery. If the clock is unset, makes the wall time continue
+/// from the newest time that the node knows, and returns true.
 ///
-/// On a machine that has run for a while somebody may have set the clock, and the certificate be from one that was ahead: there
-/// only a time before the swarm's root was made cannot be.
+/// Shortly after boot, a time before the node's certificate counts as unset. Later, the clock may be right and the
+/// issuer's clock may have been ahead, so only a time before the swarm's root certificate counts.
 fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
     let identity = own.identity();
     let is_young = rustix::system::sysinfo().uptime < UNSET_S;
@@ -236,10 +236,10 @@ fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
     true
 }
 
-/// By then a machine's clock has been set, if there is anything to set it by.
+/// The uptime by which a machine with a time source has set its clock.
 const UNSET_S: std::ffi::c_long = 600;
 
-/// A crash between the decision that a node is a worker and the end of its log: does the rest.
+/// Retires a log that a crash during demotion left on a worker.
 fn sweep(dir: &DataDir, file: &NodeFile) {
     if file.phase == Phase::Worker && has_log(dir) {
         match dir.retire(wall_ms()) {
@@ -259,7 +259,7 @@ fn check_new(config: &Config, dir: &DataDir) -> Result<(), StartError> {
     Ok(())
 }
 
-/// `node.json` of a new node, written before its keys and its log.
+/// Writes the `node.json` of a new node. This must precede its keys and log.
 fn begin(config: &Config, dir: &DataDir) -> Result<NodeFile, StartError> {
     let phase = if config.join.is_some() { Phase::Joining } else { Phase::Founding };
     let mut file = NodeFile::new(phase, config.profile);
@@ -278,7 +278,7 @@ fn join_begin(
     unlock: Option<&UnlockKey>,
     while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<Opened, StartError> {
-    // The command line wins over what an earlier start was told: the operator may have mended it.
+    // The command line overrides the saved address: the operator may have corrected it.
     if config.join.is_some() {
         file.join.clone_from(&config.join);
     }

@@ -1,7 +1,7 @@
-//! A worker: a session with a manager, and a control socket that says so.
+//! The worker role: a session with a manager, and a control socket that reports its status.
 //!
-//! It has no log, no store and no port. What it knows of the swarm is where the managers are, which it keeps in
-//! `managers.json`: when the manager that it talks to is gone it asks another one, also after a restart.
+//! A worker has no log, store or peer port. It keeps the managers' addresses in `managers.json`, so that it can fail
+//! over to another manager, even after a restart.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,18 +44,18 @@ use crate::worker::tasks::METRIC_PREFIXES;
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a worker is one no longer.
+/// Why the worker role ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkerEnd {
     /// The node stops.
     Asked,
-    /// It has a manager's certificate, and is to be one.
+    /// The node was promoted and has received a manager certificate.
     Promoted,
-    /// It is no longer part of the swarm.
+    /// The node is no longer part of the swarm.
     Removed,
 }
 
-/// A worker at work.
+/// A running worker.
 #[derive(Debug)]
 pub struct Worker {
     end: Arc<StopCell<WorkerEnd>>,
@@ -65,14 +65,14 @@ pub struct Worker {
 #[derive(Debug)]
 struct Running {
     startup_server: StartupServer,
-    /// Dropped, it ends the agent.
+    /// Dropping this sender stops the agent.
     stop: Sender<()>,
     agent: Thread,
 }
 
 impl Worker {
-    /// Begins. With `in_doubt` the node was taken out of the Raft group, and whether it is a worker now is what it asks
-    /// first.
+    /// Starts the worker. `in_doubt` means that the node was removed from the Raft group, and must first ask the
+    /// managers whether it is now a worker.
     pub fn start(context: &NodeContext, file: &NodeFile, in_doubt: bool) -> Result<Self, StartError> {
         let end = Arc::new(StopCell::default());
         let link = Link::default();
@@ -132,12 +132,11 @@ impl Worker {
         Ok(Self { end, running: Mutex::new(Some(Running { startup_server, stop, agent })) })
     }
 
-    /// Blocks until it is one no longer.
+    /// Blocks until the worker role ends.
     pub fn wait(&self) -> WorkerEnd {
         self.end.wait()
     }
 
-    /// Stops its threads.
     pub fn stop(&self, deadline: Duration) {
         let running = self.running.lock().expect("no code panics while it holds this lock").take();
         if let Some(Running { startup_server, stop, agent }) = running {
@@ -151,7 +150,7 @@ impl Worker {
     }
 }
 
-/// What the swarm's wishes mean for a worker.
+/// Reacts to the role changes and the removal that the worker's session reports.
 struct Follower {
     end: Arc<StopCell<WorkerEnd>>,
     in_doubt: Arc<Mutex<bool>>,
@@ -164,14 +163,14 @@ struct Follower {
 impl Follow for Follower {
     fn told(&mut self, identity: &Identity, item: &SessionItem) {
         let is_to_manage = item.role == Role::Manager && item.desired_role == Role::Manager;
-        // Not locked while it is written down: whoever asks for the status does not wait for the disk.
+        // Release the lock before writing to disk, so that status requests do not block.
         let in_doubt = *self.in_doubt.lock().expect("no code panics while it holds this lock");
         if in_doubt {
             if item.member {
-                // This manager has not heard yet that the node was taken out.
+                // The session's manager has not yet applied this node's removal from the Raft group.
                 return;
             }
-            // One that was promoted again before it heard of its demotion joins anew as well.
+            // Complete the demotion even if the node was promoted again meanwhile. It then joins as a new member.
             if self.settle() {
                 *self.in_doubt.lock().expect("no code panics while it holds this lock") = false;
                 info!("this node is a worker now");
@@ -197,8 +196,9 @@ impl Follow for Follower {
 }
 
 impl Follower {
-    /// Writes down that the node is a worker. The managers that told it have the state, unless they are of another history: what
-    /// this one had of it goes, for it would lie on the disk of a worker with the key beside it.
+    /// Records that the node is a worker, and returns whether that succeeded. Deletes the retired logs, which would
+    /// otherwise lie on a worker's disk beside their key. They are kept if the managers belong to another lineage, and
+    /// so may lack that state.
     fn settle(&mut self) -> bool {
         let has_state = self.file.lineage.is_some() && self.file.lineage == remembered_lineage(&self.dir);
         let mut file = self.file.clone();
@@ -208,7 +208,7 @@ impl Follower {
         match unsealed.and_then(|()| self.dir.write(&file)) {
             Ok(()) => {
                 self.file = file;
-                // Only now: a member with neither a log nor one that was moved aside is refused at its next start.
+                // Delete only after the write: a member with neither a log nor a retired log cannot start.
                 if has_state {
                     self.dir.forget_retired();
                 }
@@ -255,7 +255,7 @@ impl WorkerHandler {
             status.warnings.push(words.to_owned());
         }
         let blocked_reason = self.blocked_reason.lock().expect("no code panics while it holds this lock");
-        // Once it is to be a worker again nothing is in its way.
+        // A failed promotion no longer matters once the node has been demoted again.
         if !blocked_reason.is_empty() && self.own.identity().role == Role::Manager {
             status.warnings.push(blocked_reason.clone());
         }
@@ -348,7 +348,7 @@ impl WorkerHandler {
                 self.node_id
             )));
         }
-        // The managers may still take the node for one of theirs.
+        // Record the departure locally: after a forced leave, the managers may still accept this node.
         let mark = |file: NodeFile| self.dir.write(&NodeFile { left: true, ..file });
         if let Err(error) = self.dir.read().and_then(|file| file.map_or(Ok(()), mark)) {
             error!("{error}");
@@ -358,8 +358,8 @@ impl WorkerHandler {
     }
 }
 
-/// The host of `--advertise` or `--listen`. Empty if that is every address: the managers then take the address that the
-/// worker connects from.
+/// The host part of `--advertise` or `--listen`. Empty for a wildcard address: the managers then use the address that
+/// the worker connects from.
 pub fn reachable_host(addr: &str) -> String {
     let is_everywhere = addr.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
     addr.rsplit_once(':').filter(|_| !is_everywhere).map(|(host, _)| host.to_owned()).unwrap_or_default()

@@ -1,8 +1,8 @@
-//! Members that do not answer where the members' list says, and when to ask the other managers for a newer address.
+//! Tracks unreachable members, and decides when to ask other managers for their current addresses.
 //!
-//! A manager that was cut off while another moved has the old address, and learns the new one from the log only once it
-//! hears the leader again, which may be the very one that moved. Whoever else is connected may know. Decides only: no
-//! clock, no sockets.
+//! A manager that was partitioned while a peer moved still has the old address. The log brings the new address only
+//! through the leader, which may be the peer that moved. Any other connected manager may know it. This module reads no
+//! clock and does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use std::time::Duration;
 use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
 
-/// A member may restart in this time: its address is asked for after it.
+/// The delay before the first lookup, long enough for a member to restart.
 const FIRST: Duration = Duration::from_secs(3);
-/// The pause doubles up to this: a member that is switched off must not cost the others more than this.
+/// The pause doubles up to this limit, so that a member that is switched off causes few lookups.
 const LONGEST: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 struct Lost {
     at: Instant,
     pause: Duration,
-    /// How often it came round: another manager is asked each time.
+    /// The number of lookups so far, used to ask a different manager each time.
     turn: usize,
 }
 
@@ -30,12 +30,12 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// No connection to this member is up.
+    /// Records that there is no connection to `node`.
     pub fn lost(&mut self, now: Instant, node: NodeId) {
         self.lost.entry(node).or_insert(Lost { at: now + FIRST, pause: FIRST, turn: 0 });
     }
 
-    /// A connection is up, or it is no member any more.
+    /// Stops tracking `node`, because it is connected or no longer a member.
     pub fn found(&mut self, node: NodeId) {
         self.lost.remove(&node);
     }
@@ -45,7 +45,7 @@ impl Addresses {
         self.lost.values().map(|lost| lost.at).min()
     }
 
-    /// Members whose turn it is, each with the one of the connected managers to ask, if there is any.
+    /// Returns the members that are due for a lookup, each with a connected manager to ask, if there is one.
     pub fn due(&mut self, now: Instant, connected: &[NodeId]) -> Vec<(NodeId, Option<NodeId>)> {
         let mut due = Vec::new();
         for (node, lost) in self.lost.iter_mut().filter(|(_, lost)| lost.at <= now) {

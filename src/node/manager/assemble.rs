@@ -1,4 +1,4 @@
-//! Puts the threads of a manager together, and joins first where there is no log yet.
+//! Starts and connects a manager's threads. A manager without a log joins the Raft group first.
 
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -55,11 +55,11 @@ use crate::node::join;
 use crate::transport::net::{self, NetHandle, NetInbox};
 use crate::worker::agent::run::{self as agent_run, Agent, Follow};
 
-/// Batches that wait for the log or for apply; their bytes are bounded by raft.
+/// The capacity of the log and apply queues, in batches. Raft bounds their size in bytes.
 const WORK_QUEUE: usize = 1024;
-/// Completions that wait for the net thread.
+/// The capacity of the net thread's completion queue.
 const NET_QUEUE: usize = 1 << 13;
-/// A new manager without a state calls the others itself after so long without a leader.
+/// How long a new manager without state waits for a leader before it dials the other managers itself.
 const UNCALLED_MS: u64 = 5000;
 
 /// Puts the threads of a manager together.
@@ -154,7 +154,7 @@ impl<'a> Starter<'a> {
     pub fn run(self, managers: &[String]) -> Result<Manager, StartError> {
         let (raft, net, stop) = (self.raft.clone(), self.net.clone(), self.stop.clone());
         self.assemble(managers).inspect_err(|_| {
-            // Threads that have started keep each other alive, and would go on as a manager that nobody knows of.
+            // Stop the threads that have started. They keep each other alive, and would run on as an orphaned manager.
             raft.stop();
             let _ = net.send(Completion::Shutdown);
             stop.stop(Stopped::Asked);
@@ -267,7 +267,7 @@ impl<'a> Starter<'a> {
         let (key_manager, key_manager_thread) = key_manager::spawn(environment, &self.metrics).map_err(internal)?;
         let (wal_queue, wal_inbox) = bounded(WORK_QUEUE, self.metrics.queue("wal"));
         let mut on_durable = raft_run::on_durable(self.raft.clone(), outlet.clone());
-        // The directory stays locked for as long as its log may be written, also when a stop does not wait for that.
+        // The log thread holds the directory's lock while it can write, even after a stop has timed out.
         let held = dir.clone();
         let on_durable = move |durable, released| {
             let _ = &held;
@@ -314,7 +314,7 @@ impl<'a> Starter<'a> {
         let mut active = Some(active);
         if self.net_parts.is_none()
             && let Some(active) = active.take()
-            // Ahead of everything that raft reports.
+            // Must reach the net thread before any report from raft.
             && self.net.send(Completion::Active(Box::new(active))).is_err()
         {
             return Err(internal("the net thread does not answer"));
@@ -323,7 +323,7 @@ impl<'a> Starter<'a> {
         let inbox = self.raft_inbox.take().ok_or_else(|| internal("the raft thread was started already"))?;
         let raft_thread =
             raft_run::spawn(machine, inbox, &self.raft, workers, outlet, &self.metrics).map_err(internal)?;
-        // A member says nothing before it knows what it has: its hello names the end of its log.
+        // An existing member starts its net thread after raft, because its hello must state the end of its log.
         if let (Some((config, mut handler, inbox)), Some(active)) = (self.net_parts.take(), active) {
             handler.activate(active);
             self.net_thread = Some(net::spawn(config, handler, inbox).map_err(internal)?);
@@ -336,8 +336,8 @@ impl<'a> Starter<'a> {
         let mut addrs = self.context.config.peers.clone();
         let mut uncalled = None;
         if kept.view(|state| state.members().is_empty()) {
-            // Those who have let it in call it where it was. If it is somewhere else now, or was taken out again before its first
-            // snapshot came, nobody does, and it has to call them.
+            // The managers dial a new member at the address that it joined with. If the member has since moved, or was
+            // removed before its first snapshot, no call arrives and it must dial them.
             uncalled = (!begun_before && addrs.is_empty()).then(|| kept.clone());
             addrs.extend(managers::remembered(&dir).into_iter().map(|(_, addr)| addr).chain(self.file.join.clone()));
             addrs.sort();
@@ -360,7 +360,7 @@ impl<'a> Starter<'a> {
             queries_thread,
         ];
         self.context.tasks.follow(Source::Local(self.context.sockets.path.clone()));
-        // These two end when the last sender to them goes with the threads above.
+        // These two threads need no join: they end when the threads above drop their senders.
         drop((snapshot_thread, transfer_thread));
         Ok(Manager {
             raft_id,
@@ -378,7 +378,7 @@ impl<'a> Starter<'a> {
         })
     }
 
-    /// Starts the thread that keeps the certificate.
+    /// Starts the agent thread, which renews the certificate.
     fn spawn_agent(
         &self,
         raft_id: RaftId,
@@ -403,7 +403,7 @@ impl<'a> Starter<'a> {
             leader: None,
             remember: Box::new(move |managers, lineage| managers::remember(&remembering, managers, lineage)),
             remembered: (managers::remembered(&self.context.dir), monotonic()),
-            // Until then the log that it had as a manager before may be the last one there is.
+            // Keep retired logs until this manager has the state: they may be the last copy.
             has_state: Some(Box::new(move || dir.forget_retired())),
             given: self.context.config.peers.iter().cloned().chain(self.file.join.clone()).collect(),
             clock_unset: self.context.clock_unset,
@@ -425,8 +425,8 @@ impl<'a> Starter<'a> {
         Ok((stop, thread))
     }
 
-    /// Where managers lock, the first thing that a new one seals is sealed with a key that never was on the disk in the
-    /// clear.
+    /// If autolock is on, seals the key file and adds a new data key before the log is created. The log is then
+    /// encrypted with a key that was never on disk in plaintext.
     fn lock_early(&self, managers: &[String], hello: &Hello) -> Result<(), StartError> {
         let keys = &self.opened.keys;
         let Some(lock) = join::lock(managers, keys, hello) else { return Ok(()) };
@@ -438,11 +438,11 @@ impl<'a> Starter<'a> {
             });
         let locked = keys.store.change(|file| {
             file.follow(lock);
-            // Each attempt to join leaves one.
+            // Each join attempt adds a data key, so drop the unused ones.
             if !needed.unknown {
                 key_manager::forget(file, &needed.live.union(&needed.aside).copied().collect());
             }
-            // The one before stays for now: an earlier attempt may have begun a log with it.
+            // Keep the previous key for now: an earlier attempt may have created a log with it.
             file.data_keys.insert(0, DataKey::generate(&mut OsEntropy));
             file.rotate = false;
         });
@@ -452,14 +452,14 @@ impl<'a> Starter<'a> {
         })
     }
 
-    /// The hello of a member.
+    /// Returns a function that builds this member's hello with the current end of its log.
     fn member_hello(&self, raft_id: RaftId, lineage: Lineage) -> impl Fn() -> Hello + Send + use<> {
         let (raft, hello) = (self.raft.clone(), self.hello());
         move || Hello { raft_id: Some(raft_id), lineage, last: raft.durable().last, ..hello.clone() }
     }
 
-    /// Dials `--peer` and other addresses on a thread of its own: they have names and no identities yet. With `uncalled`, only if
-    /// this node hears of no leader before it has a state.
+    /// Dials addresses whose node ids are unknown, such as those of `--peer`, on a separate thread. With `uncalled`,
+    /// dials only if that store is still empty after [`UNCALLED_MS`] without a leader.
     fn look_for_peers(
         &mut self,
         addrs: Vec<String>,
@@ -474,14 +474,14 @@ impl<'a> Starter<'a> {
         let own = self.context.own.clone();
         let (net, stop, raft) = (self.net.clone(), self.stop.clone(), self.raft.clone());
         let found = move |node, addr| {
-            // A hint that is lost for want of room is no loss: the members' list has an address too.
+            // A full queue may drop the hint: the member list has an address too.
             let _ = net.send(Completion::Hint(node, addr));
         };
         let told = self.net.clone();
         let failed = move |status: Status| {
-            // What was refused for good is for people to see, if it does not end the node.
+            // Report permanent refusals. The handler either stops the node or shows them to the operator.
             if matches!(status.code, Code::FailedPrecondition | Code::PermissionDenied) {
-                // If there is no room for it: the manager is called again soon.
+                // A full queue may drop the report: the manager is dialled again soon.
                 let _ = told.send(Completion::TurnedAway(status));
             }
         };
@@ -502,20 +502,20 @@ impl<'a> Starter<'a> {
         Ok(())
     }
 
-    /// The hello of a node without a place.
+    /// This node's hello before it has joined the Raft group.
     fn hello(&self) -> Hello {
         let Identity { boot, nonce, advertise, .. } = &self.identity;
         hello_without_place(&self.context.own.identity(), *boot, *nonce, advertise)
     }
 
-    /// Listens, answering health checks only, and asks for a place: the leader calls back before it agrees.
+    /// Joins the Raft group. Starts the net thread first, because the leader dials back with a health check.
     fn join(&mut self, managers: &[String]) -> Result<(Wal, Recovery), StartError> {
         if let Some((config, handler, inbox)) = self.net_parts.take() {
             self.net_thread = Some(net::spawn(config, handler, inbox).map_err(internal)?);
         }
         let hello = self.hello();
         let advertise = &self.identity.advertise;
-        // A worker that is promoted knows managers, and works on between its attempts.
+        // A promoted worker has saved managers. It can fail fast, because it runs as a worker between attempts.
         let is_first = managers::remembered(&self.context.dir).is_empty();
         let history = managers::remembered_lineage(&self.context.dir);
         let (keys, progress) = (&self.opened.keys, &self.context.progress);
@@ -535,8 +535,9 @@ impl<'a> Starter<'a> {
     }
 }
 
-/// A manager's own store tells its agent what to do, and nothing else follows from that. But a node with a worker's certificate is
-/// no manager: roles change only after a node has left the group, and one that was away meanwhile may hear it from nobody else.
+/// Stops the manager role when the agent holds a worker certificate. A role changes only after the node has left the
+/// Raft group, and a manager that was offline then may have no other way to learn of it. Session updates are ignored,
+/// because they come from the manager's own store.
 struct Demotion {
     tasks: TaskHost,
     stop: Arc<StopCell<Stopped>>,
@@ -561,7 +562,7 @@ impl Follow for Demotion {
     }
 }
 
-/// What raft says of itself before it runs.
+/// The report to show until the raft thread has started.
 pub(super) fn empty_report() -> RaftReport {
     RaftReport {
         raft_id: RaftId(0),

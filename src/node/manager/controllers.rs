@@ -22,10 +22,10 @@ use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::orchestrator::{self, EventLog};
 
-/// After two steps within this time that found nothing to do, the store may not wake the thread for as long. Writes that have
-/// nothing to do with tasks then cost it a look now and then, not one each.
+/// After two idle steps within this time, store changes do not wake the thread for the same time. Writes unrelated to
+/// tasks then cost an occasional step instead of one step each.
 const REST: Duration = Duration::from_millis(5);
-/// The wall clock may be stepped while the thread waits for the time of a schedule.
+/// Caps the wait for a controller's deadline, because the wall clock may be stepped meanwhile.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const FOR_EVER: Duration = Duration::from_secs(86_400);
 
@@ -104,10 +104,10 @@ impl Runner {
         }
     }
 
-    /// Returns whether a change ended or was proposed.
+    /// Returns whether an outcome arrived or a change was proposed.
     fn step(&mut self) -> bool {
         let outcomes: Vec<_> = std::iter::from_fn(|| self.mailbox.outcomes.try_recv()).collect();
-        // Before the store is read: what is applied afterwards wakes the thread.
+        // Arm before reading the store, so that any later change wakes the thread.
         self.mailbox.armed.store(self.current.is_some(), SeqCst);
         let Some((_, machine)) = &mut self.current else { return false };
         outcomes.iter().for_each(|(token, ended)| machine.ended(clocks(), *token, ended));

@@ -1,4 +1,4 @@
-//! Carries what the raft, log and apply threads have to say to the net thread and the snapshot workers.
+//! Passes events from the raft, log and apply threads to the manager's other threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -21,95 +21,73 @@ use crate::node::common::stop::{StopCell, Stopped};
 use crate::transport::net::handler::StreamId;
 use crate::transport::net::run::NetHandle;
 
-/// A request of this node's own, asked of its own services.
+/// An in-process request from this node to its own services.
 #[derive(Debug)]
 pub struct Ask {
-    /// What.
     pub call: Call,
-    /// Its envelope.
+    /// The encoded request envelope.
     pub body: Bytes,
-    /// When nobody waits for the answer any more.
     pub deadline: Instant,
-    /// This node's certificate is over.
+    /// This node's certificate has expired.
     pub expired: bool,
-    /// Where the answer goes.
     pub reply: Sender<Result<Bytes, Status>>,
 }
 
 /// What other threads send to the net thread.
 #[derive(Debug)]
 pub enum Completion {
-    /// The node has its place in the swarm: requests are served from now on.
+    /// The node has joined the Raft group and serves requests from now on.
     Active(Box<Active>),
-    /// Answers of raft.
+    /// Replies from raft.
     Replies(Vec<Reply>),
     /// Outcomes of proposals.
     Outcomes(Vec<(u64, Outcome)>),
-    /// The store moved.
+    /// The store changed.
     Moved,
-    /// Who leads changed.
+    /// The leadership changed.
     Leadership(Leadership),
     /// Members changed.
     Peers(Vec<Member>),
-    /// These nodes were removed, or are managers no more; `None`: any may have been.
+    /// These nodes were removed or demoted. `None` means that all nodes must be rechecked.
     Departed(Option<Vec<NodeId>>),
     /// A snapshot is to be fetched.
     Fetch(FetchSnapshot),
     /// A part of a snapshot for a peer.
     Served {
-        /// Where to.
         stream: StreamId,
-        /// The bytes.
         body: Bytes,
-        /// Nothing follows.
+        /// This is the last part.
         end: bool,
     },
     /// A snapshot cannot be served.
-    NotServed {
-        /// Where to.
-        stream: StreamId,
-        /// Why.
-        status: Status,
-    },
+    NotServed { stream: StreamId, status: Status },
     /// A read was answered on another thread.
-    Answered {
-        /// Where to.
-        stream: StreamId,
-        /// The answer's envelope, or why there is none.
-        result: Result<Bytes, Status>,
-    },
-    /// So many bytes of a fetched snapshot are written: the sender may go on.
+    Answered { stream: StreamId, result: Result<Bytes, Status> },
+    /// This many bytes of the snapshot being fetched were written, so its sender gets as much new credit.
     Taken(Position, u32),
-    /// The fetch of the snapshot of this place is over, one way or the other.
+    /// The fetch of the snapshot at this position has succeeded or failed.
     FetchEnded(Position),
-    /// A manager answers at this address, whatever the members' list says.
+    /// A manager was found at this address, which overrides the member list.
     Hint(NodeId, String),
-    /// A manager that was called by its address turned this node away.
+    /// A manager that was dialled by address rejected this node.
     TurnedAway(Status),
-    /// This node asks its own services something.
+    /// An in-process request.
     Ask(Ask),
     /// Close everything.
     Shutdown,
 }
 
-/// The way out for the raft, log and apply threads.
+/// Routes the output of the raft, log and apply threads.
 #[derive(Debug)]
 pub struct EventSink {
-    /// The net thread.
     pub net: NetHandle<Completion>,
-    /// Writes snapshots.
     pub snapshots: Sender<Job>,
-    /// Runs the services of a leader.
     pub leader: LeaderHandle,
-    /// Runs its controllers.
     pub controllers: LeaderHandle,
-    /// This node.
     pub node_id: NodeId,
-    /// Its store.
     pub store: Arc<Store>,
-    /// Ends the node.
     pub stop: Arc<StopCell<Stopped>>,
-    /// Somebody watches the store.
+    /// Set while a watch or an assignment stream needs to hear of store changes.
     pub watched: Arc<AtomicBool>,
 }
 
@@ -122,7 +100,7 @@ impl EventSink {
 
     fn send(&self, completion: Completion) {
         if self.net.send(completion).is_err() {
-            // Answers must not be lost, and nobody can wait for room.
+            // Completions must not be lost, and the calling threads must not block.
             thread::abort("the net thread is stuck: it does not take reports from raft and apply");
         }
     }
@@ -176,7 +154,7 @@ impl Outlet for EventSink {
     }
 
     fn create_snapshot(&self) -> bool {
-        // Other jobs wait there too: while one is written, there may be no room.
+        // The queue is shared with other jobs, and may be full while a snapshot is being written.
         self.snapshots.try_send(Job::Create).is_ok()
     }
 

@@ -1,19 +1,26 @@
-//! Who may take part: judges a manager's hello before anything else of its connection is looked at.
+//! Validates a manager's hello before anything else on its connection is processed.
 //!
-//! A member that comes back with less log than it had acknowledged, or a second process from a copied directory, would
-//! vote away what the others rely on. What can be noticed is: a boot counter that went back, the same boot with another
-//! nonce, a start while the one before it still answers, and a log that ends before a floor that a mark in the log recorded.
-//! What cannot: a directory rolled back by less than the marks know while every other manager was down as well, one that was
-//! started so often before it met anybody that it counts more starts again than its peers have seen, or a copy that comes to a
-//! peer which the original cannot reach.
+//! A member that has lost acknowledged entries, or a second process on a copied directory, could cast votes that lose
+//! committed writes. These cases are detected:
 //!
-//! Who was turned away for what it lacks does not get there: its directory says so from then on
-//! ([`crate::node::NodeFile::fenced`]), and starts no more. Who was turned away because the original answers may start again: peers
-//! that see different ones of the two would bar both.
+//! - the boot counter went back;
+//! - the same boot counter comes with another nonce;
+//! - a new process connects while the previous one still answers;
+//! - the log ends below the member's floor, an index that a mark in the log records it to have had on disk.
 //!
-//! A recovery or a restore begins a new history, and no member of another one may take part. Which of two is the later one
-//! their revisions tell. A member of the former one that has no majority any more stops when it learns of the later one; a
-//! majority goes on: a recovery on the wrong side of a cut must not end a healthy swarm.
+//! These cases are not detected:
+//!
+//! - a rollback that stays above the floor, while all other managers were down too;
+//! - a rolled-back node that restarts in isolation until its boot counter exceeds the one its peers have seen;
+//! - a copy that connects to a peer which the original cannot reach.
+//!
+//! A node that is rejected as rolled back cannot restart its way in: it sets [`crate::node::NodeFile::fenced`], which
+//! blocks further starts. A node that is rejected as a duplicate may start again. Peers may disagree about which
+//! process is the original, and would otherwise fence both.
+//!
+//! A recovery or restore starts a new lineage, and members of other lineages are rejected. Revisions show which of two
+//! lineages is newer. A member of the older lineage stops on learning of the newer one only if it has no majority. A
+//! recovery on the minority side of a partition must not stop a healthy swarm.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,7 +39,7 @@ use crate::node::common::StartError;
 use crate::node::common::stop::Stopped;
 use crate::transport::net::handler::{Demotion, Shown};
 
-/// The newest start seen of a peer.
+/// The newest boot counter seen from a peer, with its nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Seen {
     boot: u64,
@@ -42,7 +49,7 @@ struct Seen {
 /// The format of `peers.json`.
 const FORMAT: u32 = 1;
 
-/// `peers.json`. Before format 1 the map of peers was all of it.
+/// The contents of `peers.json`. Before format 1, the file was only the map of peers.
 #[derive(Debug, Serialize, Deserialize)]
 struct PeersFile {
     format: u32,
@@ -77,35 +84,36 @@ impl From<serde_json::Error> for Unreadable {
     }
 }
 
-/// What was seen of peers; kept in `peers.json`.
+/// Validates hellos, and tracks each peer's newest boot counter for `peers.json`.
 #[derive(Debug, Default)]
 pub struct Greetings {
     seen: BTreeMap<NodeId, Seen>,
-    /// Hellos that fell short of a floor once, and that floor. A hello is as old as its handshake, and a floor may have
-    /// risen past it since: only a later hello of the same process that is still below the first floor is a verdict, and only
-    /// when it cannot have been on its way already as the first one was judged.
+    /// Processes (node, boot, nonce) whose hello was below their floor, with that floor and the time. One such hello
+    /// proves nothing, because the floor may have risen during the handshake. A rollback is certain only if a hello at
+    /// least [`UNDER_WAY`] later is still below the same floor.
     suspects: BTreeMap<(NodeId, u64, u64), (Index, Instant)>,
-    /// Starts that came while an earlier one of the same node still answered, and when the first hello of each did.
+    /// Processes that connected while an earlier process of the same node still answered, with the time of their first
+    /// hello.
     doubles: BTreeMap<(NodeId, u64, u64), Instant>,
 }
 
-/// A hello and what its receiver knows of the connections with its sender.
+/// A peer's hello, and whether the receiver already has a live link to that peer.
 #[derive(Clone, Copy, Debug)]
 pub struct Greeting<'a> {
-    /// What it says.
+    /// The peer's hello.
     pub hello: &'a Hello,
-    /// There is another link with this node, and it has answered one of the last pings there.
+    /// Another link to the same node has answered a recent ping.
     pub is_heard: bool,
 }
 
-/// What becomes of a hello.
+/// The result of validating a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may take part.
+    /// The peer is accepted.
     Welcome,
-    /// It may take part, and these are the new contents of `peers.json`.
+    /// The peer is accepted with a new boot counter. Holds the new contents of `peers.json`.
     WelcomeNew(Vec<u8>),
-    /// It may not.
+    /// The peer is rejected with this status.
     Refused(Status),
 }
 
@@ -113,13 +121,13 @@ const ROLLED_BACK: &str = "was rolled back";
 const TWICE: &str = "runs twice";
 const OUTLIVED: &str = "belongs to a former history of this swarm";
 const FOREIGN: &str = "belongs to another history of this swarm";
-/// Suspects remembered; each is a process of a member, so that there are few.
+/// The size limit of `suspects` and `doubles`. Each entry is a process of a member, so there are few.
 const MAX_SUSPECTS: usize = 64;
-/// No hello is on its way for longer: a handshake has to be over by then.
+/// The longest that a hello can be in flight, because handshakes time out by then.
 const UNDER_WAY: Duration = Duration::from_secs(5);
 
 impl Greetings {
-    /// What `peers.json` holds. A file that is missing or damaged forgets what was seen; the floors in the log remain.
+    /// Loads `peers.json`. A missing or damaged file counts as empty; the floors in the log still apply.
     ///
     /// # Errors
     /// When a newer skep wrote it in a format that this one does not understand.
@@ -156,7 +164,7 @@ impl Greetings {
         serde_json::to_vec_pretty(&file).expect("plain data")
     }
 
-    /// Judges a hello against what was seen and what the state knows.
+    /// Validates a hello against the known boot counters and the replicated state.
     pub fn judge(
         &mut self,
         now: Instant,
@@ -241,7 +249,7 @@ impl Greetings {
                 self.double(now, node, hello, earlier)
             }
             _ => {
-                // Those whom the swarm knows no more come under another id if they come again: the file must not grow for ever.
+                // Drop removed nodes, so that the file stays bounded. A node that rejoins gets a new id.
                 let is_known = |id: NodeId| state.member_of(id).is_some() || state.get(Kind::Node, id.into()).is_some();
                 self.seen.retain(|id, _| is_known(*id));
                 self.seen.insert(node, new);
@@ -250,8 +258,8 @@ impl Greetings {
         }
     }
 
-    /// A start of a node of which an earlier one still answers: it comes from a copy of the directory, or what was heard of the
-    /// earlier one was still on its way when that ended.
+    /// Handles a new process of a node whose previous process still seems to answer. Either the directory was copied,
+    /// or the node restarted and the old process's last answer was still in flight.
     fn double(&mut self, now: Instant, node: NodeId, hello: &Hello, earlier: u64) -> Verdict {
         let process = (node, hello.boot, hello.nonce);
         if self.doubles.len() >= MAX_SUSPECTS && !self.doubles.contains_key(&process) {
@@ -269,7 +277,7 @@ impl Greetings {
         refused(Code::FailedPrecondition, format!("node {node} {TWICE}: {both}"), TWICE_HINT)
     }
 
-    /// What being turned away for this reason means for the node that was.
+    /// Maps a peer's rejection to the reason for which the rejected node must stop, if any.
     pub fn meaning(status: &Status) -> Option<Stopped> {
         if status.is_removal() {
             return Some(Stopped::Removed);
@@ -286,12 +294,12 @@ impl Greetings {
         if status.message.contains(ROLLED_BACK) {
             return Some(Stopped::Fenced(status.message.clone()));
         }
-        // Its directory stays as good as it is: another peer may have taken it and turn the other process away.
+        // Do not fence the directory: another peer may have accepted this process and rejected the other one.
         status.message.contains(TWICE).then(|| Stopped::Twice(status.message.clone()))
     }
 }
 
-/// What to think of a node that comes as a manager.
+/// Whether a node that presents a manager certificate has been demoted since the certificate was issued.
 pub fn demotion(state: &State, node: NodeId, shown: Shown) -> Demotion {
     let known_until = match state.get(Kind::Node, node.into()).map(|stored| &stored.object) {
         Some(Object::Node(node)) if node.role == Role::Worker => node.revoked_until(),
@@ -300,20 +308,20 @@ pub fn demotion(state: &State, node: NodeId, shown: Shown) -> Demotion {
     if known_until.is_none_or(|until| until.0 < shown.certificate_ends_ms) {
         return Demotion::None;
     }
-    // Its place was taken from it before its role was.
+    // A demotion removes the Raft id before it changes the role, so any other Raft id may come from a new promotion.
     match shown.raft_id.is_none_or(|raft_id| state.is_removed_raft_id(raft_id)) {
         true => Demotion::Certain,
         false => Demotion::Perhaps,
     }
 }
 
-/// Whether a node that is no member any more stays in the swarm: as a worker, or because it was promoted again meanwhile.
+/// Whether a former member is still in the swarm, as a worker or because it was promoted again.
 pub fn is_demoted(state: &State, node: NodeId) -> bool {
     let stored = state.get(Kind::Node, node.into()).map(|stored| &stored.object);
     matches!(stored, Some(Object::Node(node)) if node.spec.membership != MembershipState::Leaving)
 }
 
-/// Why a node is no member of the Raft group any more; [`Greetings::meaning`] reads it.
+/// The status that tells a former member whether it was demoted or removed. [`Greetings::meaning`] decodes it.
 pub fn taken_out(state: &State, node: NodeId) -> Status {
     match is_demoted(state, node) {
         true => Status::demoted(node),
@@ -321,14 +329,14 @@ pub fn taken_out(state: &State, node: NodeId) -> Status {
     }
 }
 
-/// Whether a hello's member, if it is one, belongs to the history of `lineage`, which has come to revision `ours`. Neither takes a
-/// member of the other; only one of the former is told that it is over.
+/// Rejects the hello of a member that does not belong to `lineage`, whose current revision is `ours`. Only a member of
+/// an older lineage is told that its lineage is superseded. Hellos of non-members pass.
 pub fn same_history(hello: &Hello, lineage: Lineage, ours: Revision) -> Result<(), Status> {
     if hello.raft_id.is_none() || hello.lineage == lineage {
         return Ok(());
     }
     let node = hello.node_id;
-    // Who has joined and has no data yet shows nothing of its history's age.
+    // A new member without data has revision 0, which says nothing about the age of its lineage.
     let has_data = hello.revision > Revision(0) || hello.last.index > Index(0);
     let (words, hint) = if has_data && hello.revision.0 / ERA < ours.0 / ERA {
         (
@@ -384,7 +392,7 @@ mod tests {
         }
     }
 
-    /// The only connection with its sender.
+    /// A greeting from a peer that has no other link.
     fn alone(hello: &Hello) -> Greeting<'_> {
         Greeting { hello, is_heard: false }
     }
@@ -405,10 +413,10 @@ mod tests {
         assert_eq!(judge(1, 4, 7, false), Ok(()));
         // A second connection of the same process.
         assert_eq!(judge(1, 4, 7, true), Ok(()));
-        // A restart: what came of the earlier process a moment ago was its last.
+        // A restart: the old process answered a moment ago, and then falls silent.
         assert_eq!(judge(2, 5, 8, true), Err(None));
         assert_eq!(judge(4, 5, 8, false), Ok(()));
-        // A copy.
+        // A copied directory: the old process keeps answering.
         assert_eq!(judge(10, 6, 9, true), Err(None));
         assert_eq!(judge(14, 6, 9, true), Err(None));
         let stopped = judge(15, 6, 9, true);
@@ -419,7 +427,7 @@ mod tests {
         assert_eq!(judge(16, 5, 8, true), Ok(()), "the original goes on");
     }
 
-    /// What a manager of the history 2, the second one, says to a peer, and what that means to the peer.
+    /// Checks how a manager of lineage 2, the successor of lineage 1, answers `hello`, and whether the peer then stops.
     fn check(hello: &Hello, said: &str, meaning: Option<Stopped>) {
         let state = State::bootstrap(Lineage(1), HERE, "a:1").begin_anew(Lineage(2), HERE, "a:1", Term(1), Revision(0));
         match Greetings::default().judge(Instant::default(), &caller(), alone(hello), &state, Lineage(2)) {
@@ -454,10 +462,10 @@ mod tests {
             |certificate_ends_ms, raft_id: Option<u64>| Shown { certificate_ends_ms, raft_id: raft_id.map(RaftId) };
         let demoted = state(Role::Worker, 500);
         assert_eq!(demotion(&demoted, PEER, shown(500, None)), Demotion::Certain);
-        // A place that this store has not heard of may be new, and may be made up.
+        // A Raft id that this store does not know may be new or forged.
         assert_eq!(demotion(&demoted, PEER, shown(500, Some(99))), Demotion::Perhaps);
         assert_eq!(demotion(&demoted, PEER, shown(501, Some(99))), Demotion::None);
-        // A promotion that this store has not heard of.
+        // A promotion that this store has not applied yet.
         assert_eq!(demotion(&state(Role::Worker, 0), PEER, shown(500, Some(2))), Demotion::None);
         assert_eq!(demotion(&state(Role::Manager, 500), PEER, shown(500, Some(2))), Demotion::None);
     }
@@ -469,12 +477,12 @@ mod tests {
         check(&hello(3, ERA + 7, Some(2)), "another history of this swarm", None);
         check(&hello(3, 2 * ERA, Some(2)), "another history of this swarm", None);
         check(&hello(2, ERA, Some(3)), "", None);
-        // One of a still later history has joined that, and has received nothing yet.
+        // A new member of an even newer lineage, which has received no data yet.
         check(&hello(3, 0, Some(9)), "another history of this swarm", None);
         let last = Position { term: Term(1), index: Index(4) };
         let stale_lineage = Stopped::Outlived(format!("node {PEER} belongs to a former history of this swarm"));
         check(&Hello { last, ..hello(1, 0, Some(2)) }, "former history of this swarm", Some(stale_lineage));
-        // A newcomer has no history yet.
+        // A joining node has no lineage yet.
         check(&hello(0, 0, None), "", None);
     }
 
@@ -503,9 +511,9 @@ mod tests {
             _ => None,
         };
         assert!(matches!(say(&hello(1, 5, Some(2))), Some(Stopped::Outlived(_))));
-        // Its certificate is still good, and the place that it had gives it none under the new history.
+        // The peer's certificate is still valid, but the new lineage has removed its Raft id.
         assert_eq!(say(&hello(2, ERA, Some(2))), Some(Stopped::Removed));
-        // As a node without a place it may ask for one, and is heard if the new history has it.
+        // Without a Raft id, the peer may connect and ask to join.
         assert_eq!(say(&hello(0, 0, None)), None);
     }
 
@@ -533,7 +541,7 @@ mod tests {
         };
         assert!(!judge(at(1), 5, 10));
         assert!(!judge(at(2), 5, 10));
-        // What it sends afterwards reaches the first floor, if it has what it had acknowledged.
+        // A peer that has lost nothing reaches the first floor in a later hello.
         assert!(!judge(at(7), 10, 20));
         assert!(!judge(at(8), 19, 20));
         assert!(judge(at(12), 19, 30));
@@ -578,7 +586,7 @@ mod tests {
         assert_eq!(seen(&text), [(7, 3, 9)]);
         assert_eq!(seen(&format!("{{\"{seven}\": {{\"boot\": 3, \"nonce\": 9}}}}")), [(7, 3, 9)]);
         assert_eq!(seen("{}"), []);
-        // A later format that this reader still understands, with something more in it.
+        // A newer but compatible format, with an extra field.
         let later = format!(
             "{{\"format\": 2, \"min_reader\": 1, \"more\": 5, \"peers\": {{\"{seven}\": {{\"boot\": 3, \"nonce\": 9}}}}}}"
         );

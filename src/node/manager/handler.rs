@@ -1,5 +1,5 @@
-//! What the net thread does with what arrives: requests go to the requests machine, Raft messages to the raft thread,
-//! snapshot parts to the transfer thread, and what comes back from them goes out.
+//! The manager's handler on the net thread. It passes requests to the requests machine, Raft messages to the raft
+//! thread and snapshot parts to the transfer thread, and sends their output.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -60,18 +60,18 @@ mod workloads;
 use members::log_leadership;
 use snapshots::Fetching;
 
-/// A manager that has just started, or has a new certificate after the former one had ended, has had no time to reach the
-/// others: that it sees no majority is no news before this.
+/// The time that a manager gets to reach its peers after it starts, or renews an expired certificate. A missing
+/// majority is not reported during this time.
 const SETTLING: Duration = Duration::from_millis(1500);
-/// The node's own calls have tokens from here on; the requests machine's are below.
+/// The first token for the handler's own calls. The requests machine uses lower tokens.
 const OWN: u64 = 1 << 63;
-/// What raft and links say is read again for a request after this, and for every one that asks for just that.
+/// How long the reports of raft and the links are cached. A query for those reports bypasses the cache.
 const FRESH: Duration = Duration::from_millis(20);
-/// A manager that turned this node away and has not been heard of since is not news for longer.
+/// How long a peer's rejection stays in the status unless it is repeated.
 const REFUSAL_LASTS: Duration = Duration::from_secs(60);
-/// The connection of this node's own requests, which no socket has.
+/// The connection id of in-process requests. No socket has this id.
 const INSIDE: ConnectionId = ConnectionId(u64::MAX);
-/// A leader may take this long to answer the node's own small calls.
+/// The timeout of the handler's own small calls to other managers.
 const OWN_DEADLINE_MS: u32 = 5000;
 
 /// Who this node is; fixed while the process runs.
@@ -81,44 +81,38 @@ pub struct Identity {
     pub node_id: NodeId,
     /// The certificate's O.
     pub cluster_id: ClusterId,
-    /// Its name for people.
     pub hostname: String,
-    /// Its state directory, for messages.
+    /// The data directory, for messages.
     pub data_dir: String,
-    /// Where others reach it.
     pub advertise: String,
-    /// How often it has started.
+    /// The boot counter.
     pub boot: u64,
     /// Random per process.
     pub nonce: u64,
 }
 
-/// What the handler gets once the node has its place in the swarm.
+/// The parts that the handler receives once the node is a member of the Raft group.
 #[derive(Debug)]
 pub struct Active {
-    /// Its Raft id.
     pub raft_id: RaftId,
-    /// The history it belongs to.
     pub lineage: Lineage,
-    /// Its store.
     pub store: Arc<Store>,
-    /// Moves snapshots.
+    /// The queue of the `transfer` thread.
     pub transfer: Sender<Transfer>,
-    /// Writes files.
+    /// The queue of the `snapshot` thread.
     pub jobs: Sender<Job>,
-    /// Keeps the key file.
     pub key_manager: Sender<key_manager::Order>,
-    /// Where it listens, as the swarm was told.
+    /// The address that this manager advertises to the swarm.
     pub advertise: String,
-    /// What the services of this leader cannot do now.
+    /// Warnings about blocked work of the leader's services.
     pub held_up: Notices,
-    /// Who keeps a session with this manager.
+    /// The nodes that have a session with this manager.
     pub attendance: Attendance,
-    /// Where the leader's services learn how far this machine's clock is off.
+    /// This machine's clock skew, shared with the leader's services.
     pub skew: Skew,
     /// Serves the calls for services and tasks.
     pub workloads: Workloads,
-    /// Answers their reads.
+    /// The queue of the thread that answers reads of services and tasks.
     pub queries: Sender<queries::Query>,
 }
 
@@ -135,17 +129,16 @@ struct Membership {
     requests: Requests<Router>,
 }
 
-/// The handler.
 pub struct NodeHandler {
     identity: Identity,
     raft: Handle,
     member: Option<Box<Membership>>,
     greetings: Greetings,
     links: BTreeMap<NodeId, LinkReport>,
-    /// Peers whose disks are low, as raft was told.
+    /// The peers that are low on disk space, as last reported to raft.
     low_disks: BTreeMap<NodeId, DiskLevel>,
     hints: BTreeMap<NodeId, String>,
-    /// Members that were met elsewhere than the members' list says, and where.
+    /// Addresses at which members were seen, where they differ from the member list.
     met: BTreeMap<NodeId, String>,
     peers: Vec<Member>,
     leadership: raft::Leadership,
@@ -157,39 +150,39 @@ pub struct NodeHandler {
     progress: Progress,
     next_token: u64,
     fetching: Option<Fetching>,
-    /// Members that do not answer, and the calls that ask others where they are.
+    /// Schedules address lookups for unreachable members.
     addresses: Addresses,
-    /// The member, and the address besides that of the members' list that it did not answer on.
+    /// Pending address lookups by token: the member, and the hinted address that just failed, if any.
     resolving: BTreeMap<u64, (NodeId, Option<String>)>,
-    /// A call that tells the leader our new address.
+    /// The token of the pending call that reports this manager's new address to the leader.
     moving: Option<u64>,
     /// Snapshot streams that this node serves.
     serving: BTreeMap<StreamId, NodeId>,
-    /// Bytes of them that were handed to the socket loop.
+    /// The bytes handed to the socket loop so far, for each stream in `serving`.
     answered: BTreeMap<StreamId, u64>,
     /// Callers that asked this node to leave.
     leaving: BTreeSet<StreamId>,
-    /// Those who are no longer members, and when to close their connections.
+    /// Former members, and when to close their connections.
     parting: Vec<(Instant, Member)>,
-    /// Until then callers wait for a leader although no majority is reached; `None` after that.
+    /// The end of [`SETTLING`], until it has passed. Meanwhile, callers wait for a leader even without a majority.
     settling: Option<Instant>,
-    /// The certificate that the links were made with had ended.
+    /// This node's certificate was expired at the last check.
     was_expired: bool,
     /// The store's revision at the end of the last turn, if another manager on this machine led then.
     nearby_revision: Option<Revision>,
     /// Peers for whom appends were dropped in this turn.
     unreachable: BTreeSet<NodeId>,
-    /// Something was queued for the raft thread in this turn, which makes one batch of all of it.
+    /// Input was queued for raft in this turn. Raft is woken once, so that it handles all of the input as one batch.
     raft_waits: bool,
     effects: Vec<Effect>,
     backlog: VecDeque<Event>,
-    /// What managers of a later history say.
+    /// Tracks rejections by managers of a newer lineage.
     stale_lineage: StaleLineage,
-    /// This node's own requests, and where their answers go.
+    /// The reply channels of pending in-process requests.
     asking: BTreeMap<StreamId, Sender<Result<Bytes, Status>>>,
     /// The certificate, for `status`.
     own: Own,
-    /// Managers that do not take this node, since when, and why.
+    /// The time and message of each manager's last rejection of this node.
     refusals: BTreeMap<Option<NodeId>, (Instant, String)>,
     logs: LogBroker<StreamId>,
     /// Calls that ask other managers for logs, and the read that each belongs to.
@@ -197,7 +190,7 @@ pub struct NodeHandler {
     samples: samples::Samples,
 }
 
-/// What is appended to a message.
+/// Formats a hint as a suffix for a message.
 fn in_brackets(hint: &str) -> String {
     if hint.is_empty() { String::new() } else { format!(" (hint: {hint})") }
 }
@@ -208,29 +201,25 @@ impl std::fmt::Debug for NodeHandler {
     }
 }
 
-/// What a handler is made of.
+/// The arguments of [`NodeHandler::new`].
 #[derive(Debug)]
 pub struct Parts {
-    /// Who this node is.
     pub identity: Identity,
-    /// The raft thread, running or to be.
+    /// The handle of the raft thread, which may not have started yet.
     pub raft: Handle,
-    /// What was seen of peers before.
     pub greetings: Greetings,
-    /// Where things are counted.
     pub metrics: Metrics,
-    /// Ends the node.
     pub stop: Arc<StopCell<Stopped>>,
-    /// Set while somebody watches the store.
+    /// Set while a watch or an assignment stream needs to hear of store changes.
     pub watched: Arc<AtomicBool>,
-    /// What the join waits for, until it is over.
+    /// The status to report while the node is joining.
     pub progress: Progress,
     /// The certificate in use.
     pub own: Own,
 }
 
 impl NodeHandler {
-    /// A handler that answers as a [`Joiner`] until it is told its place with [`Completion::Active`].
+    /// Creates a handler that answers as a [`Joiner`] until it receives [`Completion::Active`].
     pub fn new(parts: Parts) -> Self {
         let Parts { identity, raft, greetings, metrics, stop, watched, progress, own } = parts;
         Self {
@@ -276,7 +265,7 @@ impl NodeHandler {
         }
     }
 
-    /// The node has its place: requests are served from now on.
+    /// Starts serving requests as a member of the Raft group.
     pub fn activate(&mut self, active: Active) {
         let Active {
             raft_id,
@@ -352,7 +341,7 @@ impl NodeHandler {
         }
     }
 
-    /// Raft's report is a tick old at most; who is reachable is known here better than there.
+    /// Raft's report, which is at most a tick old, with `reachable` taken from the handler's fresher link state.
     fn report(&self) -> crate::base::types::api::RaftReport {
         let mut report = self.raft.report();
         let up = self.links.values().filter(|link| link.alive).map(|link| link.node_id);
@@ -552,7 +541,7 @@ impl Handler for NodeHandler {
 
     fn next_deadline(&self) -> Option<Instant> {
         if !self.unreachable.is_empty() {
-            // Noted after the end of the turn.
+            // Appends were dropped after the turn ended. Run another turn at once to report that.
             return Some(Instant::default());
         }
         let parting = self.parting.iter().map(|(due, _)| *due).min();
@@ -589,7 +578,7 @@ impl Handler for NodeHandler {
     fn admits_expired(&self, node: NodeId) -> bool {
         let Some(member) = &self.member else { return false };
         let now_ms = wall_ms();
-        // Where there is a leader, whoever comes late has a way to a new certificate.
+        // While there is a leader, a peer with an expired certificate can renew it, and needs no exception.
         let in_need = self.leadership.leader.is_none() || self.own.identity().is_expired(now_ms);
         in_need && member.store.view(|state| state.member_of(node).is_some() && ca::may_come_back(state, node, now_ms))
     }

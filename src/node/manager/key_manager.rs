@@ -1,21 +1,20 @@
-//! Keeps the key file as the swarm wants it: sealed under the unlock key or not, and with data keys that were never seen in
-//! the clear.
+//! Keeps the key file in line with the swarm's autolock setting, and rotates the data key.
 //!
-//! Every manager follows its own store: the cluster object says whether managers lock, and under which key. What it says is
-//! followed when it is newer than what was followed before (`pki::keyfile`), and then the data key and the private key are
-//! to be replaced, because a copy of the file as it was may be somewhere.
+//! Each manager reads the autolock setting and the unlock key from the cluster object in its own store. It adopts the
+//! setting if that is newer than the one in the key file (`pki::keyfile`). After a new unlock key, the data key and the
+//! private key must be replaced, because a copy of the old key file may exist.
 //!
-//! A data key is replaced while the manager works, in steps of which each is durable before the next:
+//! The data key is rotated while the manager runs. Each step is durable before the next begins:
 //!
-//! 1. the new key is in the key file, before the old ones;
-//! 2. from then on everything that is begun is sealed with it: the next segment, the next snapshot;
-//! 3. raft writes a snapshot and lets go of the log before it, whoever lags;
-//! 4. when no file of the log names an old key and nobody works with one, the old key leaves the key file.
+//! 1. The new key is added to the key file, ahead of the old keys.
+//! 2. New segments and snapshots are sealed with the new key.
+//! 3. Raft writes a snapshot and compacts the log up to it, even if followers lag.
+//! 4. An old key is removed from the key file once no log file refers to it and no thread uses it.
 //!
-//! Where the replacement stands is written nowhere: the key file and the names of keys in the log's files tell, so that a
-//! crash at any point is gone on from. One is under way at a time; what asks for another meanwhile sets a mark in the key
-//! file, and is served after it. A log that was kept aside (`raft.before-…`) keeps its key in the key file, too, for as long
-//! as it is there; that holds up nothing.
+//! Progress is not recorded. It is derived from the key file and the key ids in the log's files, so a rotation resumes
+//! after a crash at any point. One rotation runs at a time; a further request sets a flag in the key file and runs
+//! afterwards. The key of a log that was moved aside (`raft.before-…`) is kept while that log exists, and does not
+//! block rotations.
 //!
 //! [`KeyManager`] decides; [`spawn`] gives it a thread, the store and the files.
 
@@ -43,70 +42,68 @@ use crate::consensus::wal::{self, LogReader};
 use crate::node::datadir::RETIRED_WITHIN;
 use crate::node::datadir::keys::{KeyStore, word};
 
-/// Between two looks at the store, and at the files while a key is being replaced.
+/// How often the store is checked, and during a rotation also the files.
 const LOOK: Duration = Duration::from_millis(500);
-/// Between two looks at files when only logs that were kept aside need an old key.
+/// How often the files are checked when only logs that were moved aside need an old key.
 const LOOK_ASIDE: Duration = Duration::from_secs(60);
-/// Raft is asked again for what is still there after this, then after twice as long, up to [`ASK_AGAIN_MAX`].
+/// The pause before raft is asked again to compact files with old keys. Doubles up to [`ASK_AGAIN_MAX`].
 const ASK_AGAIN: Duration = Duration::from_secs(10);
-/// See [`ASK_AGAIN`].
 const ASK_AGAIN_MAX: Duration = Duration::from_secs(600);
 
-/// What others ask for. The thread ends when all senders are gone.
+/// A request to the key manager's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// A new data key.
     RotateDataKey,
 }
 
-/// Who still needs the old data keys, by id.
+/// The ids of the data keys that are still in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needed {
-    /// The log and the snapshots, or somebody at work in this process.
+    /// Keys used by the log, its snapshots, or a thread of this process.
     pub live: BTreeSet<u64>,
-    /// Logs that were kept aside.
+    /// Keys used by logs that were moved aside.
     pub aside: BTreeSet<u64>,
-    /// There are files that do not say.
+    /// The key of some file could not be determined.
     pub unknown: bool,
 }
 
-/// What is to be done now; one thing at a time, each seen before the next is decided.
+/// The key manager's next action. Each is carried out before the next is chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing.
+    /// Nothing to do.
     Rest,
-    /// Follow the swarm's word about the lock.
+    /// Adopt the swarm's autolock setting.
     Follow(Lock),
-    /// Say that the swarm's word contradicts itself.
+    /// Log that this version of the cluster object has appeared with two different unlock keys.
     Contradiction(Revision),
     /// Make a new data key.
     NewDataKey,
-    /// Ask raft to let go of what is sealed with old keys.
+    /// Ask raft to snapshot and compact the log that is sealed with old keys.
     Retire,
-    /// Meanwhile remove the snapshots that nothing rests on any more.
+    /// Remove the snapshots that the log no longer depends on.
     Tidy,
-    /// Forget the old data keys but these.
+    /// Delete all old data keys except these.
     Forget(BTreeSet<u64>),
 }
 
-/// Decides what the key file needs. Touches nothing.
+/// Decides how the key file must change. Does no I/O.
 #[derive(Debug, Default)]
 pub struct KeyManager {
-    /// When raft was asked last, and when it is asked again.
+    /// When raft was last asked to compact, and the pause before the next request.
     asked: Option<(Instant, Duration)>,
-    /// The last look at the files found that only logs kept aside need old keys.
+    /// No file scan is needed until this time, because only logs that were moved aside use old keys.
     rests_until: Option<Instant>,
-    /// The contradiction that was told of.
+    /// The version for which a contradiction was last logged.
     contradiction: Option<Revision>,
 }
 
 impl KeyManager {
-    /// Whether [`Self::step`] wants to know who needs the old keys.
+    /// Whether the caller should scan for keys in use before it calls [`Self::step`].
     pub fn wants_needed(&self, now: Instant, file: &KeyFile) -> bool {
         file.data_keys.len() > 1 && self.rests_until.is_none_or(|until| now >= until || file.rotate)
     }
 
-    /// What to do, given the key file, the swarm's word about the lock, and who needs the old keys if that is known.
+    /// Chooses the next action from the key file, the swarm's autolock setting, and the keys in use, if known.
     pub fn step(&mut self, now: Instant, file: &KeyFile, word: Option<&Lock>, needed: Option<&Needed>) -> Step {
         match word.map(|word| (word, file.lock.judge(word))) {
             Some((word, Word::New)) => return Step::Follow(word.clone()),
@@ -143,22 +140,20 @@ impl KeyManager {
     }
 }
 
-/// Where the thread looks and whom it talks to.
+/// The resources that the key manager's thread uses.
 #[derive(Debug)]
 pub struct Environment {
-    /// The key file.
     pub keys: KeyStore,
-    /// What the swarm wants.
+    /// The source of the autolock setting.
     pub store: Arc<Store>,
-    /// The disk that the log is on.
     pub disk: Arc<dyn Disk>,
     /// The data directory.
     pub dir: PathBuf,
-    /// How far the log is.
+    /// Supplies the log's last index.
     pub log: LogReader,
-    /// Lets go of log.
+    /// Compacts the log.
     pub raft: Handle,
-    /// Lets go of snapshots.
+    /// Removes old snapshots.
     pub snapshots: Sender<Job>,
 }
 
@@ -172,7 +167,7 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
             match environment.look(&mut key_manager) {
                 Ok(()) => told = None,
                 Err(error) => {
-                    // Once for each reason: the next look is soon.
+                    // Log each distinct error once, because retries are frequent.
                     let error = error.to_string();
                     if told.as_ref() != Some(&error) {
                         error!("cannot update the key file: {error}; trying again");
@@ -195,12 +190,12 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
 }
 
 impl Environment {
-    /// Does what is to be done, until there is nothing more for now.
+    /// Carries out the key manager's steps until it has to wait.
     fn look(&self, key_manager: &mut KeyManager) -> Result<(), Failed> {
         let word = self.store.view(|state| state.cluster().and_then(word));
         loop {
             let (now, file) = (monotonic(), self.keys.file());
-            // A log that cannot be looked at keeps the old keys, and nobody from the lock.
+            // If the scan fails, keep the old keys, but still apply the autolock setting.
             let (needed, unseen) = match key_manager.wants_needed(now, &file).then(|| self.needed(&file)).transpose() {
                 Ok(needed) => (needed, None),
                 Err(error) => (None, Some(error)),
@@ -231,11 +226,11 @@ impl Environment {
                         "new data is encrypted with data key {id:016x}; the previous key is deleted when no file \
                          needs it"
                     );
-                    // What is being written at this moment may still be sealed with the one before: it is seen next time.
+                    // A file that is being written may still use the previous key. The next scan will see it.
                     return Ok(());
                 }
                 Step::Tidy => {
-                    // A full queue means that a snapshot is being written: this is asked again.
+                    // The queue may be full while a snapshot is written. The next check retries.
                     let _ = self.snapshots.try_send(Job::Tidy);
                     return Ok(());
                 }
@@ -244,7 +239,7 @@ impl Environment {
                     return Ok(());
                 }
                 Step::Forget(kept) => {
-                    // A file that was removed must not come back after its key is gone.
+                    // Sync the deletions first, so that a crash cannot bring back a file whose key is gone.
                     self.disk.sync_dir(&self.dir.join("raft"))?;
                     self.keys.change(|file| forget(file, &kept))?;
                     info!("deleted the previous data keys: no file is encrypted with them any more");
@@ -258,13 +253,13 @@ impl Environment {
     }
 }
 
-/// The same for a node without a key manager, and perhaps without a log: it is about to join.
+/// [`needed`] for a node that is about to join, and so has no key manager and perhaps no log.
 pub fn needed_in(disk: &dyn Disk, dir: &Path, keys: &KeyStore) -> Result<Needed, Failed> {
     let raft = Some(dir.join("raft")).filter(|raft| raft.is_dir());
     needed(disk, raft.as_deref(), &asides(dir)?, keys, &keys.file())
 }
 
-/// Who needs which of the file's old keys.
+/// Finds the data keys that threads, the log and the logs in `asides` still use.
 pub fn needed(
     disk: &dyn Disk,
     raft: Option<&Path>,
@@ -273,7 +268,8 @@ pub fn needed(
     file: &KeyFile,
 ) -> Result<Needed, Failed> {
     let keyring = keys.keyring();
-    // Before the files are looked at: nobody begins to work with an old key, and who has stopped has left a file or none.
+    // Check threads before files. No thread starts using an old key, so any file written with a released key already
+    // exists when the scan begins.
     let held = file.data_keys.iter().skip(1).map(DataKey::id).filter(|id| keyring.is_held(*id));
     let mut needed = Needed { live: held.collect(), ..Needed::default() };
     if let Some(raft) = raft {
@@ -288,13 +284,13 @@ pub fn needed(
     Ok(needed)
 }
 
-/// Takes all data keys out of the file but the newest and those of these ids.
+/// Removes all data keys from `file` except the newest and those in `kept`.
 pub fn forget(file: &mut KeyFile, kept: &BTreeSet<u64>) {
     let newest = file.data_keys[0].id();
     file.data_keys.retain(|key| key.id() == newest || kept.contains(&key.id()));
 }
 
-/// Logs that were kept aside in a data directory. Their keys go if none is found, so that an error must not pass for that.
+/// Lists the logs that were moved aside. Errors must propagate: an empty list would cause their keys to be deleted.
 fn asides(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for (dir, beginning) in [(dir, "raft."), (&dir.join("raft"), RETIRED_WITHIN)] {
@@ -312,13 +308,13 @@ fn asides(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Why the key file is not as it should be.
+/// Why the key file could not be updated.
 #[derive(Debug, thiserror::Error)]
 pub enum Failed {
     /// A file could not be written.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The log's files could not be looked at.
+    /// The log's files could not be scanned.
     #[error(transparent)]
     Log(#[from] wal::WalError),
 }
@@ -431,8 +427,8 @@ mod tests {
         }
     }
 
-    /// A life of a manager that is told to lock: it writes, follows, and replaces its data key, until it is done or the power
-    /// fails. How many entries it has acknowledged.
+    /// Simulates one run of a manager that appends entries, adopts an autolock setting and rotates its data key, until
+    /// it is done or the power fails. Returns the number of acknowledged entries.
     fn live(disk: &TestDisk, word: &Lock, seed: u64) -> (u64, Result<(), Failed>) {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let unlock = UnlockKey::from_bytes(&[5; 32]).unwrap();
@@ -473,7 +469,7 @@ mod tests {
                         file.rotate = false;
                     })?,
                     Step::Retire | Step::Tidy => {
-                        // What raft and the snapshot thread do then.
+                        // Stand in for raft and the snapshot thread.
                         let position = Position { term: Term(1), index: Index(last) };
                         let members = Configuration { voters: vec![RaftId(1)], learners: Vec::new() };
                         let ring = keys.keyring();
@@ -508,7 +504,7 @@ mod tests {
             let shared: Arc<dyn Disk> = Arc::new(disk.clone());
             shared.create_dir(dir()).unwrap();
             KeyStore::create(shared, dir(), file(&[1], false)).unwrap();
-            // A first life in the clear, so that there is something to lose.
+            // A first run without autolock, so that there is data to lose.
             let (before, ended) = live(&disk, &word(None, 0), 1);
             ended.unwrap();
             assert!(before > 0);
@@ -518,7 +514,7 @@ mod tests {
             let done = ended.is_ok();
             interrupted += u64::from(!done);
             disk = disk.crash_at_random(&mut random);
-            // And once more within what the next start does.
+            // Cut the power again during the next run.
             if !done {
                 disk.set_budget(random.below(40));
                 let (again, _) = live(&disk, &word(Some(5), 9), 3);

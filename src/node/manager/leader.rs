@@ -1,12 +1,12 @@
 //! The `leader` thread: runs the services of a term while this manager leads and serves.
 //!
-//! One thread for the life of the process, one [`Machine`] for each term: a term's services are made when raft announces
-//! that the term's own first entry is applied, and gone before those of the next are made. On a follower the thread sleeps.
+//! The thread lives as long as the manager, and creates one [`Machine`] for each term. A term's services start when
+//! raft announces that the term's first entry is applied. They are dropped before those of the next term start. On a
+//! follower, the thread sleeps.
 //!
-//! What wakes it: leadership, outcomes, deadlines, and the store. The apply thread rings only when a look is wanted, and
-//! after that not before the next look, so that a busy store costs it one load for each batch. A look is due [`PAUSE`]
-//! after the one before at the earliest, reads the events since then, and takes a state only if one of them concerns a
-//! service.
+//! Leadership changes, outcomes, deadlines and store changes wake the thread. The apply thread wakes it at most once
+//! between two polls of the store, so a busy store costs apply one atomic load per batch. Polls are at least [`PAUSE`]
+//! apart. Each reads the new events, and takes a snapshot of the state only if a service has work to do.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,17 +29,17 @@ use crate::consensus::raft::{self, Leadership, Order, OrderResult, Reply};
 use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::term::{Ended, Machine, News, Request, Service, View, Work};
 
-/// Tokens of this thread's requests. Those of the requests machine are below.
+/// The tokens of this thread's requests. The requests machine uses lower tokens.
 const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;
-/// Tokens of the `controllers` thread. Those of the net thread's own calls are above.
+/// The tokens of the `controllers` thread. The net thread's own calls use higher tokens.
 pub const CONTROLLER_TOKENS: Range<u64> = 3 << 61..4 << 61;
-/// Between two looks at a store that changes all the time.
+/// The minimum interval between two polls of the store.
 const PAUSE: Duration = Duration::from_millis(100);
-/// While someone waits for a moment by the wall clock, it is compared with the monotonic one this often at least.
+/// The longest sleep before a wall-clock deadline, so that a clock step is noticed.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
-/// A wall clock that is off by more than this was set.
+/// The wall clock counts as stepped if it deviates from the monotonic clock by more than this.
 const CLOCK_SET_MS: u64 = 1000;
-/// Outcomes that wait for the thread; fewer are under way at any time, also when terms follow each other fast.
+/// The capacity of the outcome queue. It exceeds the number of requests in flight, even across rapid term changes.
 const OUTCOMES: usize = 4096;
 /// Batches of events read under one lock of the store.
 const EVENTS: usize = 256;
@@ -47,13 +47,13 @@ const EVENTS: usize = 256;
 /// Makes the services of a term.
 pub type LoopFactory = Box<dyn Fn(Term) -> Vec<Box<dyn Service>> + Send>;
 
-/// Where others reach a thread that works for the leader. It ends when the last of these is gone.
+/// A handle to the `leader` or `controllers` thread. The thread ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub struct LeaderHandle {
     tokens: Range<u64>,
     leadership: Latest<Leadership>,
     outcomes: Sender<(u64, Ended)>,
-    /// A look is wanted when the store moves.
+    /// See [`Mailbox::armed`].
     armed: Arc<AtomicBool>,
     bell: Bell,
     notices: Notices,
@@ -63,12 +63,12 @@ pub struct LeaderHandle {
 pub struct Mailbox {
     pub leadership: Latest<Leadership>,
     pub outcomes: Receiver<(u64, Ended)>,
-    /// Set, it has the store's next move ring the bell.
+    /// While this is set, the next store change wakes the thread.
     pub armed: Arc<AtomicBool>,
     pub waiter: Waiter,
 }
 
-/// Both ends for a thread whose requests to raft have these tokens.
+/// Creates the handle and mailbox for a thread whose raft requests use `tokens`.
 pub fn mailbox(tokens: Range<u64>, depth: Gauge) -> (LeaderHandle, Mailbox) {
     let (outcomes, outcomes_in) = queue::bounded(OUTCOMES, depth);
     let (bell, waiter) = queue::bell();
@@ -77,12 +77,11 @@ pub fn mailbox(tokens: Range<u64>, depth: Gauge) -> (LeaderHandle, Mailbox) {
     (LeaderHandle { tokens, leadership, outcomes, armed, bell, notices: Notices::default() }, mailbox)
 }
 
-/// What the services of a leader cannot do now, and why; empty on a follower. Clones share it.
+/// Warnings about blocked work of the leader's services; empty on a follower. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub struct Notices(Arc<Mutex<Vec<String>>>);
 
 impl Notices {
-    /// As they are now.
     pub fn get(&self) -> Vec<String> {
         self.0.lock().expect("no code panics while it holds this lock").clone()
     }
@@ -93,25 +92,24 @@ impl Notices {
 }
 
 impl LeaderHandle {
-    /// What holds the services up.
     pub fn notices(&self) -> Notices {
         self.notices.clone()
     }
 
-    /// Who leads changed.
+    /// Notifies the thread of a leadership change.
     pub fn leadership(&self, leadership: Leadership) {
         self.leadership.put(leadership);
         self.bell.ring();
     }
 
-    /// There is work that did not come through the store.
+    /// Wakes the thread for work that did not come through the store.
     pub fn wake(&self) {
         self.bell.ring();
     }
 
-    /// The store moved.
+    /// Notifies the thread of a store change.
     pub fn moved(&self) {
-        // Most of the time there is nobody to ring for.
+        // Load before swapping: usually no thread waits.
         if self.armed.load(SeqCst) && self.armed.swap(false, SeqCst) {
             self.bell.ring();
         }
@@ -151,7 +149,7 @@ impl LeaderHandle {
 
     fn send(&self, token: u64, ended: Ended) {
         if self.outcomes.try_send((token, ended)).is_err() {
-            // A service that never hears what became of its request would wait for it for ever.
+            // A lost outcome would leave its service waiting for ever.
             thread::abort("the leader thread is stuck: it does not take the outcomes of its requests");
         }
     }
@@ -201,7 +199,6 @@ pub fn overloaded() -> Ended {
     Ended::Declined(Status::new(Code::ResourceExhausted, "too many requests wait for raft"))
 }
 
-/// Starts the thread.
 pub fn spawn(
     node_id: NodeId,
     store: Arc<Store>,
@@ -241,23 +238,23 @@ struct Leader {
     notices: Notices,
 }
 
-/// A leadership of this manager, from the announcement to its end.
+/// The state of one term in which this manager leads.
 struct LeaderTerm {
     term: Term,
     machine: Machine,
-    /// Up to where the store's events were read.
+    /// The read position in the store's events.
     cursor: Cursor,
     members: Vec<Member>,
-    /// The last look; `None` before the first.
+    /// When the store was last polled.
     looked: Option<Instant>,
-    /// The clocks when they were last compared: monotonic, wall, and how far tests had wound the latter.
+    /// The last clock readings: monotonic time, wall time, and the offset that tests have added to the wall clock.
     clocks: (Instant, u64, i64),
-    /// The wall clock was stepped, and no look has followed yet.
+    /// The wall clock was stepped since the last poll.
     was_set: bool,
 }
 
 impl LeaderTerm {
-    /// The wall clock. If it was stepped, the services have been told.
+    /// Reads the wall clock, and notifies the services if it was stepped.
     fn wall_ms(&mut self) -> u64 {
         let (then, then_ms, then_wound_ms) = std::mem::replace(&mut self.clocks, clocks());
         let (now, now_ms, wound_ms) = self.clocks;
@@ -306,7 +303,7 @@ impl Leader {
             let left = Duration::from_millis(at.saturating_sub(wall_ms()));
             (now + left.min(LONGEST_WAIT)).max(current.looked.map_or(now, |looked| looked + PAUSE))
         });
-        // Rung for, and too early to look then.
+        // A store change or clock step came too soon after the last poll, so a poll is pending.
         let is_wanted = !self.armed.load(SeqCst) || current.was_set;
         let waiting = is_wanted.then(|| current.looked.map_or(now, |looked| looked + PAUSE));
         by_wall.into_iter().chain(waiting).min().unwrap_or(now + Duration::from_secs(86_400))
@@ -332,7 +329,7 @@ impl Leader {
         }
     }
 
-    /// Tells the services what became of what they asked for.
+    /// Delivers the outcomes of requests to the services.
     fn hear(&mut self) {
         while let Some((token, ended)) = self.outcomes.try_recv() {
             let Some(current) = &mut self.current else { continue };
@@ -353,7 +350,7 @@ impl Leader {
         if self.armed.load(SeqCst) && !due && !was_set {
             return;
         }
-        // Before the events are read: what comes after them rings.
+        // Arm before reading the events, so that any later event wakes the thread.
         self.armed.store(true, SeqCst);
         let mut news = News { everything: current.looked.is_none() || was_set, ..News::default() };
         current.looked = Some(now);

@@ -1,6 +1,6 @@
-//! How a manager's agent reaches the swarm: its own store tells what the swarm wants, and its own services, or those of the
-//! leader behind them, give certificates. With a certificate that nobody takes for a link any more, it asks another manager
-//! directly.
+//! Connects a manager's agent to the swarm. The agent reads the node's desired state from the local store. It requests
+//! certificates from the local services, which forward to the leader. If peers no longer accept the node's certificate
+//! for a link, the agent asks another manager directly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,57 +32,56 @@ use crate::worker::agent::outside::{Remember, is_final, roots_in};
 use crate::worker::agent::remotes::Remotes;
 use crate::worker::agent::run::{News, Swarm};
 
-/// The store is looked at so often.
+/// How often the store is polled.
 const LOOK: Duration = Duration::from_secs(1);
-/// One call may take so long.
 const ATTEMPT: Duration = Duration::from_secs(3);
-/// Other managers asked in one attempt.
+/// How many other managers are tried for one request.
 const ATTEMPTS: usize = 3;
-/// An older leader takes a manager that two others vouch for to be two machines.
+/// The feature level from which managers vouch for their peers. An older leader would mistake a manager that two peers
+/// vouch for as running on two machines.
 const VOUCH_FOR_PEERS_LEVEL: u32 = 4;
 
-/// What it is made of.
 pub struct LocalSwarm {
     pub own: Own,
     pub node_id: NodeId,
     pub store: Arc<Store>,
     pub raft: Handle,
     pub net: NetHandle<Completion>,
-    /// Dropping its other end stops the agent.
+    /// Dropping the sender stops the agent.
     pub stop: Receiver<()>,
     pub stopped: bool,
-    /// The hello with which another manager is asked directly.
+    /// Builds the hello for direct calls to other managers.
     pub hello: Box<dyn Fn() -> Hello + Send>,
-    /// How far the log was applied when the store was last looked at.
+    /// The applied position at the last poll of the store.
     pub seen: Option<Position>,
     pub told: Option<SessionItem>,
     pub leader: Option<RaftId>,
-    /// The managers are written down when they change, and now and then for the time's sake.
+    /// Saves the managers' addresses when they change, and periodically to refresh the saved time.
     pub remember: Remember,
     /// Called once, as soon as this manager has the swarm's state.
     pub has_state: Option<Box<dyn FnOnce() + Send>>,
-    /// Addresses of managers that a person gave.
+    /// Manager addresses from `--peer` and `--join`.
     pub given: Vec<String>,
     /// The machine's clock was never set when the node started.
     pub clock_unset: bool,
     pub remembered: (Vec<(NodeId, String)>, Instant),
-    /// The key file, which may want another private key.
+    /// The key file, which records whether the private key must be replaced.
     pub keys: KeyStore,
-    /// What it wanted when it was last looked at.
+    /// Whether the key file asked for a new certificate at the last poll.
     pub wanted: bool,
-    /// Who keeps a session with this manager.
+    /// The nodes that have a session with this manager.
     pub attendance: Attendance,
-    /// When the leader is told of them.
+    /// Schedules the reports of those nodes to the leader.
     pub vouching: VouchSchedule,
-    /// Hears which managers can serve the node's tasks while this one has no leader.
+    /// Receives the fallback managers for the node's tasks while this manager has no leader.
     pub tasks: TaskHost,
 }
 
-/// The managers, and the time with them, are written down so often at least.
+/// The longest interval between two writes of `managers.json`, which also records the time.
 pub const REMEMBER: Duration = Duration::from_secs(86_400);
 
 impl LocalSwarm {
-    /// What there is to tell.
+    /// Polls raft and the store for an update for the agent.
     fn look(&mut self) -> News {
         let leader = self.raft.report().leader;
         if leader != self.leader {
@@ -91,7 +90,7 @@ impl LocalSwarm {
                 return News::Connected;
             }
         }
-        // In a swarm without a change too: a machine without a battery for its clock begins with the time that is written there.
+        // Save even in an idle swarm: a machine without a clock battery starts from the saved time.
         if monotonic().since(self.remembered.1) > REMEMBER {
             self.remember();
         }
@@ -103,16 +102,16 @@ impl LocalSwarm {
         self.wanted = wanted;
         self.seen = Some(applied);
         if self.clock_unset {
-            // Entries that were not known to be committed when the log was read come in time.
+            // Keep raising the time floor: entries not known to be committed at startup are applied only later.
             set_floor(newest_ms(&self.store));
             let report = self.raft.report();
             self.clock_unset = report.leader.is_none() || applied.term < report.term;
         }
         self.remember();
         let item = self.store.view(|state| dispatcher::item(state, self.node_id));
-        // A private key that lay on the disk in the clear is replaced once managers lock.
+        // Once autolock is on, a private key that was stored in plaintext must be replaced.
         match item.map(|item| SessionItem { renew: item.renew || wanted, ..item }) {
-            // What a log says of a node before it has its place is of the past.
+            // State from before this node became a member is outdated, so ignore it.
             Ok(item) if item.member && self.told.as_ref() != Some(&item) => {
                 self.told = Some(item.clone());
                 News::Told(Box::new(item))
@@ -122,7 +121,7 @@ impl LocalSwarm {
     }
 
     fn remember(&mut self) {
-        // One that has no state yet may be a worker again before it has any, and needs those it knew.
+        // Without state, keep the saved addresses: the node needs them if it is demoted before the state arrives.
         if self.store.view(|state| state.members().is_empty()) {
             return;
         }
@@ -137,8 +136,8 @@ impl LocalSwarm {
         }
     }
 
-    /// Tells the leader who is here. One that does not hear of it has none of them down by that: it takes several rounds.
-    /// Returns when to call again.
+    /// Reports the nodes connected to this manager to the leader, and returns when to call again. One lost report is
+    /// harmless: the leader marks a node down only after several rounds.
     fn vouch(&mut self) -> Instant {
         let (now, period) = (monotonic(), self.store.view(heartbeat));
         let reachable = self.raft.report().reachable;
@@ -149,7 +148,7 @@ impl LocalSwarm {
             here.extend(peers.iter().map(|(peer, _)| *peer));
         }
         self.tasks.set_fallback(if self.attendance.refusal(now).is_some() { peers } else { Vec::new() });
-        // That nobody is here says something as well.
+        // An empty list is reported too.
         if let Some(here) = self.vouching.check(now, period, here)
             && let Err(status) = self.ask(Call::Vouch, &envelope::encode(&here).into())
         {
@@ -158,11 +157,11 @@ impl LocalSwarm {
         self.vouching.next_check(period)
     }
 
-    /// Asks this manager's own services, as the node that it is.
+    /// Calls this manager's own services with this node's identity.
     fn ask(&self, call: Call, body: &Bytes) -> Result<Answer, Status> {
         let (reply, answered) = bounded(1, Gauge::default());
         let deadline = monotonic() + ATTEMPT;
-        // Whom a certificate that is over shuts out is for the leader to say: our own clock may be wrong.
+        // Flag expiry only for a renewal, where the leader decides: the local clock may be wrong.
         let expired = call == Call::Issue && self.own.identity().is_expired(wall_ms());
         let ask = Ask { call, body: body.clone(), deadline, expired, reply };
         let busy = || Status::new(Code::Unavailable, "this manager is too busy to handle its own request");
@@ -181,7 +180,7 @@ impl LocalSwarm {
         }
     }
 
-    /// Asks other managers, over connections for this call alone.
+    /// Calls other managers directly, each over a one-off connection.
     fn ask_others<B: serde::Serialize>(&self, call: Call, body: &B, failure: Status) -> Result<Answer, Status> {
         let others = managers_of(&self.store, self.node_id).into_iter().map(|(_, addr)| addr);
         let mut remotes = Remotes::new(others, self.given.clone(), OsEntropy.next_u64());
@@ -233,7 +232,7 @@ impl Swarm for LocalSwarm {
 
     fn issue(&mut self, request: &IssueRequest) -> Result<Answer, Status> {
         match self.ask(Call::Issue, &envelope::encode(request).into()) {
-            // Perhaps nobody takes this manager's certificate for a link any more.
+            // Peers may no longer accept this manager's certificate for a link.
             Err(status) if status.code.is_transient() => self.ask_others(Call::Issue, request, status),
             answered => answered,
         }
@@ -244,7 +243,7 @@ impl Swarm for LocalSwarm {
     }
 
     fn roots(&mut self) -> Result<String, Status> {
-        // This one's store may lag, which is why it asks.
+        // Ask other managers, because the local store may lag.
         let failure = Status::new(Code::Unavailable, "no other manager can be asked for the roots");
         self.ask_others(Call::GetRoot, &(), failure).and_then(roots_in)
     }

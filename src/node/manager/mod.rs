@@ -58,7 +58,7 @@ use crate::consensus::wal;
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::transport::net::NetHandle;
 
-/// What of a node is a manager: from when it takes part in the Raft group until it does no more.
+/// The manager role of a node. It exists while the node takes part in the Raft group.
 #[derive(Debug)]
 pub struct Manager {
     pub raft_id: RaftId,
@@ -79,30 +79,30 @@ pub struct Manager {
 #[derive(Debug)]
 pub struct Running {
     pub threads: Vec<Thread>,
-    /// Ends the thread that scrubs, when it is dropped.
+    /// Dropping this stops the scrub thread.
     pub scrub: Scrub,
-    /// Dropped, it ends the thread that watches the disk.
+    /// Dropping this stops the `space` thread.
     pub space: Sender<()>,
-    /// The same for the one that keeps the key file.
+    /// Dropping this lets the key manager's thread stop.
     pub key_manager: Sender<key_manager::Order>,
-    /// Dropped, it ends the thread that keeps the certificate.
+    /// Dropping this stops the agent thread.
     pub agent: Sender<()>,
 }
 
-/// An unsynced write older than this is no progress.
+/// The log counts as stuck when a write stays unsynced this long.
 const STUCK: Duration = Duration::from_secs(20);
 /// How long a leader that stops waits for another to take over.
 const HAND_OVER: Duration = Duration::from_millis(1500);
 
 impl Manager {
-    /// Hands leadership over, stops the threads, and gives up after `deadline`: what was acknowledged is on disk whatever
-    /// happens.
+    /// Hands over leadership and stops the threads. Gives up after `deadline`, which is safe because acknowledged
+    /// writes are already on disk.
     pub fn stop(&self, deadline: Duration) {
         let until = monotonic() + deadline;
         if self.raft.report().serving && self.raft.report().members.len() > 1 {
             self.raft.link(Event::Stopping);
             let patience = until.min(monotonic() + HAND_OVER);
-            // Until another leads, it may need this manager's vote.
+            // Keep running until a successor is elected: it may need this manager's vote.
             loop {
                 let report = self.raft.report();
                 let heir = report.members.iter().find(|member| Some(member.raft_id) == report.leader);
@@ -129,15 +129,15 @@ impl Manager {
 
     /// Stops the threads, in the order in which they feed each other.
     pub fn halt(&self, deadline: Duration, reason: &Stopped) {
-        // Whoever else stops it waits until it has stopped.
+        // Hold the lock throughout, so that concurrent callers wait until the manager has stopped.
         let mut running = self.running.lock().expect("no code panics while it holds this lock");
         let Some(running) = running.take() else { return };
         let until = monotonic() + deadline;
         if *reason != Stopped::Asked {
-            // A node that may not take part says nothing more.
+            // A manager that must no longer take part sends no further Raft messages.
             self.raft.stop();
         }
-        // A full queue means that the net thread is stuck; the deadline ends it.
+        // A full queue means that the net thread is stuck. The join below then times out.
         let _ = self.net.send(Completion::Shutdown);
         drop((running.scrub, running.agent));
         let mut threads = running.threads.into_iter();
@@ -153,7 +153,7 @@ impl Manager {
                 warn!("thread {name} did not stop in time");
             }
         }
-        // One that never ran for anybody still has a thread that looks for peers until then.
+        // Ends the `peers` thread, even if this manager never became the active role.
         self.stop.stop(reason.clone());
     }
 
@@ -164,12 +164,11 @@ impl Manager {
         let raft = self.seen.0.swap(turns, Relaxed) != turns;
         let apply = self.seen.1.swap(applied, Relaxed) != applied || self.apply_queue.get() == 0;
         let log = self.pulse.oldest_unsynced().is_none_or(|since| monotonic().since(since) < STUCK);
-        // One that is to stop has ended its raft thread, and may wait for a disk.
+        // A stopping manager counts as healthy: its raft thread has ended, and it may be waiting for the disk.
         self.stop.is_stopped() || raft && apply && log
     }
 
-    /// Flips a bit of a config in memory behind the store's back, and looks through the memory now instead of within the
-    /// hour. For tests of what happens then.
+    /// For tests: corrupts one bit of a config in memory, and starts a scrub at once instead of within the hour.
     #[cfg(debug_assertions)]
     pub fn rot(&self, config: &str) {
         self.store.write(|state| {
@@ -184,16 +183,16 @@ impl Manager {
         self.scrub();
     }
 
-    /// Looks through the memory now.
+    /// Starts a scrub of the in-memory state now.
     #[cfg(debug_assertions)]
     pub fn scrub(&self) {
         if let Some(running) = &*self.running.lock().expect("no code panics while it holds this lock") {
-            // A pass that is waiting already will do.
+            // A full queue means that a pass is already pending.
             let _ = running.scrub.try_send(Pass);
         }
     }
 
-    /// Makes a config in this replica only, so that its state hash differs from the others'. For tests.
+    /// For tests: applies `change` to this replica only, so that its state hash diverges.
     #[cfg(debug_assertions)]
     pub fn diverge(&self, change: Change) {
         self.store.write(|state| {

@@ -12,7 +12,7 @@ use crate::consensus::store::{State, Store};
 use crate::manager::control::workload;
 use crate::manager::controller::{Batch, Changed, Clock, Controller};
 
-/// The gauges that take a look at every task. The `net` thread only copies their text. The default has none.
+/// The rendered gauges that need a scan of all tasks. The `net` thread only copies the text. The default is empty.
 #[derive(Debug, Default)]
 pub struct Monitor {
     text: Arc<Mutex<String>>,

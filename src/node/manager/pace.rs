@@ -1,8 +1,8 @@
-//! How fast snapshots are written and leave: so many bytes a second, with a short burst, for all peers together.
+//! Rate limits for writing and sending snapshots. All peers share one limit for sending.
 //!
-//! A transfer is bounded by its receiver's credit already, but on a small board even that much takes the disk, the
-//! processor and the line from heartbeats and from the log. Writing one's own snapshot takes the disk from the log
-//! everywhere, and is seldom in a hurry ([`Writing`]). A token bucket; it reads no clock.
+//! The receiver's credit already bounds a transfer. On a small board, that rate still takes disk, CPU and network from
+//! heartbeats and the log. Writing a local snapshot competes with the log on any machine, and is rarely urgent
+//! ([`Writing`]). This module reads no clock.
 
 use std::time::Duration;
 
@@ -12,24 +12,24 @@ use crate::base::types::object::Profile;
 use crate::base::types::{Index, MemberRole};
 
 const MIB: u64 = 1 << 20;
-/// What may be sent at once after a pause, as a part of a second.
+/// The burst size is one second's worth of bytes divided by this.
 const BURST: u64 = 20;
-/// Sending begins again once so much may be sent: a wake-up for every byte would cost more than it saves.
+/// Sending resumes once this many bytes are available, to avoid frequent wake-ups.
 const QUANTUM: u64 = 256 << 10;
-/// Nobody writes, if the log has not grown for so long and all of it is committed.
+/// Clients count as idle when the log is fully committed and has not grown for this long.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// A bucket that fills by the clock and is emptied by what is sent.
+/// A token bucket that counts bytes.
 #[derive(Debug)]
 pub struct Pace {
     bytes_per_s: u64,
-    /// What may be sent, as of `at`.
+    /// The bytes available as of `at`.
     saved: u64,
     at: Option<Instant>,
 }
 
 impl Pace {
-    /// A profile's pace. A fast network is not held back: the limit is far above what disk and TLS give on such machines.
+    /// The limit for sending snapshots. On fast machines, it is far above the throughput of disk and TLS.
     pub const fn of(profile: Profile) -> Self {
         Self::new(match profile {
             Profile::Lan | Profile::Wan => 256 * MIB,
@@ -37,7 +37,7 @@ impl Pace {
         })
     }
 
-    /// The pace at which a manager writes a snapshot of its own beside its other work.
+    /// The limit for writing a snapshot in the background.
     const fn of_writing(profile: Profile) -> Self {
         Self::new(match profile {
             Profile::Lan | Profile::Wan => 64 * MIB,
@@ -61,7 +61,7 @@ impl Pace {
             return self.saved;
         };
         let earned = now.since(at).as_nanos() * u128::from(self.bytes_per_s) / 1_000_000_000;
-        // What has not earned a byte yet stays on the clock.
+        // Leave `at` unchanged until a whole byte is earned, so that short intervals add up.
         if earned > 0 {
             let earned = u64::try_from(earned).unwrap_or(u64::MAX);
             (self.at, self.saved) = (Some(now), self.saved.saturating_add(earned).min(self.burst()));
@@ -69,20 +69,20 @@ impl Pace {
         self.saved
     }
 
-    /// Whether a chunk of so many bytes may go now. What is larger than a quantum goes like one.
+    /// Whether a chunk of `bytes` may be sent now. A chunk larger than [`QUANTUM`] needs only that much room.
     pub fn has_room(&mut self, now: Instant, bytes: u64) -> bool {
         self.room(now) >= bytes.min(QUANTUM)
     }
 
-    /// So many bytes were sent, at most the room.
+    /// Deducts bytes that were sent.
     pub const fn spend(&mut self, bytes: u64) {
         self.saved = self.saved.saturating_sub(bytes);
     }
 
-    /// When there is room again that is worth a wake-up.
+    /// When [`QUANTUM`] bytes will be available.
     pub fn ready_at(&self, now: Instant) -> Instant {
         let missing = QUANTUM.saturating_sub(self.saved);
-        // Rounded up: a moment too early there is no room yet, and whoever waits would ask again at once.
+        // Round up: a caller that woke too early would find no room, and spin.
         let nanos = (u128::from(missing) * 1_000_000_000).div_ceil(u128::from(self.bytes_per_s));
         self.at.unwrap_or(now) + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
@@ -96,19 +96,18 @@ impl Pace {
 pub struct Writing {
     leisure: Pace,
     hurry: Pace,
-    /// Where the log ends, and since when that is known.
+    /// The log's last index, and when write activity was last seen.
     last: (Index, Instant),
 }
 
 impl Writing {
-    /// A profile's paces.
     pub fn of(profile: Profile) -> Self {
         Self { leisure: Pace::of_writing(profile), hurry: Pace::of(profile), last: Default::default() }
     }
 
-    /// The pace for the next chunk, by what raft says now.
+    /// The rate limit for the next chunk, given raft's current report.
     pub fn pace(&mut self, now: Instant, report: &RaftReport) -> &mut Pace {
-        // A log also stands still while all writers wait for a slow disk.
+        // Uncommitted entries count as activity: the log also stops growing while all writers wait for a slow disk.
         if report.last != self.last.0 || report.commit < report.last {
             self.last = (report.last, now);
         }
@@ -116,7 +115,7 @@ impl Writing {
     }
 }
 
-/// Whether this manager leads, and a learner that it reaches has nothing yet.
+/// Whether this manager leads and has a reachable learner with an empty log.
 fn has_newcomer(report: &RaftReport) -> bool {
     let has_nothing = |id| report.progress.iter().any(|progress| progress.raft_id == id && progress.matched.0 == 0);
     let mut learners = report.members.iter().filter(|member| member.role == MemberRole::Learner);
@@ -162,7 +161,7 @@ mod tests {
         assert!(!is_hurried(QUIET, |report| report.members[0].role = MemberRole::Voter));
     }
 
-    /// Sends as fast as it may for so long; bytes sent, and how often the sender woke.
+    /// Sends at the full allowed rate for `seconds`. Returns the bytes sent and the number of wake-ups.
     fn send_for(mut pace: Pace, seconds: u64) -> (u64, u64) {
         let mut now = Instant::from_nanos(1_000_000_000);
         let end = now + Duration::from_secs(seconds);

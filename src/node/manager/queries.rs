@@ -16,10 +16,11 @@ use crate::manager::control::workload;
 use crate::transport::net::NetHandle;
 use crate::transport::net::handler::StreamId;
 
-/// Reads that wait; more are refused. Their answers, of a megabyte each at most, wait in the queue of the `net` thread.
+/// The limit on queued reads; more are refused. It also bounds the answers, of up to a megabyte each, that wait for the
+/// `net` thread.
 const QUEUE: usize = 256;
 
-/// A read for which the store is as new as it has to be.
+/// A read that has passed its read barrier, or needs none.
 #[derive(Debug)]
 pub struct Query {
     pub stream: StreamId,
@@ -37,7 +38,7 @@ pub fn spawn(store: Arc<Store>, net: NetHandle<Completion>, metrics: &Metrics) -
                 false => Err(Status::new(Code::DeadlineExceeded, "other reads were answered until its time was over")
                     .with_hint("give it more time: `--timeout 30s`")),
             };
-            // Without room the caller runs into its own timeout.
+            // If the queue is full, the answer is dropped and the caller times out.
             let _ = net.send(Completion::Answered { stream, result });
         }
     })?;

@@ -1,4 +1,4 @@
-//! Puts the services behind the requests machine: `control`, the certificate authority, the dispatcher.
+//! Routes calls from the requests machine to `control`, the certificate authority and the dispatcher.
 
 use std::sync::Arc;
 
@@ -18,23 +18,22 @@ use crate::manager::dispatcher::presence::Attendance;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::requests::{Pull, Service, Step};
 
-/// Every service of a manager.
 #[derive(Debug)]
 pub struct Router {
-    /// What the command line talks to.
+    /// Serves the command line's requests.
     pub control: Control,
-    /// Lets newcomers in, while this manager leads.
+    /// Rate-limits joins and nodes' own writes while this manager leads.
     gate: Gate,
-    /// Who keeps a session here, and whom managers vouch for while this one leads.
+    /// The nodes with a session here, and on the leader also the nodes that other managers vouch for.
     pub attendance: Attendance,
-    /// Serves the calls of version 2.
+    /// Serves the calls of envelope version 2.
     pub workloads: Workloads,
 }
 
-/// A stream of answers of one of them.
+/// A response stream of one of the services.
 #[derive(Debug)]
 pub enum Feed {
-    /// What the command line watches or saves.
+    /// A watch or a backup.
     Control(control::Feed),
     /// A node's session.
     Session(Box<dispatcher::Session>),
@@ -42,7 +41,7 @@ pub enum Feed {
     Assignments(AssignmentFeed),
 }
 
-/// A step of one service as a step of all.
+/// Converts one service's step to the router's stream type.
 fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
     match step {
         Step::Stream(stream) => Step::Stream(wrap(stream)),
@@ -58,12 +57,10 @@ fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
 }
 
 impl Router {
-    /// The services of a manager.
     pub fn new(control: Control, attendance: Attendance) -> Self {
         Self { control, gate: Gate::default(), attendance, workloads: Workloads::default() }
     }
 
-    /// Connects them to the controllers.
     pub fn with_workloads(self, workloads: Workloads) -> Self {
         Self { workloads, ..self }
     }
@@ -99,7 +96,7 @@ impl Router {
         let now_ms = monotonic().as_nanos() / 1_000_000;
         let permit: ca::Permit<'_> = &mut |wish| match wish {
             Wish::Newcomer(role) => gate.admit(state, role, now_ms),
-            // Built again, it is the same renewal.
+            // A retry is the same renewal, and is not counted again.
             Wish::Renewal(_) if attempt > 0 => Ok(()),
             Wish::Renewal(node_id) => gate.write(node_id, now_ms),
         };
@@ -117,11 +114,11 @@ impl Router {
     }
 }
 
-/// The answer to a request whose change ended so.
+/// Maps the outcome of a certificate request's change to the next step.
 fn issued(state: &State, caller: &Caller, request: &IssueRequest, outcome: &Outcome) -> Step<Feed> {
     match outcome {
         Outcome::Committed(_) => handed_out(state, ca::subject(state, caller, request)),
-        // The node was written meanwhile, by its own report or by a person: decide from what it is now.
+        // A report or an operator changed the node meanwhile. Decide again from the current object.
         Outcome::Refused(Refusal::OutOfSequence { .. }) => Step::Rebuild,
         Outcome::Refused(refused) => Step::Refuse(ca::in_words(refused)),
         Outcome::Forgotten => Step::Refuse(Status {
@@ -215,9 +212,9 @@ impl Service for Router {
     fn has_news(&self, news: &News, stream: &mut Feed) -> bool {
         match stream {
             Feed::Control(feed) => feed.has_news(news),
-            // It looks twice a second, whatever happens: thousands of them would look at every change.
+            // Sessions poll twice a second instead. Otherwise every change would wake thousands of them.
             Feed::Session(_) => false,
-            // The handler wakes those that an event concerns.
+            // The handler wakes only the streams that an event affects.
             Feed::Assignments(_) => false,
         }
     }

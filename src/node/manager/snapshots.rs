@@ -1,8 +1,8 @@
-//! The threads that move snapshots: one writes those of the own store, one serves files to peers and takes theirs.
+//! The snapshot threads: `snapshot` writes snapshots of the local store, and `transfer` sends and receives them.
 //!
-//! A leader's message names a snapshot; the follower fetches its bytes with a call of its own, in parts that it asks for
-//! as it writes them, and goes on where it was when the connection breaks. Nothing of it counts before every byte is
-//! checked and on disk.
+//! The leader's Raft message only names a snapshot. The follower fetches the bytes with a separate call, and grants
+//! credit as it writes them. It resumes at the same offset if the connection breaks. The snapshot is used only once all
+//! of it is verified and on disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,50 +36,47 @@ use crate::transport::net::run::NetHandle;
 /// Snapshots kept: the newest, and the one before it, which may be on its way to a peer.
 const KEPT: usize = 2;
 
-/// The log has recorded a snapshot by then, or it is in trouble.
+/// The time within which a healthy log records a new snapshot.
 const RECORDED: Duration = Duration::from_secs(30);
 
-/// For the thread that writes snapshots.
+/// A job for the `snapshot` thread.
 #[derive(Debug)]
 pub enum Job {
-    /// Write one of the store as it is.
+    /// Write a snapshot of the current state.
     Create,
-    /// Remove snapshots that are sealed with an old key, as soon as the log does not rest on them any more.
+    /// Remove old snapshots, including those sealed with an old key, if the log no longer depends on them.
     Tidy,
-    /// Replace `peers.json`. Done here, because a file is synced, and who greets peers must not wait for the disk.
+    /// Replace `peers.json`. This runs here because the net thread must not wait for a sync.
     Remember(Vec<u8>),
 }
 
-/// For the thread that moves them.
+/// A message for the `transfer` thread.
 #[derive(Debug)]
 pub enum Transfer {
-    /// A peer asks for a file.
+    /// A peer requests a snapshot.
     Serve {
-        /// Where the bytes go.
         stream: StreamId,
-        /// Which.
         position: Position,
-        /// After so many bytes.
+        /// The byte offset at which to resume.
         offset: u64,
     },
-    /// The peer takes so many bytes now.
+    /// The peer has granted credit.
     Credit {
-        /// The stream.
         stream: StreamId,
-        /// In all, after what the socket loop has been handed.
+        /// The total credit that is left after the `answered` bytes.
         available: u32,
-        /// How much that is; more may be on its way there.
+        /// The bytes handed to the socket loop so far. More may still be queued for it.
         answered: u64,
     },
     /// The peer is gone.
     Cancel(StreamId),
-    /// A leader's snapshot is on its way.
+    /// A fetch of the leader's snapshot begins.
     Begin(SnapshotMark),
-    /// A part of it.
+    /// The next part of the snapshot being fetched.
     Part(Bytes),
-    /// All of it has come.
+    /// All parts have arrived.
     End,
-    /// It will not come.
+    /// The fetch has failed or was abandoned.
     Abort,
 }
 
@@ -96,7 +93,7 @@ pub fn spawn_writer(
     let (sender, inbox) = bounded(4, metrics.queue("snapshot"));
     let seconds = metrics.histogram("skep_snapshot_seconds");
     let thread = thread::spawn_background("snapshot", move || {
-        // When the log has recorded the last snapshot for sure, and a low disk needs the room of the one before it.
+        // When to remove the previous snapshot if the disk is low. By then the log has recorded the new one.
         let mut tidy_at = None;
         loop {
             let job = match tidy_at {
@@ -121,7 +118,7 @@ pub fn spawn_writer(
                 continue;
             }
             if let Job::Tidy = job {
-                // Files that have replaced a lost log are not this manager's to remove.
+                // If the log was lost, the files now in its place are not this manager's, and must not be removed.
                 if !raft.report().disk.is_log_lost() {
                     remove_old_keys(&snapshots, &recorded);
                 }
@@ -142,7 +139,7 @@ pub fn spawn_writer(
                 }
             };
             if raft.report().disk.level != DiskLevel::Ok && snapshots.is_whole(recorded.snapshot().index) {
-                // The one that is kept beside it takes the room of the next.
+                // Remove the spare older snapshot to make room for the new one.
                 remove_old_keys(&snapshots, &recorded);
             }
             let event = match snapshots.save_slowly(store.snapshot(), &mut OsEntropy, wait) {
@@ -167,8 +164,8 @@ pub fn spawn_writer(
     Ok((sender, thread))
 }
 
-/// Removes all but the newest snapshots, and never the one that the log has recorded: a newer file may be an orphan that
-/// raft did not take.
+/// Removes all but the newest snapshots. Always keeps the one that the log has recorded, because a newer file may be an
+/// orphan that raft did not accept.
 fn remove_old(snapshots: &Snapshots, recorded: &LogReader) {
     let result = list_snapshots(snapshots.disk.as_ref(), &snapshots.dir).and_then(|indexes| {
         match indexes.len().checked_sub(KEPT) {
@@ -184,8 +181,8 @@ fn remove_old(snapshots: &Snapshots, recorded: &LogReader) {
     }
 }
 
-/// Removes all snapshots before the one that the log has recorded, if that is sealed with the newest key. A peer that is
-/// being sent one keeps it until it is done.
+/// Removes all snapshots older than the one that the log has recorded, if that one is sealed with the newest key. A
+/// running transfer has its file open and can finish.
 fn remove_old_keys(snapshots: &Snapshots, recorded: &LogReader) {
     let Snapshots { disk, dir, keys, .. } = snapshots;
     let index = recorded.snapshot().index;
@@ -200,7 +197,7 @@ fn remove_old_keys(snapshots: &Snapshots, recorded: &LogReader) {
     }
 }
 
-/// Starts the thread that serves and takes snapshots.
+/// Starts the thread that sends and receives snapshots.
 pub fn spawn_transfer(
     snapshots: Snapshots,
     recorded: LogReader,
@@ -235,21 +232,22 @@ struct Serving {
 struct Taking {
     mark: SnapshotMark,
     writer: SnapshotWriter,
-    /// To the thread that decodes, which takes as long as writing. `None` once all of it has come.
+    /// The queue of the `decode` thread; decoding takes as long as writing, so it runs in parallel. `None` once all
+    /// parts have arrived.
     parts: Option<Sender<Bytes>>,
-    /// Bytes that the sender has not been told of, because too much waits to be decoded.
+    /// Credit in bytes that is withheld from the sender while the decoder is behind.
     owed: Arc<AtomicU32>,
-    /// What it holds, or what is wrong with it.
+    /// The decoder's result.
     decoded: Latest<Result<State, String>>,
 }
 
-/// How often it is looked whether all is decoded.
+/// How often to check whether decoding has finished.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// After a snapshot for which there was no room nothing is fetched for so long: the leader offers it again every few seconds.
+/// How long fetching pauses after the disk was full. The leader would otherwise trigger a new fetch every few seconds.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(120);
 
-/// Parts that wait to be decoded before the sender is made to wait: some 8 MiB.
+/// Credit is withheld once this many parts, about 8 MiB, wait for the decoder.
 const PARTS: usize = 32;
 
 struct Mover {
@@ -258,7 +256,7 @@ struct Mover {
     raft: Handle,
     net: NetHandle<Completion>,
     serving: BTreeMap<StreamId, Serving>,
-    /// Who was sent something last: the others come first the next time.
+    /// The stream that was served last, for round-robin order.
     served: Option<StreamId>,
     pace: Pace,
     taking: Option<Taking>,
@@ -301,7 +299,7 @@ impl Mover {
         }
     }
 
-    /// When to send on to those who would take more than the pace allowed, or to look at what is being taken.
+    /// When to resume rate-limited streams, or to check the decoder.
     fn next_turn(&self) -> Option<Instant> {
         let now = monotonic();
         let send = self.serving.values().any(|serving| serving.credit > 0).then(|| self.pace.ready_at(now));
@@ -309,7 +307,7 @@ impl Mover {
         send.into_iter().chain(look).min()
     }
 
-    /// Sends a part to each who takes one, in turn, for as long as the pace allows.
+    /// Sends parts round-robin to the streams that have credit, until the rate limit is reached.
     fn send_on(&mut self) {
         loop {
             let waiting = self.serving.iter().filter(|(_, serving)| serving.credit > 0).map(|(stream, _)| *stream);
@@ -326,7 +324,7 @@ impl Mover {
     }
 
     fn report(&self, completion: Completion) {
-        // The stream stalls and its deadline ends it when the net thread is that far behind.
+        // If the net thread's queue is full, the stream stalls until its deadline.
         let _ = self.net.send(completion);
     }
 
@@ -354,7 +352,7 @@ impl Mover {
         }
     }
 
-    /// Sends what a stream takes of the present chunk; false when the pace allows nothing now.
+    /// Sends as much of the current chunk as the stream's credit allows. Returns false if the rate limit is reached.
     fn send_part(&mut self, stream: StreamId) -> bool {
         let Some(serving) = self.serving.get_mut(&stream) else { return true };
         let allowed = self.pace.room(monotonic());
@@ -368,7 +366,7 @@ impl Mover {
         };
         match chunk {
             Ok(Some(mut chunk)) => {
-                // What does not fit into the window waits for the next credit, and what is too fast for its turn.
+                // Bytes beyond the credit or the rate limit are kept for the next turn.
                 let window = u64::try_from(serving.credit).unwrap_or(0).min(allowed);
                 let room = usize::try_from(window).unwrap_or(usize::MAX).min(chunk.len());
                 let rest = chunk.split_off(room);
@@ -395,12 +393,13 @@ impl Mover {
     }
 
     fn begin(&mut self, mark: SnapshotMark) {
-        // Whoever ordered this knows that it replaces what is under way. Its file goes first: it may have the same name.
+        // The handler knows that this replaces any running fetch. Drop that fetch first: its file may have the same
+        // name.
         self.taking = None;
         let Snapshots { disk, dir, keys, lineage } = &self.snapshots;
         let position = mark.position;
         if monotonic() < self.no_room_until {
-            // Its part file would take the last room from everybody on this disk again.
+            // Another partial file would fill the disk again, for other programs too.
             warn!("there was no room for the leader's snapshot in {}: waiting before the next attempt", dir.display());
             self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
             return self.report(Completion::FetchEnded(position));
@@ -428,7 +427,7 @@ impl Mover {
         owed: &Arc<AtomicU32>,
         decoded: &Latest<Result<State, String>>,
     ) -> io::Result<Sender<Bytes>> {
-        // What waits is bounded by what the sender is told: see `part`.
+        // The sender's credit bounds this queue: see `part`.
         let (parts, inbox) = bounded(usize::MAX, Gauge::default());
         let (net, owed, decoded) = (self.net.clone(), owed.clone(), decoded.clone());
         thread::spawn_background("decode", move || {
@@ -436,7 +435,7 @@ impl Mover {
             let result = loop {
                 let Some(part): Option<Bytes> = inbox.recv() else { break decoder.finish() };
                 if Arc::strong_count(&owed) == 1 {
-                    // It was given up.
+                    // The fetch was abandoned.
                     return;
                 }
                 if let Err(error) = decoder.push(&part) {
@@ -462,7 +461,7 @@ impl Mover {
             return self.abort(Some(why));
         }
         taking.owed.fetch_add(bytes.len() as u32, Ordering::SeqCst);
-        // The thread that decodes looks at what is owed after every part, so whatever it sees of this one it tells.
+        // Queue the part after adding to `owed`. The decoder checks `owed` after every part, so no credit is lost.
         let _ = parts.try_send(bytes);
         if parts.len() < PARTS {
             let owed = taking.owed.swap(0, Ordering::SeqCst);
@@ -473,7 +472,7 @@ impl Mover {
         }
     }
 
-    /// Why what comes could not be written; if there was no room for it, the next one waits.
+    /// Returns the message for a write error. If the disk is full, also delays the next fetch.
     fn not_written(&mut self, error: &WalError) -> String {
         if matches!(error, WalError::Io { source, .. } if wal::is_full(source)) {
             self.no_room_until = monotonic() + NO_ROOM_PAUSE;
@@ -487,7 +486,7 @@ impl Mover {
         }
     }
 
-    /// Ends the taking of a snapshot once it is decoded, or found to be bad.
+    /// Completes the fetch once the decoder has succeeded or failed.
     fn look(&mut self) {
         let Some(result) = self.taking.as_ref().and_then(|taking| taking.decoded.take()) else { return };
         let Some(Taking { mark, writer, .. }) = self.taking.take() else { return };
@@ -524,7 +523,7 @@ impl Mover {
     }
 }
 
-/// The streams that wait, those behind the one that was served last first.
+/// Orders the waiting streams round-robin, starting after `last`.
 fn in_turn(mut waiting: Vec<StreamId>, last: Option<StreamId>) -> Vec<StreamId> {
     let first = waiting.iter().position(|stream| last.is_none_or(|last| *stream > last)).unwrap_or(0);
     waiting.rotate_left(first);
@@ -546,7 +545,7 @@ mod tests {
         check(Some(a), &[b, c, a]);
         check(Some(b), &[c, a, b]);
         check(Some(c), &[a, b, c]);
-        // One that is gone.
+        // The stream that was served last has ended.
         check(Some(StreamId { connection: ConnectionId(2), stream: 2 }), &[c, a, b]);
         assert_eq!(in_turn(Vec::new(), Some(a)), []);
     }

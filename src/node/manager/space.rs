@@ -17,9 +17,9 @@ use crate::consensus::store::{State, Store};
 use crate::consensus::wal::{FileMonitor, LogReader, Loss, Reserve};
 use crate::node::common::sockets::SocketAnchor;
 
-/// Between two looks at a disk with plenty of room, and at one with little.
+/// The check intervals for a disk with plenty of free space, and for one with little.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(200));
-/// Plenty: nothing writes this much in the longer pause.
+/// The free space above which the longer interval is safe, because this much cannot be written within it.
 const fn plenty_bytes(profile: Profile) -> u64 {
     match profile {
         Profile::Sdcard => 200 << 20,
@@ -27,7 +27,7 @@ const fn plenty_bytes(profile: Profile) -> u64 {
     }
 }
 
-/// Looks once, then starts the thread. It ends when the sender is dropped.
+/// Checks the disk once, then starts the thread. The thread ends when the sender is dropped.
 pub fn spawn(
     reserve: Reserve,
     log: LogReader,
@@ -62,7 +62,7 @@ pub fn spawn(
                 level.set(space.level as u64);
                 tell(&last, &space);
                 let pause = if space.free_bytes > plenty_bytes(profile) { PAUSES.0 } else { PAUSES.1 };
-                // Nobody decides anything by the exact number while there is room.
+                // Raft does not need the exact numbers while the level stays `Ok`.
                 if space.level != DiskLevel::Ok || last.level != space.level || last.dir.is_empty() {
                     raft.internal(Input::Event(Event::DiskSpace(space.clone())));
                 }
@@ -95,7 +95,7 @@ struct Files {
 }
 
 impl Files {
-    /// Orders a snapshot if that repairs the log. Returns the report for raft if nothing can.
+    /// Orders a snapshot if that repairs the log. Returns a report for raft if the log is beyond repair.
     fn check(&mut self, raft: &Handle) -> Option<DiskSpace> {
         let loss = self.monitor.check();
         match &loss {

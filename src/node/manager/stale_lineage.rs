@@ -1,9 +1,9 @@
-//! A member of a history that a recovery or a restore has ended, and that does not know it.
+//! Decides what a member does when a recovery or restore elsewhere has superseded its lineage.
 //!
-//! A manager of the later history turns it away and says so. That alone ends nothing: a recovery on the wrong side of a cut
-//! must not stop a healthy swarm, or one whose managers restart for a moment. So the member goes on, says what it was told,
-//! and stops only when it has had no leader, and has been told so, for longer than machines restart or a network is mended.
-//! Decides only: no clock, no sockets.
+//! Managers of the newer lineage reject the member. That alone does not stop it: a recovery on the minority side of a
+//! partition must not stop a swarm that is healthy or only restarting. The member reports the rejection and keeps
+//! running. It stops only after being both leaderless and rejected for longer than a reboot or a network repair takes.
+//! This module reads no clock and does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,40 +12,41 @@ use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
 use crate::manager::control::OUTLIVED;
 
-/// Without a leader for so long, a member that is told that its history is over stops.
+/// A member stops after being both leaderless and rejected for this long.
 const STOPS: Duration = Duration::from_secs(600);
-/// Each peer that says so is logged once in so long.
+/// Each peer's rejection is logged at most once in this interval.
 const LOGGED: Duration = Duration::from_secs(60);
-/// A peer that dials or is dialled repeats itself at least this often: whoever is silent for longer has gone.
+/// A rejection expires after this time. A live peer repeats it sooner, because connections are redialled.
 const FORGOTTEN: Duration = Duration::from_secs(180);
 
-/// What a member was told of a later history.
+/// Tracks rejections by managers of a newer lineage.
 #[derive(Debug, Default)]
 pub struct StaleLineage {
-    /// Since when it has had no leader and was told so.
+    /// Since when the member has been both leaderless and rejected.
     since: Option<Instant>,
-    /// Who said so, and when that was last logged.
+    /// When each peer's rejection was last logged.
     logged: BTreeMap<Option<NodeId>, Instant>,
-    /// What was said last, and when.
+    /// The time and message of the last rejection.
     told: Option<(Instant, String)>,
 }
 
-/// What a member does that was told.
+/// How a member reacts to a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reaction {
-    /// It goes on, and this is news.
+    /// Log the rejection and keep running.
     Log,
-    /// It goes on.
+    /// Keep running without logging.
     GoOn,
-    /// Nobody else is left on its side.
+    /// Stop: the member's lineage has no majority left.
     Stop,
 }
 
 impl StaleLineage {
-    /// `peer` says that this node's history is over, in these words; it has had no leader for `leaderless`.
+    /// Records that `peer` rejected this node's lineage with the message `why`. `leaderless` is the time without a
+    /// leader.
     pub fn told(&mut self, now: Instant, peer: Option<NodeId>, why: &str, leaderless: Duration) -> Reaction {
         let before = self.told.replace((now, why.to_owned()));
-        // What was said long ago, and not since, does not count for how long it has been said.
+        // Restart the timer if there is a leader, or if the previous rejection has expired.
         if leaderless.is_zero() || before.is_some_and(|(at, _)| now.since(at) >= FORGOTTEN) {
             self.since = None;
         }
@@ -60,7 +61,7 @@ impl StaleLineage {
         Reaction::Log
     }
 
-    /// What people should know for as long as it is repeated.
+    /// The warning for `skep status`, until the last rejection expires.
     pub fn notice(&self, now: Instant) -> Option<String> {
         let (_, why) = self.told.as_ref().filter(|(at, _)| now.since(*at) < FORGOTTEN)?;
         Some(format!(
@@ -80,7 +81,8 @@ mod tests {
         Instant::from_nanos(seconds * 1_000_000_000)
     }
 
-    /// Told every 30 seconds from `from` to `to`, without a leader since `leaderless`; the last reaction.
+    /// Rejects the member every 30 seconds from `from` to `to`, with no leader since `leaderless`. Returns the last
+    /// reaction.
     fn told(stale_lineage: &mut StaleLineage, from: u64, to: u64, leaderless: Option<u64>) -> Reaction {
         let mut last = Reaction::GoOn;
         for now in (from..=to).step_by(30) {
@@ -95,7 +97,7 @@ mod tests {
         let mut stale_lineage = StaleLineage::default();
         assert_eq!(told(&mut stale_lineage, 1000, 1570, Some(900)), Reaction::GoOn);
         assert_eq!(told(&mut stale_lineage, 1600, 1600, Some(900)), Reaction::Stop);
-        // It had been told for long, and has had no leader for a moment.
+        // The member has been rejected for a long time, but has only just lost its leader.
         let mut stale_lineage = StaleLineage::default();
         assert_ne!(told(&mut stale_lineage, 0, 3000, None), Reaction::Stop);
         assert_ne!(told(&mut stale_lineage, 3030, 3600, Some(3015)), Reaction::Stop);

@@ -1,4 +1,4 @@
-//! A manager's part in the calls of envelope version 2, behind the requests machine.
+//! Serves the calls of envelope version 2 (services and tasks) for the requests machine.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -25,14 +25,14 @@ use crate::node::common::task_host::TaskHost;
 use crate::transport::net::handler::{Incoming, StreamId};
 use crate::transport::net::requests::{Pull, Step};
 
-/// An idle stream looks this often whether its manager has been without a leader for too long.
+/// How often an idle stream checks whether this manager has been without a leader for too long.
 const LOOK: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Workloads {
     pub levels: PeerLevels,
     pub statuses: StatusInbox,
-    /// Hears when a status is waiting.
+    /// Woken when a task status is queued.
     pub controllers: Option<LeaderHandle>,
     pub monitor: Monitor,
     /// This manager's own tasks.
@@ -90,7 +90,7 @@ impl Workloads {
                 WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => Step::Elsewhere,
             },
             Call::Report => match (node()?, decode(request)?) {
-                // A leader that was deposed cannot promise anything.
+                // An empty report asks for a lease. Confirm leadership first: a deposed leader must not grant one.
                 (_, NodeReport::Statuses(statuses)) if statuses.0.is_empty() && !confirmed => Step::Barrier,
                 (node, NodeReport::Statuses(statuses)) if statuses.0.is_empty() => {
                     attendance.grant_lease(store, node)?;
@@ -137,7 +137,7 @@ impl Workloads {
         })
     }
 
-    /// The answer to a write whose change ended so.
+    /// Maps the outcome of a write's change to its answer.
     pub fn ended<W>(store: &Store, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<W> {
         match decode(request) {
             _ if request.call == Call::Report => match decode(request) {

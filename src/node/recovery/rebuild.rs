@@ -1,6 +1,6 @@
-//! From a state to the directory of a swarm of one manager with a new history: what a recovery and a restore share.
+//! Builds the data directory of a single-manager swarm with a new lineage from a state. Used by recovery and restore.
 //!
-//! Everything takes the disk it works on, so that a test can stop it at any system call. Nothing here reads a clock.
+//! The functions take the disk as a parameter, so that tests can fail any system call. They read no clock.
 
 use std::io;
 use std::path::Path;
@@ -22,11 +22,11 @@ use crate::consensus::wal::{self, LogReader, Options, Recovered, Wal, WalError};
 use crate::node::datadir::replace::{LOG, exists};
 pub use crate::node::datadir::replace::{NEXT_LOG, ReplaceError, finish, replace_log};
 
-/// The state that all of a log leads to, also what lies behind the last entry known to be committed, and the revision up
-/// to which it is known.
+/// Replays the whole log, including entries not known to be committed. Returns the state, and the newest revision that
+/// is known to be committed.
 ///
-/// A log that was cut off at damage may end before a snapshot that is whole, and so may one that has fetched a snapshot and
-/// not recorded it: that snapshot's state is taken then, all of which is committed.
+/// If an intact snapshot is newer than the end of the log, returns that snapshot's state, which is fully committed.
+/// This happens when a repair has cut the log, or a fetched snapshot was not yet recorded.
 pub fn read_all(
     reader: &LogReader,
     recovered: &Recovered,
@@ -46,26 +46,26 @@ pub fn read_all(
     }
 }
 
-/// The manager that goes on alone.
+/// The only manager of a new lineage.
 #[derive(Debug)]
 pub struct Heir {
-    /// Who it is.
+    /// The manager's node id.
     pub node_id: NodeId,
-    /// Where it listens, `host:port`.
+    /// The manager's advertised address, `host:port`.
     pub addr: String,
-    /// Its node object, if the state has none yet; of one that is there the certificate is replaced.
+    /// The manager's node object. If the state already has one, only its certificate is replaced.
     pub node: Option<Node>,
-    /// What it locks with, or that it does not, in the place of what the state says; `None` leaves that.
+    /// Overrides the state's unlock key. `Some(None)` turns autolock off, and `None` keeps the state's setting.
     pub lock: Option<Option<Sensitive>>,
-    /// The newest term that it may have voted in.
+    /// The newest term that the manager may have voted in.
     pub voted: Term,
-    /// The newest revision that it knows to be committed.
+    /// The newest revision that the manager knows to be committed.
     pub known: Revision,
 }
 
-/// The first state of the history `lineage`: all of `state`, the heir as the only member, and the former members' nodes
-/// marked as down, which is what they are to the new swarm. Workers are marked as awaited, so that leaders give them time to
-/// reconnect. Also the heir's place in it.
+/// Builds the first state of `lineage` from `state`, with `heir` as the only member. Returns the state and that
+/// member's Raft id. The other former managers are marked as down. Workers are marked as awaited, so that leaders give
+/// them time to reconnect.
 pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy: &mut dyn Entropy) -> (State, RaftId) {
     let Heir { node_id, addr, node: heir_node, lock, voted, known } = heir;
     let dropped: Vec<Member> = state.members().values().filter(|member| member.node_id != node_id).cloned().collect();
@@ -76,7 +76,7 @@ pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy:
         node.status.addr.clone_from(&addr);
         node.status.state = NodeState::Ready;
         node.status.message.clear();
-        // It may have been on its way out: of a swarm that has no other manager it would go on leaving once it has one.
+        // Cancel any pending demotion or removal, which would otherwise resume once a second manager joins.
         (node.role, node.spec.desired_role, node.spec.membership) =
             (Role::Manager, Role::Manager, MembershipState::Accepted);
         if let Some(Node { certificate, .. }) = heir_node {
@@ -141,8 +141,8 @@ pub fn write_log(
     Ok(())
 }
 
-/// As [`write_log`], in [`NEXT_LOG`] in the data directory `path`, whose log is of no further use to itself: on a full disk
-/// the space that was kept for that one is taken. When it fails, the files that were begun are removed.
+/// As [`write_log`], into [`NEXT_LOG`] in the data directory `path`. On a full disk, frees the old log's reserve and
+/// retries. On failure, removes the partial files.
 pub fn write_next(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -161,7 +161,7 @@ pub fn write_next(
         result => result,
     };
     if written.is_err() {
-        // Whatever stays is removed by the next attempt.
+        // The next attempt removes any leftovers.
         let _ = clear(disk.as_ref(), &next);
     }
     written
@@ -219,7 +219,7 @@ mod tests {
     const HERE: NodeId = NodeId(11);
 
     fn random() -> Box<dyn Entropy> {
-        // Not the same bytes twice: salts and keys of two attempts must differ.
+        // Use a new seed each time: the salts and keys of two attempts must differ.
         static SEED: Mutex<u64> = Mutex::new(0);
         let mut seed = SEED.lock().unwrap();
         *seed += 1;
@@ -282,7 +282,7 @@ mod tests {
         replace_log(disk.as_ref(), dir, &file(2, raft_id.0), "raft.before-recover-1")
     }
 
-    /// What the next start finds, after it has finished what was decided.
+    /// The lineage and state that the next start finds, after it finishes any committed replacement.
     fn found(dir: &Path) -> (Lineage, State) {
         let read =
             || serde_json::from_slice::<NodeFile>(&std::fs::read(dir.join(datadir::NODE_FILE)).unwrap()).unwrap();
@@ -408,7 +408,7 @@ mod tests {
         assert!(seen[0] > 0 && seen[1] > 0, "{seen:?}");
     }
 
-    /// A disk that a process stops using after so many changes.
+    /// Simulates a crash: every modifying call fails after a given number of them.
     #[derive(Debug)]
     struct Failing {
         left: Arc<AtomicU64>,

@@ -1,18 +1,18 @@
-//! `skep recover`: a swarm of one manager from the directory of one that lost its majority.
+//! `skep recover`: turns the directory of a manager that lost its majority into a single-manager swarm.
 //!
-//! Offline: the directory's lock is held, and nobody is asked. All of the log is taken, also what lies behind the last
-//! entry known to be committed, because the members that are gone may have acknowledged it: an entry too many is one that
-//! a caller was not told of, an entry too few is one that a caller relied on.
+//! Recovery runs offline and holds the directory's lock. It applies the whole log, including entries not known to be
+//! committed, because the lost members may have acknowledged them. Keeping an unacknowledged entry is safe; dropping an
+//! acknowledged one is not.
 //!
-//! When the log is damaged so that no part of it stands by itself, the newest snapshot that is whole may still be
-//! ([`Basis::Snapshot`]). That leaves out what the log has after it, and so is done only on request.
+//! If no part of the log is usable, recovery can start from the newest intact snapshot ([`Basis::Snapshot`]). That
+//! loses the entries after the snapshot, so it is done only on request.
 //!
-//! The old log is read without changing it and stays beside the new one. Until `rebuild::replace_log` has decided, the
-//! directory is what it was.
+//! The old log is only read, and is kept beside the new one. The directory is unchanged until the commit point of
+//! `rebuild::replace_log`.
 //!
-//! Managers of the former history are kept out by its lineage: none of their messages is looked at. One that
-//! meets this one says so and goes on, and stops only when it has had no leader for minutes, because a recovery on the wrong
-//! side of a cut must not end a healthy swarm. Join tokens, the root certificate and the swarm's id stay.
+//! The new lineage keeps the old managers out: their messages are never processed. An old manager that meets the
+//! recovered one logs an error, and stops only after minutes without a leader. A recovery on the minority side of a
+//! partition must not stop a healthy swarm. Join tokens, the root certificate and the swarm's id are kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,16 +38,16 @@ use crate::node::datadir::keys::{Keys, word};
 use crate::node::datadir::open;
 use crate::node::datadir::{DataDir, Issued, NodeFile, Phase};
 
-/// What a recovery begins from.
+/// The data that a recovery starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {
-    /// Snapshot and log, all of it.
+    /// The snapshot and the whole log.
     Log,
-    /// The newest snapshot that is whole, and nothing of the log.
+    /// Only the newest intact snapshot.
     Snapshot,
 }
 
-/// A directory that can be recovered, locked and read. Nothing of it has been changed.
+/// A prepared recovery. The directory has been locked and read, but not changed.
 #[derive(Debug)]
 pub struct Recovery {
     dir: DataDir,
@@ -59,60 +59,60 @@ pub struct Recovery {
     found: Found,
 }
 
-/// What the directory holds.
+/// A summary of the data found in the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The manager.
+    /// The manager's node id.
     pub node_id: NodeId,
-    /// The swarm.
+    /// The swarm's id.
     pub cluster_id: ClusterId,
-    /// Its history.
+    /// The lineage of the existing log.
     pub lineage: Lineage,
     /// The last entry of the log.
     pub last: Position,
-    /// Entries after the last one that this manager knew to be committed; they are taken too.
+    /// The number of entries that this manager did not know to be committed. They are recovered too.
     pub uncommitted: u64,
-    /// An unfinished last write, of which nothing was acknowledged, is left out.
+    /// The log ends in a torn write, which was never acknowledged and is discarded.
     pub unfinished: bool,
-    /// Only a snapshot is taken, and `last` is the entry that it was made at.
+    /// Only a snapshot is recovered, and `last` is its position.
     pub from_snapshot: bool,
-    /// The log has entries up to this one, or more, which are left out.
+    /// Set if entries after the snapshot are discarded. The log reached at least this index.
     pub left_out: Option<Index>,
     /// The revision of the state with all of the log applied.
     pub revision: Revision,
-    /// The members, with their names; this one among them, if it was one.
+    /// The members and their host names, including this manager if it was still a member.
     pub members: Vec<(Member, String)>,
-    /// How many objects there are of each kind that has any.
+    /// The number of objects of each kind, omitting kinds with none.
     pub objects: Vec<(Kind, u64)>,
     /// Where this manager listened.
     pub addr: String,
 }
 
-/// The new swarm.
+/// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// Its history.
+    /// The new lineage.
     pub lineage: Lineage,
-    /// The history before.
+    /// The previous lineage.
     pub parent: Lineage,
-    /// The manager's new place.
+    /// The manager's new Raft id.
     pub raft_id: RaftId,
-    /// Where it says it listens.
+    /// The manager's advertised address.
     pub addr: String,
-    /// The revision that the new history begins with.
+    /// The first revision of the new lineage.
     pub revision: Revision,
     /// Where the old log is now.
     pub aside: PathBuf,
-    /// Its keys are sealed under another unlock key than the recovered state names, which is newer and will be in force.
+    /// The recovered state has a newer autolock setting than the manager's key file. The state's setting will apply.
     pub relocked: bool,
-    /// The recovered state is from before the swarm's present root certificate: nodes that have a certificate of that one
-    /// cannot come back with it.
+    /// The recovered state predates the swarm's current root certificate. Nodes cannot reconnect with certificates
+    /// issued by that root.
     pub rerooted: bool,
 }
 
 impl Recovery {
-    /// Locks the directory, finishes a recovery that was interrupted after it had been decided, and reads everything.
-    /// `unlock` opens a key file that is locked. Whether the certificate is in force does not matter.
+    /// Locks and reads the directory, after finishing any committed recovery that was interrupted. `unlock` opens a
+    /// locked key file. The certificate may have expired.
     pub fn open(path: &Path, basis: Basis, unlock: Option<&UnlockKey>) -> Result<Self, StartError> {
         Self::open_on(Arc::new(RealDisk), path, basis, unlock)
     }
@@ -121,7 +121,7 @@ impl Recovery {
         let what = || format!("cannot recover {}", path.display());
         let nothing =
             |why: &str| StartError::refused(what(), why, "give the data directory of a manager with --data-dir");
-        // A directory that is missing is not made.
+        // Check first, because `DataDir::rescue` would create a missing directory.
         if !path.is_dir() {
             return Err(nothing("there is no such directory"));
         }
@@ -176,13 +176,13 @@ impl Recovery {
             revision: state.revision(),
             members: state.members().values().map(named).collect(),
             objects: objects(&state),
-            // One that was taken out before the others were lost is no member any more.
+            // This manager may have been removed from the member list before the others were lost.
             addr: own.map(|member| member.addr.clone()).or_else(|| file.advertise.clone()).unwrap_or_default(),
         };
         Ok(Self { dir, file, keys, state, voted, known, found })
     }
 
-    /// What the directory holds.
+    /// A summary of the data found in the directory.
     pub const fn found(&self) -> &Found {
         &self.found
     }
@@ -192,7 +192,7 @@ impl Recovery {
         self.state
     }
 
-    /// Makes the new swarm. `advertise` is where its manager listens from now on; without it, where it did before.
+    /// Creates the new swarm. `advertise` is the manager's new address; `None` keeps the old one.
     pub fn carry_out(self, advertise: Option<String>) -> Result<Recovered, StartError> {
         let segment_bytes = open::segment_bytes(self.file.profile);
         self.carry_out_with(segment_bytes, advertise)
@@ -215,8 +215,8 @@ impl Recovery {
         let mut entropy = OsEntropy;
         let Renewed { node, certificate, rerooted } =
             renew(&keys, &state, &mut entropy).map_err(|error| StartError { what: what.clone(), ..error })?;
-        // A snapshot may be older than the last change of the lock, and name a key that nobody has any more: then the one that opens
-        // this manager now becomes the swarm's.
+        // A snapshot may predate the last autolock change, and hold an unlock key that has been discarded. The key that
+        // opens this manager then becomes the swarm's unlock key.
         let held = keys.store.file().lock;
         let word = state.cluster().and_then(word).filter(|word| word.key != held.key);
         let relocked = word.as_ref().is_some_and(|word| word.version > held.version);
@@ -230,13 +230,13 @@ impl Recovery {
         let random: &dyn Fn() -> Box<dyn Entropy> = &|| Box::new(OsEntropy);
         let next = dir.path().join(NEXT_LOG);
         let give_up = |why: &dyn std::fmt::Display| {
-            // What cannot be removed now is removed by the next attempt.
+            // The next attempt removes any leftovers.
             let _ = crate::base::sys::tree::remove(&next);
             failed(why)
         };
         rebuild::write_next(&disk, dir.path(), &keys.store.keyring(), &state, segment_bytes, random)
             .map_err(|error| give_up(&error))?;
-        // Nothing else is taken over: whatever kept the former member from starting is about its log.
+        // Reset the other fields: marks such as `repaired` and `fenced` apply only to the old log.
         let file = NodeFile {
             node_id: Some(found.node_id),
             cluster_id: Some(found.cluster_id),
@@ -263,13 +263,13 @@ impl Recovery {
     }
 }
 
-/// Whether something is mounted there, so that it cannot be renamed. Linux tells since 5.8; before, nothing is known to be.
+/// Whether `path` is a mount point, which cannot be renamed. Always false before Linux 5.8.
 fn is_mount_point(path: &Path) -> bool {
     let found = rustix::fs::statx(rustix::fs::CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
     found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-/// What there is to go on from.
+/// The data read from the log or from a snapshot.
 struct Read {
     state: State,
     /// The newest revision known to be committed.
@@ -282,7 +282,7 @@ struct Read {
     left_out: Option<Index>,
 }
 
-/// All of the log.
+/// Reads and replays the whole log.
 fn read_log(dir: &DataDir, snapshots: &Snapshots, segment_bytes: u64) -> Result<Read, StartError> {
     let options = wal::Options { segment_bytes, lineage: snapshots.lineage };
     let (reader, recovered) = wal::look(snapshots.disk.as_ref(), &dir.raft(), snapshots.keys.clone(), &options)
@@ -300,11 +300,11 @@ fn read_log(dir: &DataDir, snapshots: &Snapshots, segment_bytes: u64) -> Result<
     })
 }
 
-/// Added to the newest term found when a part of the log cannot be read, which may name a later one: an election a second
-/// for more than a century.
+/// Added to the newest term found if part of the log is unreadable, because that part may hold a later term. The margin
+/// covers one election per second for more than a century.
 const UNREAD_TERMS: u64 = 1 << 32;
 
-/// The newest snapshot that is whole. Of the log only what can still be read of its end and its terms.
+/// Loads the newest intact snapshot. The log is scanned only for its last index and newest term.
 fn read_snapshot(dir: &DataDir, snapshots: &Snapshots) -> Result<Read, StartError> {
     let error = |error: &WalError| open::log_error(dir, error);
     let disk = snapshots.disk.as_ref();
@@ -315,7 +315,7 @@ fn read_snapshot(dir: &DataDir, snapshots: &Snapshots) -> Result<Read, StartErro
                 whole = Some(state);
                 break;
             }
-            // One that may not be read may be whole, and the one before it has less.
+            // After an I/O error the snapshot may still be intact, and falling back to an older one would lose data.
             Err(RecoverError::Wal(found @ WalError::Io { .. })) => return Err(error(&found)),
             Err(_) => {}
         }
@@ -362,25 +362,25 @@ fn read_snapshot(dir: &DataDir, snapshots: &Snapshots) -> Result<Read, StartErro
     })
 }
 
-/// What the manager goes on with.
+/// The certificate changes that a recovery needs.
 #[derive(Debug, Default)]
 struct Renewed {
-    /// The node that has the new certificate, if there was need of one.
+    /// The node object with the new certificate, if one was issued.
     node: Option<Node>,
-    /// To be put in the place of what is in `pki/`.
+    /// The certificates to install in `pki/`.
     certificate: Option<Issued>,
     /// See [`Recovered::rerooted`].
     rerooted: bool,
 }
 
-/// A manager's certificate in the place of another, of one that is not in force, or of one whose root the state does not have: nobody
-/// else is left to ask. Signed for the key that there is. It takes its place when the new log does: until then this node may
-/// have to go back to those that know the present one.
+/// Issues a manager certificate for the existing key if the current one is a worker's, is not valid now, or has a root
+/// that the state lacks. No other manager is left to issue it. It is installed only with the new log, because until
+/// then the node may need the old certificate to return to its peers.
 fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewed, StartError> {
     let now_ms = wall_ms();
     let Some(cluster) = state.cluster() else { return Ok(Renewed::default()) };
     let root = &cluster.root_ca.certificate;
-    // One that was demoted while it was away may have a worker's already.
+    // A manager that was demoted while offline may already have a worker certificate.
     let is_manager = keys.identity.identity().role == Role::Manager;
     let in_force = is_manager && keys.identity.verify(&keys.root_pem, now_ms).is_ok();
     if in_force && keys.root_pem == *root {
@@ -388,7 +388,7 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
     }
     let is_signed_by = |root: &str| keys.identity.verify_signed_by(root, now_ms).is_ok();
     let signed = is_signed_by(root);
-    // In the middle of a rotation the state has both roots, and takes everybody to the new one.
+    // During a root rotation the state has both roots, and will move all nodes to the new one.
     let rotation = cluster.root_ca.rotation.as_ref();
     let rerooted = !signed
         && is_older(state, keys.identity.identity())
@@ -406,7 +406,7 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
     let key = keys.store.file().node_key;
     let (node, identity) = match ca::succeed_with(cluster, node_id, key, description, now_ms, entropy) {
         Ok(signed) => signed,
-        // The data can still be read, though nobody can join.
+        // Recover anyway: the data stays readable, although no node can join.
         Err(status) if in_force => {
             warn!(
                 "the recovered swarm cannot issue a certificate for this node, which \
@@ -425,7 +425,7 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
     Ok(Renewed { node: Some(node), certificate: Some(certificate), rerooted })
 }
 
-/// Whether a state is from before this certificate was made.
+/// Whether `state` predates the certificate `own`.
 fn is_older(state: &State, own: &pki::Identity) -> bool {
     let Some(Object::Node(node)) = state.get(Kind::Node, own.node_id.into()).map(|stored| &stored.object) else {
         return true;
@@ -433,7 +433,7 @@ fn is_older(state: &State, own: &pki::Identity) -> bool {
     pki::identity_of_pem(&node.certificate.certificate).is_ok_and(|known| known.not_before_ms < own.not_before_ms)
 }
 
-/// Damage is no reason to give up here: a log that is cut at it is what is left of the swarm.
+/// Gives an error about a damaged log a hint to repair it, because that log may be all that is left of the swarm.
 fn mendable(error: StartError) -> StartError {
     if error.failure != StartFailure::Damaged {
         return error;
@@ -444,18 +444,18 @@ fn mendable(error: StartError) -> StartError {
     StartError { hint: hint.to_owned(), ..error }
 }
 
-/// Everything up to a snapshot is committed, whatever the hard state says.
+/// The index of the log's snapshot. Entries up to it are committed, regardless of the hard state.
 fn first(recovered: &wal::Recovered) -> Index {
     recovered.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.position.index)
 }
 
-/// What the old log is called from then on, such as `raft.before-recover-20260131T235959123Z`.
+/// The name under which the old log is kept, such as `raft.before-recover-20260131T235959123Z`.
 fn aside(now_ms: u64) -> String {
     let time = Timestamp(now_ms).to_string();
     format!("raft.before-recover-{}", time.replace(['-', ':', '.'], ""))
 }
 
-/// A node's name for people.
+/// A node's host name, or empty if the node is unknown.
 fn name(state: &State, node_id: NodeId) -> String {
     match state.get(Kind::Node, node_id.into()).map(|stored| &stored.object) {
         Some(Object::Node(node)) => node.description.hostname.clone(),

@@ -1,8 +1,7 @@
-//! Repairing the log of a manager that does not run, as the last resort: see `wal::repair`.
+//! Repairs the log of a stopped manager, as a last resort: see `wal::repair`.
 //!
-//! What is cut off may have been acknowledged, so the directory is marked before anything is cut: from then on it does
-//! not start as the member it was. Its data is still good for a swarm of its own. Only when a snapshot covers all that is
-//! cut off does it go on as before.
+//! The entries that are cut off may have been acknowledged. The directory is therefore marked first, and can no longer
+//! start as a member; `skep recover` can still use it. No mark is needed if a snapshot covers all removed entries.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::node::datadir::keys;
 use crate::node::datadir::open::{lineage, log_error, segment_bytes};
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 
-/// A directory whose log is damaged, locked.
+/// A planned repair of a damaged log. Holds the directory's lock.
 #[derive(Debug)]
 pub struct Repair {
     dir: DataDir,
@@ -27,8 +26,8 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// Looks at the log in the data directory `path`, and changes nothing; `None` when it opens as it is.
-    /// `unlock` opens a key file that is locked.
+    /// Plans a repair of the log in the data directory `path`, without changing it. Returns `None` if the log needs no
+    /// repair. `unlock` opens a locked key file.
     pub fn plan(path: &Path, unlock: Option<&UnlockKey>) -> Result<Option<Self>, StartError> {
         let what = || format!("cannot repair the log in {}", path.display());
         if !path.join("node.json").exists() && !path.join("raft").exists() {
@@ -67,9 +66,9 @@ impl Repair {
         &self.plan
     }
 
-    /// Marks the directory and cuts.
+    /// Marks the directory as repaired if necessary, and truncates the log.
     pub fn carry_out(mut self) -> Result<(), StartError> {
-        // What a disk did not deliver a moment ago it may deliver now.
+        // Plan again: a read that failed a moment ago may succeed now.
         match repair::plan(&RealDisk, &self.dir.raft(), &self.keys, self.options) {
             Ok(Some(plan)) if plan == self.plan => {}
             Err(RepairError::Wal(error)) => return Err(log_error(&self.dir, &error)),
@@ -84,7 +83,7 @@ impl Repair {
             }
         }
         let Plan { file, offset, last, covered, .. } = &self.plan;
-        // Without the note of its place it cannot go on as a member either.
+        // A node that lost `node.json`, and with it its Raft id, cannot continue as a member either.
         if !covered || self.file.raft_id.is_none() {
             let left = match last.0 {
                 0 => "no entries are left".to_owned(),
@@ -98,8 +97,8 @@ impl Repair {
     }
 }
 
-/// What seals the log and the snapshots of the node whose data directory `path` is, without taking its lock: the file is
-/// replaced as a whole. `None` when there is no key file; `unlock` opens one that is locked.
+/// Reads the data keys in the data directory `path`; `None` if there is no key file. `unlock` opens a locked key file.
+/// Needs no directory lock, because the key file is replaced atomically.
 pub fn data_keys(path: &Path, unlock: Option<&UnlockKey>) -> Result<Option<Keyring>, StartError> {
     Ok(keys::open(path, unlock)?.map(|file| Keyring::new(file.data_keys)))
 }

@@ -1,11 +1,10 @@
-//! `skep backup restore`: a swarm of one manager in an empty directory, from the state in a backup.
+//! `skep backup restore`: creates a single-manager swarm in an empty directory from the state in a backup.
 //!
-//! The manager is a new one, with a certificate that the restored root signs: the machine that the backup was made on may
-//! still run, and one identity must not be at work twice. For the same reason all former members are dropped, and the
-//! history is a new one.
+//! The manager gets a new identity, signed by the restored root, because the manager that made the backup may still be
+//! running. For the same reason, all former members are dropped and a new lineage starts.
 //!
-//! `node.json` says `restoring` before anything else is written and `member` when all is there: a restore that was cut off
-//! is begun again, and `skep run` does not take its remains for a manager.
+//! `node.json` says `restoring` before any data is written, and `member` at the end. An interrupted restore can
+//! therefore be repeated, and `skep run` refuses its leftovers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,20 +25,20 @@ use crate::node::datadir;
 use crate::node::datadir::open;
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 
-/// The new swarm.
+/// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The new manager.
+    /// The new manager's node id.
     pub node_id: NodeId,
-    /// Its place.
+    /// The new manager's Raft id.
     pub raft_id: RaftId,
-    /// The swarm, as before.
+    /// The swarm's id, which is unchanged.
     pub cluster_id: ClusterId,
-    /// The new history.
+    /// The new lineage.
     pub lineage: Lineage,
-    /// The revision that it begins with.
+    /// The first revision of the new lineage.
     pub revision: Revision,
-    /// Where the manager says it listens.
+    /// The manager's advertised address.
     pub addr: String,
 }
 
@@ -47,7 +46,7 @@ fn what(path: &Path) -> String {
     format!("cannot restore to {}", path.display())
 }
 
-/// Whether `path` may take a swarm, and whether `state` is one that can be begun again. Touches nothing.
+/// Checks that `state` can be restored to `path`. Writes nothing.
 pub fn check(path: &Path, state: &State) -> Result<(), StartError> {
     newcomer(path, state, None)?;
     let entries = match std::fs::read_dir(path) {
@@ -76,10 +75,11 @@ fn taken(path: &Path, why: &str) -> StartError {
     )
 }
 
-/// The address of a manager that nobody was told of: it says where it is when it starts.
+/// The placeholder address for a restore without an advertise address. The manager reports its real address when it
+/// starts.
 pub const NOT_TOLD: &str = "127.0.0.1:4242";
 
-/// Makes the swarm. `name` is the new manager's name, the machine's if there is none.
+/// Restores `state` to `path`. `name` is the new manager's name, by default the host name.
 pub fn restore(path: &Path, state: State, name: Option<String>, addr: &str) -> Result<Restored, StartError> {
     restore_on(Arc::new(RealDisk), path, state, name, addr, open::segment_bytes)
 }
@@ -120,12 +120,13 @@ fn restore_on(
     let node_id = node.id;
     node.status.state = NodeState::Ready;
     addr.clone_into(&mut node.status.addr);
-    // In the clear: the manager locks itself when it runs, and then there is somebody to ask for the unlock key.
+    // Store the keys in plaintext. The manager seals them once it runs, when the operator can ask it for the unlock
+    // key.
     let keys =
         dir.create_keys(KeyFile::new(identity.key().clone(), DataKey::generate(&mut entropy))).map_err(unwritten)?;
     dir.write_certificate(&identity, &root_pem).map_err(unwritten)?;
     let lineage = Lineage(entropy.next_u128());
-    // A backup is of applied entries, and those are committed.
+    // A backup holds only applied entries, which are committed.
     let known = state.revision();
     let heir = Heir { node_id, addr: addr.to_owned(), node: Some(node), lock: None, voted: Term(0), known };
     let (state, raft_id) = rebuild::succeed(state, lineage, heir, wall_ms(), &mut entropy);
@@ -139,7 +140,7 @@ fn restore_on(
     file.raft_id = Some(raft_id);
     file.parent_lineage = file.lineage.replace(lineage);
     if let Err(error) = dir.write(&file) {
-        // It may be there though it could not be made durable, and then this is a manager.
+        // The new `node.json` may be in place although its sync failed. The restore has then taken effect.
         let decided = dir.read().is_ok_and(|found| found.is_some_and(|found| found.phase == Phase::Member));
         if !decided {
             return Err(unwritten(error));
@@ -152,7 +153,7 @@ fn restore_on(
     Ok(Restored { node_id, raft_id, cluster_id, lineage, revision, addr: addr.to_owned() })
 }
 
-/// A manager that nobody was before, with a certificate of the restored root.
+/// Creates a new manager identity, with a certificate signed by the restored root.
 fn newcomer(
     path: &Path,
     state: &State,
@@ -197,7 +198,7 @@ mod tests {
         let state = state();
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("new");
-        // As a crash right before the end leaves it.
+        // Simulate a crash just before the end of the restore.
         let restored = restore(&path, state.clone(), None, "a:1").unwrap();
         let opened = DataDir::open(&path).unwrap();
         let file = opened.read().unwrap().unwrap();
@@ -206,7 +207,7 @@ mod tests {
         let error = Node::start(Config::local(&path)).unwrap_err();
         assert_eq!(error.failure, StartFailure::Refused);
         assert!(error.why.contains("restore") && error.hint.contains("skep backup restore"), "{error:?}");
-        // And as one within the writing of the log does.
+        // Simulate a crash while the log was written.
         std::fs::remove_file(path.join("raft").join("spare")).ok();
         std::fs::write(path.join("raft").join("wal-00000000000000000001"), b"half").unwrap();
         let again = restore(&path, state.clone(), None, "a:1").unwrap();
@@ -215,12 +216,11 @@ mod tests {
         let node = Node::start(Config::local(&path)).unwrap();
         assert_eq!((node.node_id(), node.raft_id()), (again.node_id, again.raft_id));
         node.stop(std::time::Duration::from_secs(5));
-        // Now it is one, and is not written over.
+        // A completed restore is not overwritten.
         let error = restore(&path, state, None, "a:1").unwrap_err();
         assert!(error.failure == StartFailure::Refused && error.why.contains("not empty"), "{error:?}");
     }
 
-    /// Nothing in this test needs more.
     const SEGMENT_BYTES: u64 = 64 << 10;
 
     fn small(disk: impl Disk + 'static, path: &Path, state: State) -> Result<Restored, StartError> {
@@ -240,7 +240,7 @@ mod tests {
             for fault in FAULTS {
                 let (what, path) = (format!("call {at} with {fault:?}"), root.path().join("faulty"));
                 let result = small(FaultyDisk::new(RealDisk, Some((at, fault))), &path, state.clone());
-                // Whatever the command said, this is what the directory says, and what a start goes by.
+                // The next start follows the phase on disk, regardless of what the command returned.
                 if datadir::phase(&path) == Some(Phase::Member) {
                     done += 1;
                 } else {
@@ -263,7 +263,7 @@ mod tests {
         assert!(again > 100 && done > 0, "{again} {done}");
     }
 
-    /// How many objects there are once the swarm has begun anew: one node more.
+    /// The object counts expected after a restore, which adds one node.
     fn objects(state: &State) -> Vec<(Kind, u64)> {
         let count = |kind| state.count(kind) as u64 + u64::from(kind == Kind::Node);
         Kind::ALL.into_iter().map(|kind| (kind, count(kind))).filter(|(_, count)| *count > 0).collect()

@@ -1,4 +1,4 @@
-//! What other threads of this node have done and tell the net thread.
+//! Handles the completions that other threads send to the net thread.
 
 use super::*;
 
@@ -7,7 +7,8 @@ impl NodeHandler {
         match completion {
             Completion::Active(active) => {
                 self.activate(*active);
-                // Who greeted this node before does not know as which member, and could not tell it that it is none any more.
+                // Reconnect with a new hello. Peers connected so far lack this node's Raft id, and could not tell it of
+                // its removal.
                 out.commands.extend(self.links.keys().map(|node| Command::Disconnect(*node)));
                 self.announce(now, out);
             }
@@ -59,7 +60,8 @@ impl NodeHandler {
             Completion::FetchEnded(position) => {
                 if let Some(fetching) = self.fetching.take_if(|f| f.fetch.mark.position == position) {
                     out.commands.push(Command::Abandon { token: fetching.token });
-                    // It may be the end of one before, of the same place: then that of this one must not stay half done.
+                    // The completion may be from an earlier fetch of the same position. Abort, so that the current
+                    // fetch is not left half done.
                     self.transfer(Transfer::Abort);
                 }
             }

@@ -1,5 +1,5 @@
-//! What this manager tells whoever has to find out what is wrong with it. Read from memory only: it works without a
-//! leader, without a majority, with a disk that does not answer, and before the node has joined.
+//! A manager's diagnostics. They are read from memory only, so they work without a leader or majority, with a hung
+//! disk, and before the node has joined.
 
 use super::*;
 use crate::base::types::api::{Diagnosis, QueueReport};

@@ -1,9 +1,9 @@
-//! What the links to other managers tell: who is there, how far away, and who turns this node away.
+//! Handles events on the links to other managers: hellos, rejections, connection changes and pings.
 
 use super::*;
 use crate::manager::roles::level;
 
-/// A verdict of a manager that is known by its address only is believed after so long without a leader.
+/// A rejection by a manager that is known only by address stops this node only after this long without a leader.
 const DOUBTED_MS: u64 = 10_000;
 
 impl NodeHandler {
@@ -15,7 +15,7 @@ impl NodeHandler {
         match verdict {
             Verdict::Welcome => {}
             Verdict::WelcomeNew(peers) => {
-                // A queue that is full of snapshots to write drops it: what is not remembered is judged by the floors.
+                // A full queue may drop this write. The floors in the log still detect rollbacks.
                 let _ = member.jobs.try_send(Job::Remember(peers));
             }
             Verdict::Refused(status) => return Err(status),
@@ -30,7 +30,7 @@ impl NodeHandler {
         Ok(())
     }
 
-    /// A manager, this one if it is known which, does not take this node.
+    /// Handles a manager's rejection of this node. `peer` is `None` if the manager is known only by address.
     pub(super) fn peer_refused_us(&mut self, peer: Option<NodeId>, status: &Status) {
         if self.member.is_none() {
             return;
@@ -38,15 +38,15 @@ impl NodeHandler {
         let by = peer.map_or_else(|| "a manager".to_owned(), |peer| format!("manager {peer}"));
         match Greetings::meaning(status) {
             Some(Stopped::Outlived(why)) => self.stale_lineage(monotonic(), peer, &by, why),
-            // An address may lead to one that was removed itself, and whose certificate is not over yet. Whoever was removed or
-            // rolled back has no leader.
+            // The address may belong to a removed manager whose certificate is still valid. If this node had really
+            // been removed or rolled back, it would have no leader.
             Some(_) if peer.is_none() && self.raft.report().leaderless_ms < DOUBTED_MS => {
                 warn!("{by} rejected this node: {status}; ignored while there is a leader");
             }
-            // Said on each of its links.
+            // The rejection arrives on every link; act on it once.
             Some(_) if self.stop.is_stopped() => {}
             Some(stopped) => {
-                // A demotion is an order like any other.
+                // A demotion is routine, not an error.
                 let level = if stopped == Stopped::Demoted { log::Level::Info } else { log::Level::Error };
                 log!(level, "{by} rejected this node: {status}");
                 self.stop.stop(stopped);
@@ -55,7 +55,7 @@ impl NodeHandler {
                 let now = monotonic();
                 let told = format!("{by} rejected this node: {status}{}", in_brackets(&status.hint));
                 let known = self.refusals.insert(peer, (now, told.clone()));
-                // It is dialled again and again.
+                // The peer is redialled continually, so do not log repeats.
                 if known.is_none_or(|(at, before)| before != told || now.since(at) > REFUSAL_LASTS) {
                     warn!("{told}");
                 }
@@ -63,7 +63,7 @@ impl NodeHandler {
         }
     }
 
-    /// A manager of a later history turned this one away.
+    /// Handles a rejection by a manager of a newer lineage.
     fn stale_lineage(&mut self, now: Instant, peer: Option<NodeId>, by: &str, why: String) {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
         match self.stale_lineage.told(now, peer, &why, leaderless) {
@@ -107,7 +107,7 @@ impl NodeHandler {
         if self.peers.iter().any(|member| member.node_id == peer) {
             self.addresses.lost(monotonic(), peer);
         }
-        // A hint that leads nowhere must not hide the address that the members' list has, if there is one.
+        // Drop the failed hint, so that the address in the member list is tried. Without a member list, keep the hint.
         if !self.peers.is_empty() && self.hints.remove(&peer).is_some() {
             self.dial_peers(out);
         }

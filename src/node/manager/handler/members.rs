@@ -1,9 +1,9 @@
-//! Who leads and who belongs to the swarm: tells the requests machine, dials the members where they listen now, and tells the
-//! swarm when this one has moved.
+//! Handles changes of leadership and membership. Informs the requests machine, dials members at their current
+//! addresses, and reports this manager's own address changes.
 
 use super::*;
 
-/// A member that is taken out keeps its connections so long: the answer to its request is on its way to it.
+/// How long a removed member keeps its connections, so that the answer to its leave request can reach it.
 const PARTING: Duration = Duration::from_millis(500);
 
 impl NodeHandler {
@@ -21,7 +21,7 @@ impl NodeHandler {
         self.move_if_needed(out);
     }
 
-    /// Changes since the last call, if there were any and their leader is another manager that advertises the same host.
+    /// The number of changes since the last call, if there were any and the leader is another manager on the same host.
     pub(super) fn take_nearby_changes(&mut self) -> Option<usize> {
         let before = self.nearby_revision.take();
         let leader = self.leadership.leader.filter(|leader| *leader != self.identity.node_id)?;
@@ -34,8 +34,8 @@ impl NodeHandler {
         usize::try_from(revision.0.saturating_sub(before?.0)).ok().filter(|changes| *changes > 0)
     }
 
-    /// With a certificate that had ended, the others turned this manager away. With the next one they do not, and callers
-    /// wait for the moment that it takes to reach them. Who has a leader has a majority, and nothing to look at.
+    /// Redials the peers once an expired certificate has been renewed, and lets callers wait for the new links. The
+    /// check is skipped while there is a leader, because a majority is then connected.
     pub(super) fn look_at_certificate(&mut self, now: Instant, out: &mut Outbox) {
         if self.leadership.leader.is_some() && !self.was_expired {
             return;
@@ -73,9 +73,9 @@ impl NodeHandler {
         self.dial_peers(out);
     }
 
-    /// Asks a manager that is connected where a member listens that does not answer. An address that came this way and did
-    /// not answer either makes room for that of the members' list again. Where the member was met before has its turn in between:
-    /// of managers that have all moved the list is right only once they have a leader.
+    /// Asks a connected manager for the address of each unreachable member that is due. A hint that failed is dropped
+    /// in favour of the member list. The listed address alternates with the one where the member was last seen: if all
+    /// managers have moved, the list stays wrong until they elect a leader.
     pub(super) fn ask_for_addresses(&mut self, now: Instant, out: &mut Outbox) {
         let connected: Vec<NodeId> = self.links.values().filter(|link| link.alive).map(|link| link.node_id).collect();
         let mut dial = false;
@@ -102,8 +102,8 @@ impl NodeHandler {
         }
     }
 
-    /// Another manager said where a member listens, or did not. It may know less than this one: what the member said
-    /// itself meanwhile stands, and where it did not answer it is not looked for again before the members' list was tried.
+    /// Handles the reply to an address lookup. The reply may be stale, so it does not replace another lookup's hint.
+    /// The address that just `failed` is not retried before the one in the member list.
     pub(super) fn resolved(&mut self, node: NodeId, failed: Option<&str>, reply: Reply, out: &mut Outbox) {
         let Reply::Answer { body, .. } = reply else { return };
         let Ok(Answer::Address(addr)) = crate::base::codec::envelope::decode(&body, body.len()) else { return };
@@ -119,8 +119,8 @@ impl NodeHandler {
         self.dial_peers(out);
     }
 
-    /// Ends the links with those who had their time to learn from the log that they are no longer members, and says so: one
-    /// without any state yet learns nothing from the log, and knows nobody whom it could ask.
+    /// Closes the links to removed members whose grace period has ended, and sends them the reason. A member without
+    /// state cannot learn of its removal from the log, and knows no peer to ask.
     pub(super) fn part(&mut self, now: Instant, out: &mut Outbox) {
         let (due, parting) = std::mem::take(&mut self.parting).into_iter().partition(|(due, _)| *due <= now);
         self.parting = parting;
@@ -134,13 +134,13 @@ impl NodeHandler {
             });
             turned_out.collect::<Vec<_>>()
         };
-        // Before they are dialled no more: that closes links without a word.
+        // Must precede `dial_peers`, which would close these links without giving a reason.
         out.commands.extend(member.store.view(turn_out));
         self.dial_peers(out);
     }
 
-    /// Apply may see that this node left before the leader's answer is here, and the node stops then: whoever asked for
-    /// it gets what is true.
+    /// Answers pending leave requests with success. The node may apply its own removal, and stop, before the leader's
+    /// answer arrives.
     pub(super) fn answer_leaving(&mut self, now: Instant, out: &mut Outbox) {
         for stream in std::mem::take(&mut self.leaving) {
             self.drive(now, Event::Cancelled(stream), out);
@@ -156,13 +156,13 @@ impl NodeHandler {
             let addr = self.hints.get(&member.node_id).unwrap_or(&member.addr);
             (member.node_id, addr.clone())
         };
-        // Without any state there is nobody but those that were found elsewhere.
+        // A manager without state has no member list, so it dials the hinted addresses.
         let found = self.hints.iter().filter(|(node, _)| self.peers.is_empty() && **node != own);
         let found = found.map(|(node, addr)| (*node, addr.clone()));
         out.commands.push(Command::Peers(peers.map(dial).chain(found).collect()));
     }
 
-    /// Tells the swarm when this node listens elsewhere than the members' list says.
+    /// Reports this manager's address to the leader if it differs from the member list.
     fn move_if_needed(&mut self, out: &mut Outbox) {
         let own = self.peers.iter().find(|member| member.node_id == self.identity.node_id);
         let (Some(own), Some(leader), None) = (own, self.leadership.leader, self.moving) else { return };

@@ -1,13 +1,13 @@
-//! Between the requests machine and everybody else: carries out what it asks for, and tells it what raft answered.
+//! Drives the requests machine: carries out its effects, and feeds it raft's replies.
 
 use super::*;
 use crate::base::codec::envelope;
 
-/// Effects of one event that room is kept for: a round of reads ends with an answer for each caller.
+/// The largest effects buffer that is kept for reuse. A round of reads yields one effect for each caller.
 const EFFECTS_KEPT: usize = 256;
 
 impl NodeHandler {
-    /// A request from a socket, this node's own or another's.
+    /// Handles a request from the control socket or from another node.
     pub(super) fn take_request(&mut self, now: Instant, mut request: Incoming, out: &mut Outbox) {
         if request.call == Call::Diagnose {
             let answer = Answer::Diagnosis(Box::new(self.diagnose(now)));
@@ -22,19 +22,19 @@ impl NodeHandler {
             return;
         }
         if request.call == Call::Query && Query::is_for_report(&request.body) {
-            // A script that has just written asks the leader how far the log is.
+            // Bypass the cache: a script may ask for the log position right after a write.
             self.refreshed = None;
         }
         if self.leadership.leader.is_none() && self.refreshed.is_none_or(|at| now.since(at) >= FRESH) {
-            // Who is refused is told how long there has been no leader.
+            // Refusals state how long there has been no leader, so refresh that time.
             self.announce(now, out);
         }
         self.refresh(now);
         self.look_at_certificate(now, out);
         let is_for_tasks = matches!(request.call, Call::Session | Call::Report) && envelope::is_v2(&request.body);
         if (request.call == Call::Issue || is_for_tasks) && request.caller == Caller::Local && !request.forwarded {
-            // Whoever may use this socket may act for this node: it asks for a new certificate, or for the node's tasks. The leader
-            // must hear for whom.
+            // A caller on the control socket acts as this node when it asks for a certificate or for tasks. The leader
+            // needs the node's identity.
             let (node_id, cluster_id) = (self.identity.node_id, self.identity.cluster_id);
             request.caller = Caller::Node { node_id, role: Role::Manager, cluster_id, expired: false };
         }
@@ -57,7 +57,7 @@ impl NodeHandler {
         self.drive(now, Event::Request(request), out);
     }
 
-    /// Written by the key manager's thread, because a file is synced; several orders at once are one.
+    /// Delegates to the key manager's thread, because the key file must be synced. Concurrent orders are merged.
     fn rotate_data_key(&self, request: &Incoming, out: &mut Outbox) {
         if let Some(member) = &self.member {
             let _ = member.key_manager.try_send(key_manager::Order::RotateDataKey);
@@ -65,12 +65,12 @@ impl NodeHandler {
         }
     }
 
-    /// A request of this node itself goes the way of every other.
+    /// Passes an in-process request to the requests machine, like any other request.
     pub(super) fn ask(&mut self, now: Instant, ask: Ask, out: &mut Outbox) {
         let Ask { call, body, deadline, expired, reply } = ask;
         if self.member.is_none() {
             let status = Status::new(Code::Unavailable, "this manager is joining a swarm");
-            // Whoever asked may have given up.
+            // The caller may have timed out.
             let _ = reply.try_send(Err(status));
             return;
         }
@@ -83,7 +83,7 @@ impl NodeHandler {
         self.drive(now, Event::Request(Incoming { stream, caller, addr, forwarded: false, call, deadline, body }), out);
     }
 
-    /// Runs the requests machine and carries out what it asks, until it asks nothing more.
+    /// Steps the requests machine and carries out its effects until no event is left.
     pub(super) fn drive(&mut self, now: Instant, event: Event, out: &mut Outbox) {
         self.backlog.push_back(event);
         while let Some(event) = self.backlog.pop_front() {
@@ -93,7 +93,8 @@ impl NodeHandler {
             for effect in effects.drain(..) {
                 self.carry_out(effect, out);
             }
-            // Room for a few is larger than what an allocator has at hand, and used for every request.
+            // Reuse the buffer: every request needs one, and even a few effects are too large for the allocator's
+            // cache.
             if effects.capacity() <= EFFECTS_KEPT {
                 self.effects = effects;
             }
@@ -150,7 +151,7 @@ impl NodeHandler {
         }
     }
 
-    /// Queues a request for raft; false when there is no room.
+    /// Queues a request for raft. Returns false if the queue is full.
     pub(super) fn ask_raft(&mut self, event: raft::Event) -> bool {
         self.raft_waits = true;
         self.raft.request(event)
@@ -164,7 +165,7 @@ impl NodeHandler {
 
     fn answer_own(&mut self, stream: StreamId, result: Result<Bytes, Status>) {
         if let Some(reply) = self.asking.remove(&stream) {
-            // Whoever asked may have given up.
+            // The caller may have timed out.
             let _ = reply.try_send(result);
         }
     }
@@ -172,7 +173,7 @@ impl NodeHandler {
     pub(super) fn order(&mut self, token: u64, order: Order) {
         let alone = self.leadership.leader.is_none();
         if alone && matches!(order, Order::Leave { node_id, force: true, .. } if node_id == self.identity.node_id) {
-            // Nobody can be asked: this manager goes, and the others go on counting it.
+            // Without a leader, a forced leave is only local: the other managers still count this one as a member.
             let result = Ok(control::encode(&Answer::Done));
             self.backlog.push_back(Event::RaftResult { token, result });
             return;

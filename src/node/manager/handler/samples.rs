@@ -1,4 +1,4 @@
-//! This manager's view of Raft for the status page, and the relay of that question to another manager.
+//! Samples this manager's Raft state for the status page, or relays the query to another manager.
 
 use ::raft::eraftpb::{Message, MessageType};
 

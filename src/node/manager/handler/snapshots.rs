@@ -1,19 +1,19 @@
-//! Snapshots on their way from here and to here. The bytes move between the transfer thread and the socket loop; this
-//! keeps count of who fetches what, and takes a broken transfer up again.
+//! Tracks incoming and outgoing snapshot transfers, and resumes interrupted fetches. The transfer thread reads and
+//! writes the files.
 
 use super::*;
 
-/// A broken snapshot transfer is taken up again so often without receiving anything.
+/// A fetch is aborted after this many consecutive attempts that receive nothing.
 const FETCH_ATTEMPTS: u32 = 6;
-/// Before the first of these attempts; doubled for each.
+/// The first pause before a fetch is retried; doubled for each attempt.
 const FETCH_PAUSE: Duration = Duration::from_millis(100);
-/// A whole snapshot may take this long.
+/// The timeout for fetching a whole snapshot.
 const FETCH_DEADLINE_MS: u32 = 600_000;
-/// What the sender may send from the beginning beyond the credit of any stream. With a chunk under way at a time, the line and
-/// both processors would wait for each other, the longer the line the more.
+/// Extra initial credit, which widens the sender's window to 1 MiB. With one chunk in flight, the network and both CPUs
+/// would wait for each other, especially at high latency.
 const AHEAD: u32 = (1 << 20) - crate::base::codec::frame::INITIAL_CREDIT;
 
-/// A snapshot on its way to this node.
+/// A snapshot fetch in progress.
 pub(super) struct Fetching {
     pub(super) fetch: FetchSnapshot,
     pub(super) token: u64,
@@ -49,7 +49,7 @@ impl NodeHandler {
         if let Some(old) = &mut self.fetching {
             out.commands.push(Command::Abandon { token: old.token });
             if (old.fetch.from, old.fetch.mark.position) == (fetch.from, fetch.mark.position) {
-                // The leader lost sight of this fetch and offers the same again: what was received is kept.
+                // The leader has offered the same snapshot again. Resume, keeping the bytes received so far.
                 old.attempts = 0;
                 self.call_for_snapshot(out);
                 return;
@@ -105,7 +105,7 @@ impl NodeHandler {
                 self.transfer(Transfer::Abort);
             }
             Reply::Lost { .. } if fetching.attempts < FETCH_ATTEMPTS => {
-                // A redial takes a moment; what was received is kept.
+                // Allow time for a redial, then resume.
                 fetching.retry_at = Some(monotonic() + FETCH_PAUSE * (1 << fetching.attempts));
             }
             Reply::Lost { .. } => {
@@ -119,7 +119,7 @@ impl NodeHandler {
         if let Some(member) = &self.member
             && member.transfer.try_send(transfer).is_err()
         {
-            // Only possible when the disk takes nothing for thousands of parts; credit bounds them to a few.
+            // The queue holds thousands of parts, and credit allows only a few in flight, so this means a hung disk.
             error!("the transfer thread is stuck");
         }
     }

@@ -1,4 +1,4 @@
-//! A member's handler without threads: what it tells raft and the socket loop.
+//! Tests a member's handler without threads, through its output to raft and the socket loop.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ struct Node {
     _workers: Box<dyn std::any::Any>,
 }
 
-/// A manager's certificate; nothing here looks at it.
+/// A manager certificate. These tests do not verify it.
 fn own() -> Own {
     let root = testing::root(1);
     Own::new(testing::manager(&root, NodeId(1), testing::NOW_MS), root.certificate_pem().to_owned())
@@ -93,7 +93,7 @@ impl Node {
         out.commands
     }
 
-    /// The end of a turn so many seconds after the beginning.
+    /// Ends a turn `seconds` after the start of the test.
     fn turn(&mut self, seconds: u64) -> Vec<Command> {
         let at = self.begun + Duration::from_secs(seconds);
         self.act(|handler, out, _| handler.turn_ended(at, out))
@@ -104,7 +104,7 @@ fn addr(id: u64) -> String {
     format!("10.0.0.{id}:4242")
 }
 
-/// Where member 3 is dialled, if these say so.
+/// The address at which `commands` dial member 3, if any.
 fn dialled(commands: &[Command]) -> Option<String> {
     commands.iter().rev().find_map(|command| match command {
         Command::Peers(peers) => peers.iter().find(|(node, _)| *node == NodeId(3)).map(|(_, addr)| addr.clone()),
@@ -112,7 +112,7 @@ fn dialled(commands: &[Command]) -> Option<String> {
     })
 }
 
-/// The question where somebody listens: its token, whom it goes to and about whom it is.
+/// The address lookup in `commands`: its token, the manager asked, and the member looked up.
 fn question(commands: &[Command]) -> Option<(u64, NodeId, RaftId)> {
     commands.iter().find_map(|command| match command {
         Command::Call { token, to: Target::Node(to), call: Call::ResolveAddress, body, .. } => {
@@ -150,18 +150,18 @@ fn a_member_that_does_not_answer_is_asked_for_and_dialled_where_others_know_it()
     assert_eq!(question(&node.turn(1)), None, "it may come back");
     let (token, to, about) = question(&node.turn(4)).unwrap();
     assert_eq!((to, about), (NodeId(2), RaftId(3)));
-    // The same address is no news.
+    // A reply with the known address changes nothing.
     let reply = |addr: &str| Reply::Answer { body: control::encode(&Answer::Address(addr.to_owned())), end: true };
     let said = node.act(|handler, out, now| handler.replied(now, token, reply(&addr(3)), out));
     assert_eq!(dialled(&said), None);
     let (token, ..) = question(&node.turn(11)).unwrap();
     let said = node.act(|handler, out, now| handler.replied(now, token, reply("10.9.9.9:4242"), out));
     assert_eq!(dialled(&said).as_deref(), Some("10.9.9.9:4242"));
-    // There it does not answer either: the list's address has its turn again.
+    // The new address fails too, so the listed address is tried again.
     let said = node.turn(24);
     assert_eq!(dialled(&said), Some(addr(3)));
     assert!(question(&said).is_some());
-    // Once it is connected nobody is asked any more, and what was asked does not matter.
+    // Once the member is connected, lookups stop and late replies are ignored.
     let (token, ..) = question(&said).unwrap();
     node.act(|handler, out, _| handler.connected(NodeId(3), out));
     let late = node.act(|handler, out, now| handler.replied(now, token, reply("10.9.9.9:4242"), out));
@@ -178,7 +178,7 @@ fn a_member_that_moved_and_is_lost_before_the_swarm_knows_is_dialled_where_it_wa
     node.act(|handler, out, _| handler.connected(NodeId(3), out));
     let said = node.act(|handler, out, _| handler.disconnected(NodeId(3), false, out));
     assert_eq!(dialled(&said), Some(addr(3)));
-    // The two take turns.
+    // The two addresses alternate.
     for (second, expected) in [(4, met.to_owned()), (11, addr(3)), (24, met.to_owned())] {
         assert_eq!(dialled(&node.turn(second)), Some(expected), "after {second} s");
     }
@@ -214,7 +214,7 @@ fn a_certificate_asked_for_on_the_local_socket_is_this_nodes_own() {
     use crate::base::types::api::IssueRequest;
     use crate::transport::net::handler::ConnectionId;
     let mut node = Node::new();
-    // A follower: what it passes on shows for whom.
+    // Make the node a follower, so that the forwarded request reveals the caller.
     let leadership = Leadership { leader: Some(NodeId(2)), serving: false, no_majority: None };
     node.act(|handler, out, now| handler.drive(now, Event::Leadership(leadership), out));
     let mut passed_on = |caller: Caller, stream: u32| {
@@ -253,7 +253,7 @@ fn why_a_manager_turns_this_one_away_is_in_its_status_until_they_are_connected()
     let mut node = Node::new();
     let status = Status::new(Code::Unauthenticated, "it does not know the root").with_hint("join again");
     let notices = |node: &Node| node.handler.context().notices;
-    // What there is to say of its certificate stays as it is: this one ended long ago.
+    // Ignore the constant notices about the test certificate, which expired long ago.
     let before = notices(&node);
     for _ in 0..3 {
         node.act(|handler, out, _| handler.turned_away(Some(NodeId(3)), &status, out));
@@ -309,10 +309,10 @@ fn a_snapshot_that_is_offered_again_is_fetched_on_and_another_one_from_its_begin
     assert_eq!((abandoned, offset, told), (Some(first), 100, vec!["part"]));
     let (abandoned, third, offset, told) = offer(2, 60);
     assert_eq!((abandoned, offset, told), (Some(second), 0, vec!["begin", "part"]));
-    // Another leader's may be written in another way.
+    // Another leader's snapshot of the same position may have different bytes.
     let (abandoned, fourth, offset, told) = offer(3, 60);
     assert_eq!((abandoned, offset, told), (Some(third), 0, vec!["begin", "part"]));
-    // The end of one before, of the same place, comes late: nothing stays half done.
+    // A late `FetchEnded` from an earlier fetch of the same position aborts the current fetch cleanly.
     let ended = Completion::FetchEnded(Position { term: crate::base::types::Term(2), index: Index(60) });
     let commands = node.act(|handler, out, now| handler.completed(now, vec![ended], out));
     assert!(matches!(&commands[..], [Command::Abandon { token }] if *token == fourth), "{commands:?}");

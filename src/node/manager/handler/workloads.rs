@@ -48,7 +48,7 @@ impl NodeHandler {
         self.carry_out_log_effect(effect, out);
     }
 
-    /// Before the requests machine ends its turn.
+    /// Must run before the requests machine ends its turn.
     pub(super) fn end_workload_turn(&mut self, now: Instant, out: &mut Outbox) {
         while let Some(effect) = self.logs.expire(now) {
             self.carry_out_log_effect(Some(effect), out);

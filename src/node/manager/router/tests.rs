@@ -26,7 +26,7 @@ fn incoming(caller: Caller, call: Call, body: Bytes) -> Incoming {
         stream: StreamId { connection: ConnectionId(1), stream: 1 },
         caller,
         addr: String::new(),
-        // What a follower passes on says who asked it.
+        // A forwarded request carries its original caller.
         forwarded: true,
         call,
         deadline: Instant::from_nanos(u64::MAX),
@@ -85,7 +85,7 @@ impl Leader {
         })
     }
 
-    /// Carries a request to its end. `meddle` is called before each change is committed.
+    /// Runs a request to completion. `meddle` is called before each change is committed.
     fn ask(
         &mut self,
         caller: Caller,
@@ -153,7 +153,7 @@ fn a_request_that_was_passed_on_is_its_first_callers() {
     let (renewed, next) = leader.ask(node(joined, false), &request(11, ""), |_, _| ()).unwrap();
     assert_eq!(renewed, joined);
     assert_ne!(next, chain);
-    // That the certificate expired travels too: there is no grace here, and the newest one has not ended.
+    // The `expired` flag is forwarded too. There is no grace period, but the node's newest certificate is still valid.
     let (_, third) = leader.ask(node(joined, true), &request(12, ""), |_, _| ()).unwrap();
     assert_ne!(third, next);
     let mut object = leader.node(joined);
@@ -172,7 +172,7 @@ fn a_repeated_request_gets_the_first_answer() {
     let first = leader.ask(Caller::Anonymous, &request(10, &token), |_, _| ()).unwrap();
     let before = leader.services.store().revision();
     assert_eq!(leader.ask(Caller::Anonymous, &request(10, &token), |_, _| ()), Ok(first.clone()));
-    // Its token does not matter any more.
+    // The token of a repeated request is not checked.
     assert_eq!(leader.ask(Caller::Anonymous, &request(10, ""), |_, _| ()), Ok(first));
     assert_eq!(leader.services.store().revision(), before);
 }
@@ -192,7 +192,7 @@ fn a_renewal_that_meets_another_writer_is_decided_again() {
     let first = leader.ask(node(FIRST, false), &asked, meddle).unwrap();
     assert_eq!(pki::identity_of_pem(&first.1).unwrap().role, Role::Manager);
     assert_eq!(leader.node(FIRST).status.message, "write 1");
-    // Asked again it walks through the same attempts.
+    // A repeated request replays the remembered outcomes of the same attempts.
     assert_eq!(leader.ask(node(FIRST, false), &asked, |_, _| panic!("nothing is proposed")), Ok(first));
 }
 
@@ -201,7 +201,7 @@ fn a_flood_of_newcomers_is_held_back_and_renewals_are_not() {
     let mut leader = Leader::new();
     let token = leader.token.clone();
     let mut refused = None;
-    // By the rate of those who come, or on a machine too slow for that by their number.
+    // The join rate limit triggers, or on a slow machine the limit on the number of new nodes.
     for change in 10..5000 {
         if let Err(status) = leader.ask(Caller::Anonymous, &request(change, &token), |_, _| ()) {
             refused = Some(status);

@@ -39,7 +39,7 @@ fn config(id: u128) -> Entry {
     Entry { data: crate::consensus::apply::encode(&Command::Change(change)).into(), ..Entry::default() }
 }
 
-/// Appends entries that the manager never learns to be committed, in a later term in which it has voted.
+/// Appends uncommitted entries, and records a vote in the next term.
 fn append_uncommitted(dir: &Path, count: u64) {
     let opened = DataDir::open(dir).unwrap();
     let file = opened.read().unwrap().unwrap();
@@ -123,7 +123,7 @@ fn a_recovery_that_was_decided_and_interrupted_is_finished_by_the_next_start() {
     node.stop(Duration::from_secs(5));
 }
 
-/// All files of a directory and of those in it.
+/// Copies a directory recursively, except `LOCK`.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().flatten() {
@@ -139,7 +139,7 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn whichever_call_of_a_recovery_fails_the_old_swarm_or_the_new_one_is_there_whole() {
     const SEGMENT_BYTES: u64 = 64 << 10;
-    // What a manager with a small log leaves, with a certificate that is over.
+    // Prepare a directory with small log segments and an expired certificate.
     let first = stopped();
     Recovery::open(first.path(), Basis::Log, None).unwrap().carry_out_with(SEGMENT_BYTES, None).unwrap();
     expire(first.path(), None);
@@ -177,7 +177,7 @@ fn whichever_call_of_a_recovery_fails_the_old_swarm_or_the_new_one_is_there_whol
             assert_eq!(found.found().objects, before.objects, "{what}");
             seen[usize::from(is_new)] += 1;
             if !is_new {
-                // Nothing was changed that keeps it from being recovered.
+                // The failed attempt does not prevent another recovery.
                 assert_eq!(found.found(), &before, "{what}");
                 found.carry_out_with(SEGMENT_BYTES, None).unwrap_or_else(|error| panic!("{what}: {error:?}"));
             }
@@ -206,7 +206,7 @@ fn a_snapshot_that_a_cut_log_no_longer_leads_to_is_recovered_from() {
     let dir = stopped();
     Recovery::open(dir.path(), Basis::Log, None).unwrap().carry_out(None).unwrap();
     let before = Recovery::open(dir.path(), Basis::Log, None).unwrap().found().clone();
-    // Its first batch says which snapshot the log begins with.
+    // Corrupt the first batch, which names the snapshot that the log starts from.
     let segment = dir.path().join("raft/wal-00000001");
     let mut bytes = std::fs::read(&segment).unwrap();
     bytes[600] ^= 1;
@@ -231,7 +231,7 @@ fn a_snapshot_alone_is_enough_when_nothing_of_the_log_stands() {
     let whole = Recovery::open(dir.path(), Basis::Snapshot, None).unwrap();
     assert_eq!((whole.found().left_out, whole.voted), (Some(before.last.index), voted));
     drop(whole);
-    // Every segment by its header, so that no part of the log says what it is.
+    // Corrupt every segment's header, so that no part of the log is usable.
     for segment in ["raft/wal-00000001", "raft/wal-00000002"] {
         let mut bytes = std::fs::read(dir.path().join(segment)).unwrap();
         bytes[3] ^= 1;
@@ -248,7 +248,7 @@ fn a_snapshot_alone_is_enough_when_nothing_of_the_log_stands() {
     assert_eq!(configs, 1, "the three after the snapshot are left out");
     recovery.carry_out(None).unwrap();
     Manager::start(Config::local(dir.path())).unwrap().stop(Duration::from_secs(5));
-    // Without a whole snapshot there is nothing to begin from.
+    // Recovery fails without an intact snapshot.
     for entry in std::fs::read_dir(dir.path().join("raft")).unwrap().flatten() {
         if entry.file_name().to_string_lossy().starts_with("snap-") {
             std::fs::remove_file(entry.path()).unwrap();
@@ -266,7 +266,7 @@ fn a_page_of_the_log_that_the_disk_cannot_deliver_keeps_nobody_from_the_snapshot
     let whole = Recovery::open(dir.path(), Basis::Log, None).unwrap();
     let (last, voted) = (whole.found().last, whole.voted);
     drop(whole);
-    // The newest segment's header with its entries, and a page behind them.
+    // Page 0 of the newest segment holds its header and entries. Page 1 lies after them.
     for page in [1, 0] {
         let disk = UnreadableDisk::new(RealDisk);
         disk.lose(&dir.path().join("raft/wal-00000002"), page);
@@ -283,7 +283,7 @@ fn a_page_of_the_log_that_the_disk_cannot_deliver_keeps_nobody_from_the_snapshot
     Manager::start(Config::local(dir.path())).unwrap().stop(Duration::from_secs(5));
 }
 
-/// Puts a certificate that is over in the place of a manager's.
+/// Replaces a manager's certificate with an expired one.
 fn expire(dir: &Path, unlock: Option<&UnlockKey>) {
     let recovery = Recovery::open(dir, Basis::Log, unlock).unwrap();
     let cluster = recovery.state.cluster().unwrap();
@@ -316,7 +316,7 @@ fn a_manager_whose_certificate_is_over_recovers_and_gives_itself_another() {
 #[test]
 fn a_state_from_before_the_present_root_gets_a_manager_that_others_can_join() {
     let dir = stopped();
-    // As after a rotation that the state does not know of.
+    // Simulate a root rotation that is newer than the state.
     let recovery = Recovery::open(dir.path(), Basis::Log, None).unwrap();
     let root = recovery.state.cluster().unwrap().root_ca.certificate.clone();
     let key = recovery.keys.store.file().node_key;
@@ -342,7 +342,7 @@ fn a_state_from_before_the_present_root_gets_a_manager_that_others_can_join() {
     let worker = Manager::start(Config { join, token: Some(token), ..Config::local(other.path()) }).unwrap();
     worker.stop(Duration::from_secs(5));
     manager.stop(Duration::from_secs(5));
-    // A second time there is nothing to change.
+    // A second recovery keeps the root.
     let recovered = Recovery::open(dir.path(), Basis::Log, None).unwrap().carry_out(None).unwrap();
     assert!(!recovered.rerooted);
 }
@@ -365,7 +365,7 @@ fn a_locked_directory_is_recovered_with_the_unlock_key_and_stays_locked_with_it(
     assert!(crate::node::is_locked(dir.path()));
     let config = Config { unlock_key: Some(unlock.clone()), ..Config::local(dir.path()) };
     let node = Manager::start(config).unwrap();
-    // The state is from before the lock. What it said of one might be a key that nobody has any more.
+    // The state predates the lock, so the manager's unlock key must have become the swarm's.
     let query = crate::base::types::api::QueryKind::UnlockKey;
     let answer = node.client().unwrap().query(query, false, Duration::from_secs(30)).unwrap();
     let crate::base::types::api::Answer::UnlockKey { key, .. } = answer else { panic!() };
@@ -387,7 +387,7 @@ fn a_manager_that_has_lost_the_note_of_who_it_is_is_recovered_all_the_same() {
         }
         let error = Manager::start(Config::local(dir.path())).unwrap_err();
         assert!(error.failure == StartFailure::Damaged && error.hint.contains("skep recover"), "{error:?}");
-        // Somebody tried to help.
+        // A stray file from a manual repair does not prevent recovery.
         std::fs::write(dir.path().join("node.json.old"), "{").unwrap();
         let recovery = Recovery::open(dir.path(), basis, None).unwrap();
         assert!(recovery.file.boot > 1 << 40, "others may know how often it had started");
@@ -398,7 +398,7 @@ fn a_manager_that_has_lost_the_note_of_who_it_is_is_recovered_all_the_same() {
         assert_eq!(node.node_id(), before.node_id);
         node.stop(Duration::from_secs(5));
     }
-    // A damaged log can be cut as well, and is good for nothing but a recovery.
+    // A damaged log can be repaired without `node.json` too, but is then usable only for a recovery.
     append_uncommitted(dir.path(), 3);
     std::fs::remove_file(&note).unwrap();
     let segments = std::fs::read_dir(dir.path().join("raft")).unwrap().flatten().map(|entry| entry.path());
@@ -411,7 +411,7 @@ fn a_manager_that_has_lost_the_note_of_who_it_is_is_recovered_all_the_same() {
     let error = Manager::start(Config::local(dir.path())).unwrap_err();
     assert!(error.failure == StartFailure::Refused && error.hint.contains("recover --data-dir "), "{error:?}");
     Recovery::open(dir.path(), Basis::Log, None).unwrap().carry_out(None).unwrap();
-    // Nothing says who a node is that has no log.
+    // Without a log, `node.json` cannot be rebuilt.
     std::fs::remove_file(&note).unwrap();
     std::fs::remove_dir_all(dir.path().join("raft")).unwrap();
     assert_eq!(Recovery::open(dir.path(), Basis::Log, None).unwrap_err().failure, StartFailure::Damaged);
@@ -421,7 +421,7 @@ fn a_manager_that_has_lost_the_note_of_who_it_is_is_recovered_all_the_same() {
 fn what_is_no_member_is_not_recovered() {
     let refusal = |path: &Path| {
         let error = Recovery::open(path, Basis::Log, None).unwrap_err();
-        // A process that uses it may end in a moment.
+        // A locked directory is a transient failure: the other process may exit soon.
         let is_taken = error.why.contains("another skep process");
         assert_eq!(error.failure, if is_taken { StartFailure::Unavailable } else { StartFailure::Refused });
         error.why
@@ -435,13 +435,13 @@ fn what_is_no_member_is_not_recovered() {
         DataDir::open(dir.path()).unwrap().write(&NodeFile { phase, ..file.clone() }).unwrap();
         assert!(refusal(dir.path()).contains("never became a member"), "{phase:?}");
     }
-    // One that left.
+    // A manager that left the swarm.
     let opened = DataDir::open(dir.path()).unwrap();
     opened.write(&file).unwrap();
     opened.retire(7).unwrap();
     drop(opened);
     assert!(refusal(dir.path()).contains("left the swarm or was removed"));
-    // One that was demoted: its log may be the last one there is.
+    // A demoted manager: its retired log may be the last copy.
     let write = |phase| DataDir::open(dir.path()).unwrap().write(&NodeFile { phase, ..file.clone() }).unwrap();
     for phase in [Phase::Worker, Phase::Joining] {
         write(phase);
