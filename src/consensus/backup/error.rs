@@ -1,4 +1,4 @@
-//! Why a backup cannot be used, by what its owner does about it.
+//! Errors of reading a backup, one for each remedy.
 
 use std::io;
 
@@ -10,10 +10,10 @@ pub enum BackupError {
     /// The file could not be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is another file.
+    /// The file is not a backup.
     #[error("it is not a backup")]
     NotABackup,
-    /// A newer skep wrote it and says that this one cannot read it.
+    /// The backup requires a newer version of skep.
     #[error("it was written in format {version}, which needs a reader of format {min_reader} or newer; this is {ours}")]
     Newer {
         /// The format it was written in.
@@ -23,33 +23,33 @@ pub enum BackupError {
         /// The newest format this program knows.
         ours: u16,
     },
-    /// It is sealed, and no passphrase was given.
+    /// The backup is sealed, and no passphrase was given.
     #[error("it is encrypted with a passphrase, and none was given")]
     Sealed,
-    /// It is sealed with another passphrase.
+    /// The backup is sealed with another passphrase.
     #[error("the passphrase is wrong")]
     WrongPassphrase,
-    /// A passphrase was given, and it is not sealed: it cannot be the file that was meant.
+    /// A passphrase was given but the backup is not sealed, so it cannot be the intended file.
     #[error("it is not encrypted, but a passphrase was given")]
     NotSealed,
-    /// It is not what was written.
+    /// The file is corrupt or truncated.
     #[error("it is damaged at byte {offset}: {what}")]
     Damaged {
-        /// Where.
+        /// The byte offset of the damage.
         offset: u64,
         /// What is wrong there.
         what: String,
     },
-    /// Its bytes are what was written, and what they say is not a state.
+    /// The checksums match, but the content is not a valid state.
     #[error("its content cannot be used: {0}")]
     Content(#[from] SnapshotError),
-    /// What it says of itself is not what it holds.
+    /// The header does not match the content.
     #[error("its content does not match its header: {0} differs")]
     Mismatch(&'static str),
 }
 
 impl BackupError {
-    /// What its owner does about it; empty when the message says it all.
+    /// The next step for the operator; empty if the message is enough.
     pub const fn hint(&self) -> &'static str {
         match self {
             Self::Io(_) => "",
@@ -62,12 +62,12 @@ impl BackupError {
         }
     }
 
-    /// Whether the file is damaged, as opposed to refused or out of reach.
+    /// Whether the file is damaged, as opposed to refused or inaccessible.
     pub const fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Content(_) | Self::Mismatch(_))
     }
 
-    /// Whether it will be refused again until something else is given.
+    /// Whether the input was refused, so that a retry needs a different file, passphrase or program.
     pub const fn is_refusal(&self) -> bool {
         !self.is_damage() && !matches!(self, Self::Io(_))
     }

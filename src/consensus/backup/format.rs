@@ -1,39 +1,39 @@
-//! The bytes of preamble and record heads. Frozen: backups outlive the program that wrote them.
+//! The encoding of the preamble and of record heads. It is frozen: backups outlive the program that wrote them.
 
 use super::BackupError;
 use crate::base::pki::seal::{DataKey, SALT_BYTES};
 
 pub const MAGIC: [u8; 8] = *b"SKEPBACK";
-/// The newest format known here: since 2 the state hash is made of XXH3.
+/// The newest supported format. Since format 2, the state hash uses XXH3.
 pub const VERSION: u16 = 2;
 const MIN_READER: u16 = 2;
 
 pub const PREAMBLE: usize = 68;
 pub const HEAD: usize = 24;
-/// What a seal covers of a head besides its payload: kind, length and number.
+/// The bytes of a head that are authenticated with the payload: kind, length and number.
 pub const HEAD_AAD: usize = 16;
-/// Plain bytes of one record, at most.
+/// The maximum plaintext bytes per record.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Rounds of PBKDF2-HMAC-SHA256 for a new backup (OWASP's Password Storage Cheat Sheet, 2023).
 pub const ROUNDS: u32 = 600_000;
-/// A file that asks for more is not ours: reading it would take minutes before anything is checked.
+/// skep never writes more rounds than this. Deriving such a key would take minutes before anything could be checked.
 const MAX_ROUNDS: u32 = 10_000_000;
 const SEALED: u32 = 1;
 
 /// The first bytes of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preamble {
-    /// How a key is made of a passphrase, if the file is sealed.
+    /// The key derivation parameters, if the file is sealed.
     pub seal: Option<SealedWith>,
 }
 
-/// How a key is made of a passphrase.
+/// The parameters for deriving a key from a passphrase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedWith {
     pub rounds: u32,
     pub salt: [u8; SALT_BYTES],
-    /// The id of the key that comes out: tells a wrong passphrase from damage.
+    /// The id of the derived key, which distinguishes a wrong passphrase from damage.
     pub key_id: u64,
 }
 
@@ -61,7 +61,7 @@ impl Preamble {
         bytes.try_into().expect("the parts above are as long as a preamble")
     }
 
-    /// Reads what follows the magic, which the caller has looked at.
+    /// Decodes a preamble whose magic the caller has checked.
     pub fn decode(bytes: &[u8; PREAMBLE]) -> Result<Self, BackupError> {
         let damaged = |what: &str| BackupError::Damaged { offset: 0, what: what.to_owned() };
         if crc32fast::hash(&bytes[..PREAMBLE - 4]) != u32_at(bytes, PREAMBLE - 4) {
@@ -84,22 +84,21 @@ impl Preamble {
     }
 }
 
-/// What a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
-    /// What the backup is of.
+    /// The backup's metadata.
     Header,
     /// Bytes of the state.
     Chunk,
-    /// Vouches for everything before it.
+    /// The SHA-256 of all preceding bytes.
     End,
 }
 
-/// What stands before a record's payload.
+/// The fixed-size prefix of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     pub kind: RecordKind,
-    /// Of the payload as it stands in the file.
+    /// The payload's length in the file, including the tag if sealed.
     pub len: u32,
     /// Counts records from 0; the seal's nonce.
     pub number: u64,
@@ -122,7 +121,7 @@ impl Head {
         bytes
     }
 
-    /// `None` for bytes that no head has.
+    /// Returns `None` for a wrong checksum or an unknown kind.
     pub fn decode(bytes: &[u8; HEAD]) -> Option<Self> {
         if crc32fast::hash(&bytes[..20]) != u32_at(bytes, 20) {
             return None;

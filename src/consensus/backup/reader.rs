@@ -1,4 +1,4 @@
-//! Reading a backup, believing nothing that its sums do not vouch for.
+//! Reads a backup and verifies its checksums.
 
 use std::io::{self, Read};
 
@@ -16,7 +16,7 @@ pub struct Reader<R> {
     input: R,
     seal: Option<SegmentKey>,
     digest: Context,
-    /// Where the next byte stands.
+    /// The file offset of the next byte.
     at: u64,
     number: u64,
     info: BackupInfo,
@@ -25,7 +25,7 @@ pub struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the beginning, up to the header.
+    /// Reads the preamble and the header.
     pub fn open(input: R, passphrase: Option<&[u8]>) -> Result<Self, BackupError> {
         let info = BackupInfo::default();
         let digest = Context::new(&SHA256);
@@ -61,12 +61,12 @@ impl<R: Read> Reader<R> {
         Ok(reader)
     }
 
-    /// What it is a backup of, as it says.
+    /// The metadata that the header claims.
     pub const fn info(&self) -> &BackupInfo {
         &self.info
     }
 
-    /// Whether a passphrase opened it.
+    /// Whether the backup is sealed with a passphrase.
     pub const fn is_sealed(&self) -> bool {
         self.sealed
     }
@@ -76,7 +76,7 @@ impl<R: Read> Reader<R> {
         self.at
     }
 
-    /// The next bytes of the state; `None` after the last, once the end has vouched for everything.
+    /// The next chunk of the state. Returns `None` after the last one, once the end record's checksum is verified.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         if self.done {
             return Ok(None);
@@ -142,7 +142,7 @@ impl<R> std::fmt::Debug for Reader<R> {
     }
 }
 
-/// Reads the rest of a backup into a state, and checks that it is whole, agrees with itself and with its header.
+/// Reads the rest of a backup into a state. Checks that the state is complete, consistent and matches the header.
 pub fn load<R: Read>(reader: &mut Reader<R>) -> Result<State, BackupError> {
     let mut decoder = SnapshotDecoder::new();
     while let Some(chunk) = reader.next_chunk()? {

@@ -8,7 +8,7 @@ use crate::base::types::{
 use crate::consensus::store::{SnapshotEncoder, State};
 
 const PASSPHRASE: &[u8] = b"correct horse";
-/// Enough for a test, which asks for the derived key some hundred times.
+/// Few rounds, because the tests derive the key hundreds of times.
 const FEW_ROUNDS: u32 = 2;
 
 fn cluster() -> Cluster {
@@ -56,7 +56,7 @@ fn save_as(state: &State, info: &BackupInfo, passphrase: Option<&[u8]>) -> Vec<u
     let mut entropy = SeededEntropy::new(3);
     let mut writer = Writer::begin_with(Vec::new(), info, passphrase, FEW_ROUNDS, &mut entropy).unwrap();
     for chunk in SnapshotEncoder::new(state.clone()) {
-        // Where one piece ends and the next begins means nothing.
+        // The boundaries between writes must not matter.
         for piece in chunk.unwrap().chunks(70_001) {
             writer.write(piece).unwrap();
         }
@@ -185,7 +185,7 @@ fn a_backup_from_the_future_is_refused_by_its_number() {
 
 #[test]
 fn a_backup_keeps_its_golden_bytes() {
-    // `SKEP_GOLDEN=write cargo test golden` writes them anew; old backups could not be read any more.
+    // `SKEP_GOLDEN=write cargo test golden` regenerates the files. A difference makes old backups unreadable.
     for (name, passphrase) in [("backup-plain", None), ("backup-sealed", Some(PASSPHRASE))] {
         let path = std::path::PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
         let bytes = save(&state(10), passphrase);
@@ -196,7 +196,7 @@ fn a_backup_keeps_its_golden_bytes() {
         assert!(golden == bytes, "the bytes of {name} changed");
         assert_eq!(check(&golden, passphrase).unwrap().hash(), state(10).hash());
     }
-    // Of the time when the state hash was another one.
+    // A backup written with the older hash algorithm.
     let earlier = include_bytes!("../../../tests/golden/backup-earlier");
     assert_eq!(check(earlier, None).unwrap().hash(), state(10).hash());
 }

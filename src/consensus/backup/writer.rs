@@ -10,7 +10,7 @@ use crate::base::pki::seal::{SALT_BYTES, SegmentKey};
 use crate::base::sys::entropy::Entropy;
 use crate::base::types::api::BackupInfo;
 
-/// Writes one backup. It is one only after [`Self::finish`].
+/// Writes one backup, which is valid only after [`Self::finish`].
 pub struct Writer<W> {
     out: W,
     seal: Option<SegmentKey>,
@@ -26,12 +26,12 @@ pub struct Writer<W> {
 pub struct Summary {
     /// Length of the file.
     pub bytes: u64,
-    /// The sum that its end record holds.
+    /// The SHA-256 of the whole file.
     pub sha256: [u8; 32],
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins with the header. With a passphrase everything after the first bytes is sealed.
+    /// Writes the preamble and the header. With a passphrase, every payload after the preamble is sealed.
     pub fn begin(out: W, info: &BackupInfo, passphrase: Option<&[u8]>, entropy: &mut dyn Entropy) -> io::Result<Self> {
         Self::begin_with(out, info, passphrase, ROUNDS, entropy)
     }
@@ -71,13 +71,13 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Writes the end, and gives back where everything went; that is not synced yet.
+    /// Writes the end record and returns the output, flushed but not synced.
     pub fn finish(mut self) -> io::Result<(W, Summary)> {
         self.flush()?;
         let so_far = self.digest.clone().finish();
         self.record(RecordKind::End, so_far.as_ref().to_vec())?;
         self.out.flush()?;
-        // Of the whole file, as `sha256sum` says it.
+        // The digest of the whole file, as `sha256sum` prints it.
         let mut sha256 = [0; 32];
         sha256.copy_from_slice(self.digest.finish().as_ref());
         Ok((self.out, Summary { bytes: self.bytes, sha256 }))
