@@ -1,8 +1,8 @@
-//! Writes a segment from its beginning on, past the page cache on file systems that are known to allow it.
+//! Writes a segment sequentially, with direct I/O on file systems that are known to support it.
 //!
-//! The log is written once and hardly ever read. In the page cache it would push out what others need, and to put it there and
-//! find it again for the sync is a third of the processor time of a write. The disk sees the same either way: whole pages, the
-//! first with what the write before left in it, the last filled up with the zeros that stand there.
+//! The log is written once and rarely read, so caching it would only evict more useful pages. The page cache also
+//! accounts for a third of a write's CPU time. The disk receives the same whole pages either way: the first page
+//! repeats the tail of the previous write, and the last page is padded with zeros.
 
 use std::io;
 use std::path::Path;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use crate::base::sys::files::{DIRECT_ALIGN, Disk, File};
 
-/// The most bytes of one direct write, and so of the memory that they are copied to: a full batch, wherever it begins.
+/// The size limit of one direct write and of its buffer. A full batch fits at any offset.
 const PIECE: usize = super::BATCH_BYTES + 2 * DIRECT_ALIGN;
 
-/// The writing end of a file whose rest is to be zeros. What it writes is durable once the file is synced.
+/// Appends to a file whose unwritten part must stay zero. Appended bytes are durable once the file is synced.
 pub(super) struct Appender {
     file: Arc<dyn File>,
     direct: Option<Direct>,
@@ -21,9 +21,9 @@ pub(super) struct Appender {
 }
 
 impl Appender {
-    /// For `file`, which is at `path` and `len` bytes long.
+    /// Creates an appender for `file`, which is at `path` and `len` bytes long.
     pub(super) fn new(disk: &dyn Disk, path: &Path, file: Arc<dyn File>, len: u64) -> Self {
-        // Else its last page would make the file longer.
+        // With an unaligned length, a direct write of the last page would extend the file.
         let direct = disk.open_direct(path).filter(|_| len.is_multiple_of(DIRECT_ALIGN as u64));
         Self { file, direct: direct.map(|file| Direct { file, begun: Vec::new(), memory: Vec::new() }), end: 0 }
     }
@@ -33,10 +33,10 @@ impl Appender {
         self.end
     }
 
-    /// After an error the end is where it was, and the same bytes may be appended again.
+    /// After an error the end offset is unchanged, so the call can be retried.
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self.direct.as_mut().map(|direct| direct.write_at(self.end, bytes)) {
-            // Some file systems say only now that they cannot, or that they need larger blocks.
+            // Some file systems reject direct I/O, or this alignment, only at the write.
             Some(Err(error)) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
                 debug!("the log is written through the page cache: {error}");
                 self.direct = None;
@@ -56,7 +56,7 @@ impl std::fmt::Debug for Appender {
     }
 }
 
-/// What of `memory` begins at a page. Whole pages of that are appended without a copy.
+/// Returns `memory` from its first page boundary on. Whole pages of this slice are appended without a copy.
 pub(super) fn aligned(memory: &mut [u8]) -> &mut [u8] {
     let skipped = memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN;
     &mut memory[skipped..]
@@ -64,9 +64,9 @@ pub(super) fn aligned(memory: &mut [u8]) -> &mut [u8] {
 
 struct Direct {
     file: Arc<dyn File>,
-    /// What stands before the end in the page that the end is in.
+    /// The bytes already written to the last, partial page.
     begun: Vec<u8>,
-    /// Has an aligned part as long as the longest piece so far.
+    /// The write buffer. Its aligned part is as long as the longest write so far.
     memory: Vec<u8>,
 }
 
@@ -108,7 +108,7 @@ mod tests {
     use crate::base::sys::entropy::{Entropy as _, SeededEntropy};
     use crate::base::sys::files::{self, RealDisk};
 
-    /// Takes what a direct file takes, whatever the file system of the tests, and fails once.
+    /// A file that enforces direct I/O alignment on any file system, and fails one write.
     #[derive(Debug)]
     struct Strict {
         file: Arc<dyn File>,
@@ -141,7 +141,7 @@ mod tests {
         }
     }
 
-    /// Fills a file of this length, and reads all of it through the page cache after every step. Gives the errors.
+    /// Fills a file of `len` bytes and verifies it through the page cache after every append. Returns the errors.
     fn check(len: usize, fault: Option<(usize, io::ErrorKind)>) -> Vec<io::ErrorKind> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");

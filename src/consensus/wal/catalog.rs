@@ -1,4 +1,4 @@
-//! Which batch holds which entry, and reading entries back from any thread.
+//! Maps entry indexes to batches, and reads entries back from any thread.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,29 +17,30 @@ pub(super) struct Effect {
     pub(super) installed: Option<Position>,
     /// A snapshot of this position exists.
     pub(super) created: Option<Position>,
-    /// Entries from here on were void before the batch's own.
+    /// The log was truncated at this index before the batch's entries were appended.
     pub(super) truncated: Option<Index>,
     /// The batch's first and last entry.
     pub(super) entries: Option<(Index, Position)>,
 }
 
-/// The entries that can be read: a contiguous range, each in the last batch that begins at or before it.
+/// The index of the readable entries, which are contiguous. Each entry is in the last batch that begins at or before
+/// its index.
 #[derive(Debug)]
 pub(super) struct Catalog {
     segments: VecDeque<Listed>,
     first: Index,
     last: Position,
     snapshot: Position,
-    /// Nobody needs what comes before this.
+    /// Entries before this index are no longer needed.
     needed: Index,
 }
 
 #[derive(Debug)]
 struct Listed {
     segment: Arc<Segment>,
-    /// What the marks count from.
+    /// The entry index that `Mark::first` is relative to.
     base: u64,
-    /// Batches with entries that still count, in order.
+    /// The batches that hold live entries, in order.
     marks: Vec<Mark>,
     /// Where the last batch ends.
     end: u64,
@@ -52,16 +53,16 @@ struct Mark {
     sector: u32,
 }
 
-/// Where a run of entries lies.
+/// The location of a range of entries within one batch.
 struct Place {
     segment: Arc<Segment>,
     offset: u64,
-    /// First entry, and the one behind the last.
+    /// The half-open range of entry indexes.
     range: (u64, u64),
 }
 
 impl Catalog {
-    /// A log of nothing after `last`.
+    /// Creates an empty catalog whose first entry will follow `last`.
     pub(super) fn new(snapshot: Position, last: Position) -> Self {
         Self { segments: VecDeque::new(), first: last.index.next(), last, snapshot, needed: Index(0) }
     }
@@ -70,7 +71,7 @@ impl Catalog {
         self.segments.push_back(Listed { segment, base: 0, marks: Vec::new(), end: SECTOR });
     }
 
-    /// Forgets the newest segment, which holds nothing.
+    /// Drops the newest segment, which must be empty.
     pub(super) fn pop(&mut self) {
         self.segments.pop_back();
     }
@@ -106,7 +107,7 @@ impl Catalog {
         self.segments.iter().find_map(Listed::first)
     }
 
-    /// A batch of `bytes` bytes at `offset` of the newest segment is durable.
+    /// Records a durable batch of `bytes` bytes at `offset` of the newest segment.
     pub(super) fn append(&mut self, offset: u64, bytes: u64, effect: Effect) {
         if let Some(position) = effect.installed {
             self.segments.iter_mut().for_each(|listed| listed.marks.clear());
@@ -138,8 +139,8 @@ impl Catalog {
         }
     }
 
-    /// Bytes of disk that the log after the newest snapshot takes. Of a segment that is not the newest all of it counts: a
-    /// manager that restarts again and again leaves most of each empty.
+    /// The disk space used by the log after the newest snapshot. Closed segments count in full, because a manager that
+    /// restarts repeatedly leaves them mostly empty.
     pub(super) fn bytes_since_snapshot(&self) -> u64 {
         let index = self.snapshot.index.0 + 1;
         let Some(at) = self.segment_of(index).filter(|_| index <= self.last.index.0) else { return 0 };
@@ -149,8 +150,7 @@ impl Catalog {
         end(at) - self.segments[at].offset(self.segments[at].mark_of(index)) + later
     }
 
-    /// Where each segment with entries ends, but the newest: its last entry, and the bytes of disk that the log takes up to
-    /// there.
+    /// For each closed segment with entries: its last index, and the log's size on disk up to the segment's end.
     pub(super) fn ends(&self) -> Vec<(Index, u64)> {
         let mut bytes = 0;
         let closed = self.segments.len().saturating_sub(1);
@@ -162,8 +162,8 @@ impl Catalog {
         ends.collect()
     }
 
-    /// Drops the segments that nobody needs, as far as the newest snapshot covers them: the sequence of the first one kept, if any
-    /// was dropped.
+    /// Drops the segments that are no longer needed and that the newest snapshot covers. If any were dropped, returns
+    /// the sequence of the oldest remaining segment.
     pub(super) fn let_go(&mut self) -> Option<u64> {
         let before = self.oldest();
         Some(self.compact(self.needed.min(self.snapshot.index.next()))).filter(|kept| before < *kept)
@@ -187,7 +187,7 @@ impl Catalog {
         self.segments.iter().rposition(|listed| listed.first().is_some_and(|first| first.0 <= index))
     }
 
-    /// The batches that hold `low..high`, in order, at most about `max_bytes` of them but one at least.
+    /// The batches that hold `low..high`, in order. Stops after about `max_bytes`, but returns at least one batch.
     fn places(&self, low: u64, high: u64, max_bytes: u64) -> Vec<Place> {
         let mut places = Vec::new();
         let mut bytes = 0;
@@ -208,7 +208,7 @@ impl Catalog {
                 };
                 let offset = listed.offset(mark);
                 let end = if mark + 1 < listed.marks.len() { listed.offset(mark + 1) } else { listed.end };
-                // A batch that is asked for in part may hold all that fits in the part not asked for.
+                // Do not count a batch that begins before `low`: its skipped entries alone could exceed the limit.
                 if first >= low {
                     bytes += end - offset;
                 }
@@ -235,7 +235,7 @@ impl Listed {
         u64::from(self.marks[mark].sector) * SECTOR
     }
 
-    /// The mark whose batch holds `index`, which is not before the first.
+    /// The mark whose batch holds `index`. `index` must not precede the first mark.
     fn mark_of(&self, index: u64) -> usize {
         self.marks.partition_point(|mark| self.base + u64::from(mark.first) <= index) - 1
     }
@@ -254,8 +254,8 @@ impl LogReader {
         self.0.lock().expect("no code panics while it holds this lock")
     }
 
-    /// The durable entries `low..high`, in order: all of them, or as many as `max_bytes` of encoded entries allow, but
-    /// one at least. Data and contexts are slices of the batches they came in: a kept entry keeps its batch in memory.
+    /// Reads the durable entries `low..high`, in order. Returns at most `max_bytes` of encoded entries, but at least
+    /// one entry. An entry's data and context are slices of its batch, so holding the entry keeps the batch in memory.
     pub fn read(&self, low: Index, high: Index, max_bytes: u64) -> Result<Vec<Entry>, ReadError> {
         let places = {
             let catalog = self.lock();
@@ -277,12 +277,12 @@ impl LogReader {
         result
     }
 
-    /// The manager has read what it needs to start: what is read from now on is read from the files.
+    /// Ends the startup replay. Later reads use ordinary file reads instead of maps.
     pub fn replayed(&self) {
         self.lock().segments.iter().for_each(|listed| listed.segment.replayed());
     }
 
-    /// Nobody needs the entries before this one: a log that waits for room lets go of them by itself.
+    /// Declares that entries before `keep_from` are no longer needed. A log that waits for disk space may remove them.
     pub fn needs_from(&self, keep_from: Index) {
         self.lock().needed = keep_from;
     }
@@ -292,7 +292,7 @@ impl LogReader {
         self.lock().first
     }
 
-    /// The last durable entry, or what the newest snapshot ends with.
+    /// The position of the last durable entry, or of the newest snapshot if the log is empty.
     pub fn last(&self) -> Position {
         self.lock().last
     }
@@ -302,18 +302,18 @@ impl LogReader {
         self.lock().snapshot
     }
 
-    /// Bytes of disk that the log after the newest snapshot takes.
+    /// The disk space used by the log after the newest snapshot, in bytes.
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.lock().bytes_since_snapshot()
     }
 
-    /// Where the segments end but the newest: the last entry of each, and the bytes of disk that the log takes up to there.
+    /// For each closed segment with entries: its last index, and the log's size on disk up to the segment's end.
     pub fn segment_ends(&self) -> Vec<(Index, u64)> {
         self.lock().ends()
     }
 }
 
-/// The entries at these places, in order, within the limit.
+/// Reads the entries at `places`, in order, up to `max_bytes`.
 fn collect(places: &[Place], max_bytes: u64) -> Result<Vec<Entry>, ReadError> {
     let mut entries = Vec::new();
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! How the log and the snapshots fail, by what their caller does about it.
+//! Errors of the log and of snapshot files, grouped by how the caller reacts.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,8 +7,8 @@ use rustix::io::Errno;
 
 use crate::base::types::Lineage;
 
-/// Why a log or snapshot file could not be used. After any error of [`super::Wal`] the process stops: what the disk
-/// holds is known again only after the next open.
+/// Why a log or snapshot file could not be used. After any error of [`super::Wal`] the process stops, because the state
+/// of the disk is unknown until the next open.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// The operating system failed the call. A failed sync is among these, and is never retried: the kernel may
@@ -17,23 +17,22 @@ pub enum WalError {
     Io {
         /// What was attempted, as in "cannot …".
         doing: &'static str,
-        /// On which file or directory.
+        /// The file or directory of the failed call.
         path: PathBuf,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A file holds something else than what was written to it, or the disk cannot deliver it, or part of the log is
-    /// missing.
+    /// A file is corrupt or has unreadable sectors, or part of the log is missing.
     #[error("{file} is damaged at byte {offset}: {what}")]
     Damaged {
         /// The segment's or snapshot's name.
         file: String,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         what: String,
     },
-    /// A newer skep wrote the file and says that this one cannot read it.
+    /// The file's format requires a newer version of skep.
     #[error(
         "{file} was written in format {version}, which needs a reader of format {min_reader} or newer; this is {ours}"
     )]
@@ -54,10 +53,10 @@ pub enum WalError {
         file: String,
         /// The id of the key it was sealed with.
         found: u64,
-        /// The id of the key at hand.
+        /// The id of the newest available key.
         expected: u64,
     },
-    /// The file belongs to another history of the swarm.
+    /// The file belongs to another lineage of the swarm.
     #[error("{file} belongs to lineage {found}, and this manager to lineage {expected}")]
     ForeignLineage {
         /// The file's name.
@@ -72,16 +71,16 @@ pub enum WalError {
     EntryTooLarge {
         /// The entry's encoded length.
         bytes: u64,
-        /// What a segment takes.
+        /// The capacity of a segment, in bytes.
         limit: u64,
     },
-    /// An earlier write failed; nothing may be written until the log was opened anew.
+    /// An earlier write failed. The log accepts no writes until it is reopened.
     #[error("the log failed earlier and accepts no more writes")]
     Failed,
 }
 
 impl WalError {
-    /// What an operator does about it; empty when the message says it all.
+    /// Advice for the operator; empty if the message is enough.
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull => {
@@ -102,14 +101,14 @@ impl WalError {
         }
     }
 
-    /// Whether stored data is damaged, as opposed to refused or out of reach: the process exits with 5.
+    /// Whether stored data is damaged, rather than refused or inaccessible. Damage makes the process exit with code 5.
     pub const fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. })
     }
 
-    /// A failed read of `file`. What the disk cannot deliver is damage as a wrong checksum is. Any other refusal, of a
-    /// permission or of memory, says nothing about what is stored, and nothing may be cut off for it. Nor for what a file
-    /// system says that is damaged itself: its own tools come first.
+    /// Classifies a failed read of `file`. `EIO` is damage, like a wrong checksum. Other errors, such as a missing
+    /// permission or lack of memory, say nothing about the stored data and must not lead to a cut. The same holds for
+    /// errors of a corrupt file system, which its own tools must repair first.
     pub(super) fn of_read(file: &str, path: &Path, offset: u64, source: io::Error) -> Self {
         if Errno::from_io_error(&source) == Some(Errno::IO) {
             return Self::damaged(file, offset, format!("the disk cannot read that part: {source}"));
@@ -122,7 +121,7 @@ impl WalError {
     }
 }
 
-/// Attaches what was attempted on which path to a failed call.
+/// Adds the attempted action and its path to an I/O error.
 pub(super) trait Doing<T> {
     fn doing(self, doing: &'static str, path: &Path) -> Result<T, WalError>;
 }
@@ -142,22 +141,22 @@ pub enum ReadError {
     /// The log does not reach that far.
     #[error("the log ends before the entries asked for")]
     Unavailable,
-    /// What the disk holds is not what was written.
+    /// The stored data is corrupt or unreadable.
     #[error("{file} is damaged at byte {offset}: {what}")]
     Damaged {
         /// The segment's name.
         file: String,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         what: String,
     },
     /// The operating system failed the read.
     #[error("cannot read {}: {source}", path.display())]
     Io {
-        /// Which file.
+        /// The file that could not be read.
         path: PathBuf,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
 }

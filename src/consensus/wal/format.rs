@@ -6,8 +6,8 @@
 //! records  = (install | truncate)? created? entry* hard-state
 //! ```
 //!
-//! All numbers are little-endian. Nothing a batch consists of is a sector of zeros: headers have a magic, sealed bytes are
-//! indistinguishable from random ones, and the filler is not zero. So a sector of zeros was never written.
+//! All numbers are little-endian. No sector of a batch is all zeros: headers have a magic, sealed bytes look random,
+//! and the filler is not zero. So a zero sector has never been written.
 
 use ::raft::eraftpb::{Entry, EntryType};
 use bytes::Bytes;
@@ -16,25 +16,25 @@ use super::error::WalError;
 use crate::base::pki::seal::{SALT_BYTES, TAG_BYTES};
 use crate::base::types::{Index, Lineage, Position, RaftId, Term};
 
-/// What a disk writes at once or not at all.
+/// The unit that a disk writes atomically, in bytes.
 pub(super) const SECTOR: u64 = 512;
 pub(super) const SECTOR_BYTES: usize = 512;
-/// A batch's header.
+/// The length of a batch header.
 pub(super) const BATCH_HEADER: usize = 64;
-/// The part of it that is the seal's associated data; behind it stand the two checksums.
+/// The length of the header prefix that is the seal's associated data. The two checksums follow it.
 pub(super) const BATCH_AAD: usize = 56;
 /// Fills a batch up to the next sector.
 pub(super) const FILLER: u8 = 0xA5;
-/// An entry record before its data and context.
+/// The length of an entry record without its data and context.
 pub(super) const ENTRY_HEADER: usize = 26;
-/// The records that a batch may hold beside its entries, at their largest: two positions and the hard state.
+/// The largest total length of a batch's non-entry records: two positions and the hard state.
 pub(super) const OTHER_RECORDS: usize = 17 + 17 + 25;
 /// The format that this program writes.
 pub(super) const VERSION: u16 = 1;
 /// The oldest reader that understands what this program writes.
 pub(super) const MIN_READER: u16 = 1;
 
-/// No counter gets here in the life of a machine, so that whoever adds one to it needs no care.
+/// No real counter reaches this limit, so adding 1 to a counter cannot overflow.
 const COUNTER_LIMIT: u64 = 1 << 62;
 
 pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"SKEPWAL\n";
@@ -47,12 +47,12 @@ const TRUNCATE: u8 = 3;
 const CREATED: u8 = 4;
 const INSTALLED: u8 = 5;
 
-/// What Raft must not forget beside its log.
+/// The Raft state that must be durable in addition to the entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The newest term seen.
     pub term: Term,
-    /// Who got this member's vote in that term; zero for nobody.
+    /// The member that received this member's vote in `term`; zero for none.
     pub vote: RaftId,
     /// How far the log is known to be committed.
     pub commit: Index,
@@ -61,27 +61,27 @@ pub struct HardState {
 /// The first sector of a segment: everything a reader needs when older segments are gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The history it belongs to.
+    /// The lineage of the log.
     pub lineage: Lineage,
-    /// The key it is sealed with.
+    /// The id of the data key that seals the segment.
     pub key_id: u64,
-    /// What its own key is derived with.
+    /// The salt for deriving the segment's key from the data key.
     pub salt: [u8; SALT_BYTES],
-    /// Its place among the segments, from 1, without gaps; also its name.
+    /// The segment's number, which is also in its file name. Numbers start at 1 and have no gaps.
     pub sequence: u64,
-    /// A random number that stands in every batch header of this segment and no other.
+    /// A random number that identifies the segment. Each of its batch headers repeats it.
     pub epoch: u64,
     /// The file's length in bytes.
     pub bytes: u64,
     /// The number of its first batch.
     pub first_number: u64,
-    /// The checksum of the batch before it, whichever segment that is in; zero for none.
+    /// The checksum of the last batch before this segment; zero for none.
     pub previous: u32,
-    /// The hard state when it began.
+    /// The hard state at the start of the segment.
     pub hard_state: HardState,
-    /// The newest durable snapshot when it began.
+    /// The newest durable snapshot at the start of the segment.
     pub snapshot: Position,
-    /// The last entry when it began.
+    /// The log's last entry at the start of the segment.
     pub last: Position,
 }
 
@@ -106,8 +106,8 @@ impl SegmentHeader {
         bytes.try_into().expect("the header was filled up to a sector")
     }
 
-    /// Reads the first sector of `file`. The place of magic, versions and checksum is the same in every format, past
-    /// and future.
+    /// Decodes the first sector of `file`. The magic, versions and checksum have the same offsets in every format
+    /// version.
     pub(super) fn decode(file: &str, sector: &[u8; SECTOR_BYTES]) -> Result<Self, WalError> {
         let damaged = |what: &str| WalError::damaged(file, 0, what);
         let (body, crc) = sector.split_at(SECTOR_BYTES - 4);
@@ -157,27 +157,27 @@ pub(super) fn check_versions(file: &str, magic: [u8; 8], ours: u16, cursor: &mut
     Ok(())
 }
 
-/// A batch's header: it lies in one sector, so it is on the disk as a whole or not at all.
+/// A batch's header. It lies within one sector, so it is written atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Length of the sealed records and their tag.
     pub length: u32,
-    /// The segment's.
+    /// The epoch of the batch's segment.
     pub epoch: u64,
-    /// Counts batches through all segments; the seal's nonce.
+    /// The batch's number, counted across all segments. Also the seal's nonce.
     pub number: u64,
     /// Index of the first entry; zero when there is none.
     pub first: u64,
-    /// How many entries.
+    /// The number of entries in the batch.
     pub entries: u32,
     /// The checksum of the batch before.
     pub previous: u32,
-    /// Of the sealed records, the tag and the filler.
+    /// The checksum of the sealed records, the tag and the filler.
     pub payload_crc: u32,
 }
 
 impl BatchHeader {
-    /// The header without its last four bytes, its own checksum.
+    /// Encodes the header without its trailing four-byte checksum.
     pub(super) fn encode(&self) -> [u8; BATCH_HEADER - 4] {
         let mut bytes = [0; BATCH_HEADER - 4];
         bytes[..4].copy_from_slice(&BATCH_MAGIC);
@@ -192,8 +192,8 @@ impl BatchHeader {
         bytes
     }
 
-    /// Reads a header and its checksum, which is also the batch's: it covers the payload's. `None` when these bytes
-    /// are not a header.
+    /// Decodes a header and its checksum; `None` if the bytes are not a header. The checksum covers `payload_crc`, so
+    /// it also serves as the checksum of the whole batch.
     pub(super) fn decode(bytes: &[u8]) -> Option<(Self, u32)> {
         let (body, crc) = bytes.get(..BATCH_HEADER)?.split_at(BATCH_HEADER - 4);
         let crc = u32::from_le_bytes(crc.try_into().ok()?);
@@ -209,7 +209,7 @@ impl BatchHeader {
         Some((Self { length, epoch, number, first, entries, previous, payload_crc: cursor.u32()? }, crc))
     }
 
-    /// Bytes from the header's first to the next batch's.
+    /// The batch's length on disk, including header and filler.
     pub(super) fn on_disk(&self) -> u64 {
         (BATCH_HEADER as u64 + u64::from(self.length)).next_multiple_of(SECTOR)
     }
@@ -220,16 +220,16 @@ pub(super) const fn batch_bytes(plain: usize) -> u64 {
     ((BATCH_HEADER + plain + TAG_BYTES) as u64).next_multiple_of(SECTOR)
 }
 
-/// One thing that a batch says.
+/// One record of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record {
-    /// An entry, right after the one before.
+    /// An entry that directly follows the previous one.
     Entry(Entry),
     /// The hard state as of this batch.
     HardState(HardState),
-    /// Entries from this index on are void.
+    /// Entries from this index on are discarded.
     Truncate(Index),
-    /// A snapshot of this position was made here.
+    /// A snapshot of this position was created locally.
     Created(Position),
     /// A snapshot from a peer replaces the whole log.
     Installed(Position),
@@ -256,7 +256,7 @@ fn length(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).expect("an entry fits into a segment, whose length is checked")
 }
 
-/// Appends a record that is not an entry.
+/// Appends the encoding of `record` to `bytes`.
 pub(super) fn put_record(bytes: &mut Vec<u8>, record: &Record) {
     match record {
         Record::Entry(entry) => put_entry(bytes, entry),
@@ -290,8 +290,8 @@ pub(super) fn put_position(bytes: &mut Vec<u8>, position: Position) {
     bytes.extend_from_slice(&position.index.0.to_le_bytes());
 }
 
-/// The records of an opened batch, in order; `None` ends a batch that makes no sense. Data and contexts of entries are
-/// slices of the batch, not copies.
+/// Iterates over the records of an unsealed batch, and stops after the first invalid one. An entry's data and context
+/// are slices of the batch, not copies.
 pub(super) struct Records {
     batch: Bytes,
     offset: usize,
@@ -331,7 +331,7 @@ impl Records {
 }
 
 impl Iterator for Records {
-    /// A record, or its offset within the batch when there is none to be read there.
+    /// A record, or the offset of an invalid record within the batch.
     type Item = Result<Record, usize>;
 
     fn next(&mut self) -> Option<Self::Item> {

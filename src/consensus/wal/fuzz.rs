@@ -1,5 +1,5 @@
-//! For `tests/fuzz`: the decoders of this folder that nobody outside may call, and what makes inputs that get past the
-//! seals and checksums in front of them.
+//! Support for `tests/fuzz`: exposes this folder's private decoders, and builds inputs with valid seals and checksums
+//! so that fuzzing reaches the decoders.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ pub fn segment_header(sector: &[u8; SECTOR_BYTES]) -> Result<SegmentHeader, WalE
     SegmentHeader::decode("segment", sector)
 }
 
-/// What [`segment_header`] reads.
+/// The inverse of [`segment_header`].
 pub fn encode_segment_header(header: &SegmentHeader) -> [u8; SECTOR_BYTES] {
     header.encode()
 }
@@ -24,7 +24,7 @@ pub fn batch_header(bytes: &[u8]) -> Option<BatchHeader> {
     BatchHeader::decode(bytes).map(|(header, _)| header)
 }
 
-/// What [`batch_header`] reads, with its checksum.
+/// The inverse of [`batch_header`]. Includes the checksum.
 pub fn encode_batch_header(header: &BatchHeader) -> [u8; BATCH_HEADER] {
     let mut bytes = [0; BATCH_HEADER];
     let encoded = header.encode();
@@ -33,12 +33,12 @@ pub fn encode_batch_header(header: &BatchHeader) -> [u8; BATCH_HEADER] {
     bytes
 }
 
-/// Reads the records of an opened batch; where they stop making sense, the offset.
+/// Decodes the records of an unsealed batch. The error is the offset of the first invalid record.
 pub fn records(batch: &Bytes) -> Result<Vec<Record>, usize> {
     Records::new(batch.clone()).collect()
 }
 
-/// What [`records`] reads.
+/// The inverse of [`records`].
 pub fn encode_records(records: &[Record]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for record in records {
@@ -47,7 +47,8 @@ pub fn encode_records(records: &[Record]) -> Vec<u8> {
     bytes
 }
 
-/// The first segment of a log, whose batches hold these records, whatever they are, sealed and checksummed like real ones.
+/// Builds the first segment of a log. Each of `batches` holds arbitrary record bytes, and gets a valid seal and valid
+/// checksums.
 pub fn segment(key: &DataKey, lineage: Lineage, batches: &[&[u8]]) -> Vec<u8> {
     let salt = [7; SALT_BYTES];
     let sealer = SegmentKey::derive(key, &salt);

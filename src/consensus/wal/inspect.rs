@@ -1,10 +1,9 @@
-//! Shows what the files of a log hold, whole or not, without changing them.
+//! Describes the files of a log, damaged or not, without changing them.
 //!
-//! What opening the log would refuse is a [`Found::Problem`] here, at the same place. Without the key two things cannot
-//! be known: what a batch says, and so which snapshot the newest segment rests on if that was recorded in it.
+//! Any damage that would fail an open is reported as a [`Found::Problem`] at the same offset. Without the key, the
+//! records of a batch are unknown. So is a snapshot that was recorded only in the newest segment.
 //!
-//! Segments are read and not mapped: what the disk cannot deliver is one more problem, and no signal that ends the
-//! process.
+//! Segments are read, not mapped, so an unreadable sector is reported as a problem instead of raising SIGBUS.
 
 use std::collections::VecDeque;
 use std::io;
@@ -26,20 +25,20 @@ use crate::base::types::{Index, Lineage};
 pub enum Found {
     /// A segment begins.
     Segment {
-        /// Its file's name.
+        /// The segment's file name.
         file: String,
-        /// Its first sector.
+        /// The segment's header.
         header: SegmentHeader,
     },
     /// A batch with a valid header.
     Batch {
         /// The segment's name.
         file: String,
-        /// Where it begins.
+        /// The batch's byte offset in the segment.
         offset: u64,
-        /// Its header.
+        /// The batch's header.
         header: BatchHeader,
-        /// What it says; `None` without the key.
+        /// The batch's records; `None` without the key, or if the batch is damaged.
         records: Option<Vec<Record>>,
     },
     /// The segment's last batch ends here, and nothing but zeros follows.
@@ -51,34 +50,34 @@ pub enum Found {
     },
     /// A finished snapshot, read to its end if the key is known.
     Snapshot {
-        /// Its file's name.
+        /// The snapshot's file name.
         file: String,
-        /// What it is of.
+        /// The snapshot's position, members and size.
         meta: snapshot::SnapshotMeta,
-        /// The history it belongs to.
+        /// The snapshot's lineage.
         lineage: Lineage,
-        /// The key it is sealed with.
+        /// The id of the data key that seals the snapshot.
         key_id: u64,
     },
-    /// Something that should not be so.
+    /// Damage, a torn write, or a file that could not be read.
     Problem {
         /// The file's name.
         file: String,
-        /// Where.
+        /// The byte offset of the problem.
         offset: u64,
         /// What is wrong.
         what: String,
-        /// A crash may have left it, or the disk cannot deliver what was never written: opening the log cuts it off or
-        /// passes over it, and nothing acknowledged is in it.
+        /// True for a possible torn write, or an unreadable area that was never written. Neither holds acknowledged
+        /// data, and opening the log cuts it off or skips it.
         harmless: bool,
     },
 }
 
-/// Walks through the segments and snapshots in `dir`, in order. Headers are shown in any case, contents with their keys
-/// only.
-/// After damage it goes on with the next valid batch. A file that is removed meanwhile is passed over.
+/// Iterates over the segments and snapshots in `dir`, in order. Headers are always reported; contents only if `keys`
+/// has the file's key. After damage, iteration continues at the next valid batch. Files that are removed meanwhile are
+/// skipped.
 pub fn inspect<'a>(disk: &'a dyn Disk, dir: &Path, keys: Option<&'a Keyring>) -> Result<Inspect<'a>, WalError> {
-    // Read first: a log that is in use may begin another segment before they are listed.
+    // Read `newest` before listing the segments: a running log may start another segment in between.
     let newest = newest::read(disk, dir);
     let sequences: VecDeque<u64> = segment::sequences(&disk.list(dir).doing("list", dir)?).into();
     let snapshots: VecDeque<Index> = snapshot::list_snapshots(disk, dir)?.into();
@@ -113,7 +112,7 @@ pub fn inspect<'a>(disk: &'a dyn Disk, dir: &Path, keys: Option<&'a Keyring>) ->
     Ok(inspect)
 }
 
-/// What [`inspect`] returns.
+/// The iterator that [`inspect`] returns.
 #[derive(Debug)]
 pub struct Inspect<'a> {
     disk: &'a dyn Disk,
@@ -125,15 +124,15 @@ pub struct Inspect<'a> {
     first: u64,
     last: u64,
     newest_snapshot: Index,
-    /// The oldest segment's sequence and the entry before its first, until a batch with entries was seen.
+    /// The oldest segment's sequence and the last index before that segment. Cleared at the first batch with entries.
     begins_after: Option<(u64, Index)>,
     /// The newest snapshot that the log is known to have recorded.
     rests_on: Index,
-    /// The segment at hand, and where in it.
+    /// The current segment and the offset in it.
     current: Option<(Segment, u64)>,
-    /// Sequence of the last segment, and the number and previous checksum that its next batch would have.
+    /// The sequence of the last segment visited, and the `number` and `previous` expected of the next batch.
     expected: Option<(u64, u64, u32)>,
-    /// The segments are done and what they miss was told.
+    /// Whether all segments have been visited and missing files have been reported.
     at_end: bool,
     ready: VecDeque<Found>,
     /// See [`Self::failure`].
@@ -174,8 +173,8 @@ impl Iterator for Inspect<'_> {
 }
 
 impl Inspect<'_> {
-    /// The first file that could not be read for another reason than what the disk holds, such as a missing permission.
-    /// It was shown as a problem, and is none of the log: whoever acts on what was found asks this first.
+    /// Takes the first I/O error that was not damage, such as a missing permission. The error was reported as a
+    /// problem, but says nothing about the log. Check this before acting on the findings.
     pub fn failure(&mut self) -> Option<WalError> {
         self.failure.take()
     }
@@ -206,7 +205,7 @@ impl Inspect<'_> {
         }
         self.rests_on = self.rests_on.max(header.snapshot.index);
         self.expected = Some(begins);
-        // Without the key nothing is opened, and any key will do.
+        // Without the right key nothing is unsealed, so a dummy key is enough.
         let key = self.keys.and_then(|keys| keys.of(header.key_id));
         let key = key.unwrap_or_else(|| Arc::new(DataKey::from_bytes([0; 32])));
         self.current = Some((Segment::new(&self.dir, header, file, &key), SECTOR));
@@ -258,7 +257,7 @@ impl Inspect<'_> {
         Ok(())
     }
 
-    /// Says why no batch begins at `offset`, or that the place is `unread`, and goes on with the next one.
+    /// Reports why no batch begins at `offset`, and moves to the next batch. `unread` is the read error, if any.
     fn no_batch(&mut self, segment: Segment, offset: u64, is_zero: bool, unread: Option<&str>) -> Result<(), WalError> {
         let file = segment.name.clone();
         let used = segment.last_used(offset)?;
@@ -293,14 +292,14 @@ impl Inspect<'_> {
         Ok(())
     }
 
-    /// Whether the next segment goes on with the batch that is expected: then this one has all that was written to it.
+    /// Whether the next segment starts with the expected batch. If so, the current segment is complete.
     fn is_followed(&self) -> bool {
         self.expected.is_some_and(|(sequence, number, previous)| {
             segment::begins(self.disk, &self.dir, sequence.wrapping_add(1)) == Some((number, previous))
         })
     }
 
-    /// Whether a batch whose contents do not match may be the unfinished last write, as opening the log judges it.
+    /// Whether an invalid batch may be a torn last write. Recovery uses the same rule.
     fn is_torn(&self, segment: &Segment, offset: u64, header: &BatchHeader) -> Result<bool, WalError> {
         if segment.header.sequence != self.last || segment.next(offset + SECTOR)?.is_some() {
             return Ok(false);
@@ -313,10 +312,10 @@ impl Inspect<'_> {
         Ok(crc32fast::hash(&payload) != header.payload_crc && sectors.chunks(SECTOR_BYTES).any(segment::is_zero))
     }
 
-    /// Looks once whether a snapshot covers what comes before the oldest segment, whose first entry this is.
+    /// Checks, once, that a snapshot covers all entries before the oldest segment. `first` is the first entry found.
     fn check_begin(&mut self, first: Option<Index>) {
         let Some((oldest, last)) = self.begins_after.take() else { return };
-        // Its first batch may replace entries of segments that were removed.
+        // The segment's first batch may replace entries of removed segments.
         let before = first.map_or(last, |first| last.min(Index(first.0.saturating_sub(1))));
         if before > self.newest_snapshot {
             let what = format!(

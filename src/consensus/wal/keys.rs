@@ -15,15 +15,15 @@ use crate::base::types::Index;
 pub struct NamedKeys {
     /// The ids of the keys that segments and snapshots, finished or not, are sealed with.
     pub ids: BTreeSet<u64>,
-    /// A file whose key cannot be known, because its beginning is not written yet or damaged: nothing may be forgotten on
-    /// its account.
+    /// A file whose key is unknown because its header is damaged or not yet written. No key may be discarded while
+    /// there is such a file.
     pub unknown: Option<String>,
-    /// The key of the newest finished snapshot, and its index.
+    /// The index and key id of the newest finished snapshot.
     pub newest_snapshot: Option<(Index, u64)>,
 }
 
-/// Looks at the beginnings of all segments and snapshots in `dir`. Needs no key. What is renamed or removed meanwhile may
-/// be missed; whoever forgets a key on this account has made sure that nobody begins a file with it any more.
+/// Reads the key ids from the headers of all segments and snapshots in `dir`. Needs no key. Files that are renamed or
+/// removed meanwhile may be missed. Before discarding a key, the caller must ensure that no new file can use it.
 pub fn named_keys(disk: &dyn Disk, dir: &Path) -> Result<NamedKeys, WalError> {
     let mut found = NamedKeys::default();
     for name in disk.list(dir).doing("list", dir)? {
@@ -40,7 +40,7 @@ pub fn named_keys(disk: &dyn Disk, dir: &Path) -> Result<NamedKeys, WalError> {
             Err(error) => return Err(error).doing("open", &path),
         };
         let key = if is_spare {
-            // Zeros, or a header that was written right before the file is renamed.
+            // The spare is all zeros, except that it gets a header just before it is renamed.
             let mut magic = [0; SEGMENT_MAGIC.len()];
             let read = file.read_at(0, &mut magic);
             if read.is_err() || magic != SEGMENT_MAGIC {

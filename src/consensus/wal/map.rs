@@ -1,7 +1,7 @@
 //! Read-only maps of segments, and what happens when the disk fails underneath one.
 //!
-//! The only unsafe code of the program. A map is read by copying out of it; no reference into it ever exists, so nobody
-//! holds one while the log's writer changes the file through its descriptor.
+//! This is the only unsafe code in this folder. Readers copy bytes out of a map and never take a reference into it,
+//! because the log's writer may change the file through its descriptor.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-/// A file mapped for reading, from its first byte to the length it had then.
+/// A read-only map of a whole file, with the length that the file had when it was mapped.
 #[derive(Debug)]
 pub(super) struct Map {
     raw: MmapRaw,
@@ -28,14 +28,14 @@ impl Map {
 
     /// Copies the file's bytes from `offset` on; an error past its end.
     pub(super) fn copy(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        // SAFETY: `bytes` is borrowed mutably, and as long as it says.
+        // SAFETY: `bytes` is borrowed mutably, so it is valid for writes of `bytes.len()` bytes.
         unsafe { self.copy_to(offset, bytes.as_mut_ptr(), bytes.len()) }
     }
 
-    /// [`Self::copy`] into memory that need not be filled with zeros first.
+    /// As [`Self::copy`], but into a new vector, which is not zeroed first.
     pub(super) fn to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(len);
-        // SAFETY: there is room for `len` bytes, and all of them are written before they count.
+        // SAFETY: the vector has capacity for `len` bytes, and `copy_to` initialises all of them before `set_len`.
         unsafe {
             self.copy_to(offset, bytes.as_mut_ptr(), len)?;
             bytes.set_len(len);
@@ -45,19 +45,19 @@ impl Map {
 
     /// # Safety
     ///
-    /// `len` bytes may be written at `target`.
+    /// `target` must be valid for writes of `len` bytes.
     unsafe fn copy_to(&self, offset: u64, target: *mut u8, len: usize) -> io::Result<()> {
         let start = usize::try_from(offset)
             .ok()
             .filter(|start| start.checked_add(len).is_some_and(|end| end <= self.raw.len()));
         let start = start.ok_or(io::ErrorKind::UnexpectedEof)?;
-        // SAFETY: `start + len` lies within the map, checked above, and the map lives as long as `self`. The
-        // target may be written and so cannot lie in the map, of which no reference is ever made. The file is not
-        // shortened while it is mapped: only this folder opens segments, under the data directory's lock, and it only
-        // removes them, which leaves mapped pages alone. The log's writer changes the file through its descriptor
-        // only above the mark that readers keep below (a direct write repeats the bytes before it in its first page, unchanged);
-        // the copy of a byte that changes nevertheless (recovery alone reads past the mark, and nobody writes then) would give
-        // either value, and checksums judge every byte.
+        // SAFETY: `start + len` lies within the map, as checked above, and the map lives as long as `self`. The target
+        // is writable, so it cannot overlap the read-only map. No reference into the map is ever made. The file is not
+        // shortened while it is mapped: only this folder opens segments, under the data directory's lock, and removing
+        // a segment leaves mapped pages intact. The writer changes only bytes past the last durable batch (a direct
+        // write rewrites the start of its first page unchanged). Only recovery reads past that batch, and nothing
+        // writes then. If a byte changed anyway, the copy would hold the old or the new value, and checksums cover
+        // every byte.
         unsafe { std::ptr::copy_nonoverlapping(self.raw.as_ptr().add(start), target, len) };
         Ok(())
     }
@@ -71,7 +71,7 @@ impl Drop for Map {
     }
 }
 
-/// Where a segment is mapped, for the signal handler: it may neither lock nor allocate.
+/// The address range of a mapped segment. Made of atomics, because the signal handler may neither lock nor allocate.
 #[derive(Debug)]
 struct Slot {
     /// The map's first address; zero while the slot is free.
@@ -80,7 +80,7 @@ struct Slot {
     sequence: AtomicU64,
 }
 
-/// Far more than are mapped at a time. A media error under a map without a slot ends the process as any SIGBUS does.
+/// Far more slots than there are maps at one time. If a map gets no slot, its SIGBUS has the default action.
 static SLOTS: [Slot; 1024] = [const { Slot::new() }; 1024];
 
 impl Slot {
@@ -98,7 +98,7 @@ impl Slot {
         Some(slot)
     }
 
-    /// Which segment an address lies in, and where.
+    /// Returns the segment sequence and the offset that `address` maps to.
     fn find(address: usize) -> Option<(u64, u64)> {
         SLOTS.iter().find_map(|slot| {
             let base = slot.base.load(Ordering::Acquire);
@@ -108,9 +108,8 @@ impl Slot {
     }
 }
 
-/// From now on a media error under a mapped segment (SIGBUS) prints the segment and the offset and ends the process with
-/// exit code 5. Any other SIGBUS ends it as it would have without this. For the daemon's `main`; an embedder keeps its
-/// own handlers.
+/// Installs a SIGBUS handler. A media error in a mapped segment then prints the segment and offset, and exits with code
+/// 5. Any other SIGBUS has the default action. Meant for the daemon's `main`; an embedder keeps its own handlers.
 pub fn report_media_errors() -> io::Result<()> {
     // SAFETY: the action calls only what is allowed in a signal handler: it reads atomics, formats into an array on the
     // stack, and makes the system calls write and _exit. `si_addr` is set by the kernel for every SIGBUS that a memory
@@ -156,7 +155,7 @@ impl Line {
         }
     }
 
-    /// A number with at least `width` digits.
+    /// Appends `number`, zero-padded to `width` digits.
     fn number(&mut self, mut number: u64, width: usize) {
         let mut digits = [b'0'; 20];
         let mut first = digits.len();
@@ -190,7 +189,7 @@ mod tests {
         assert!(!check(0, 1001) && !check(1000, 1) && !check(u64::MAX, 2) && !check(1001, 0));
     }
 
-    /// Runs this test's second half in a process of its own, because it ends that process.
+    /// Reruns itself in a child process, because the tested code ends the process.
     #[test]
     fn a_media_error_under_a_map_names_the_segment_and_exits_with_5() {
         const CHILD: &str = "SKEP_TEST_SIGBUS";
@@ -199,7 +198,7 @@ mod tests {
             let file = tempfile::tempfile().unwrap();
             file.set_len(16384).unwrap();
             let map = Map::new(&file, 42).unwrap();
-            // The page is gone from under the map, as it is when the disk cannot deliver it.
+            // Truncating the file makes the read raise SIGBUS, as a media error would.
             file.set_len(0).unwrap();
             let _ = map.copy(8200, &mut [0; 16]);
             unreachable!("the read faults");
@@ -216,7 +215,7 @@ mod tests {
             stderr.contains("skep: cannot read raft/wal-00000042 at byte 8200: the disk failed\nhint: "),
             "{stderr}"
         );
-        // A last manager has nobody to join. The buffer holds all of it.
+        // The hint must offer a repair, since a sole manager cannot rejoin. The whole hint must fit the buffer.
         assert!(stderr.contains("`skep wal repair DIR --dry-run`"), "{stderr}");
         assert!(stderr.contains("`skep run --join`\n"), "{stderr}");
     }

@@ -35,8 +35,8 @@
 //! | `reserve` | space held for a full disk |
 //! | `lost+found/` | what was cut off |
 //!
-//! The modules `format`, `newest` and `snapshot` describe the bytes. A helper thread (`preallocate`) allocates, zeroes and
-//! syncs each segment before it is renamed into place. A write is then one positioned write and one `fdatasync`. On
+//! The modules `format`, `newest` and `snapshot` describe the bytes. A helper thread (`preallocate`) allocates, zeroes
+//! and syncs each segment before it is renamed into place. A write is then one positioned write and one `fdatasync`. On
 //! ext4 and XFS, writes bypass the page cache (`append`), so every start reads the log from the disk.
 //!
 //! A start reads the log once ([`Wal::open_reading`]), through read-only maps. A running manager, [`inspect`], [`look`]
@@ -117,7 +117,7 @@ use crate::base::types::{Index, Lineage, Position};
 pub struct Options {
     /// Length of a new segment: a multiple of 512, from 4 KiB. [`SEGMENT_BYTES`] or [`SEGMENT_BYTES_SDCARD`].
     pub segment_bytes: u64,
-    /// The history that the log belongs to. Files of another one are refused.
+    /// The lineage of the log. Files of another lineage are refused.
     pub lineage: Lineage,
 }
 
@@ -126,37 +126,38 @@ pub const SEGMENT_BYTES: u64 = 16 << 20;
 /// A segment's length in the `sdcard` profile: 4 MiB.
 pub const SEGMENT_BYTES_SDCARD: u64 = 4 << 20;
 
-/// Records of one batch, at most, unless a single entry is longer. Reading an entry opens its whole batch.
+/// The most record bytes in one batch, unless a single entry is longer. Reading an entry unseals its whole batch.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// What one of Raft's Readys asks to be made durable.
+/// The data that one Raft `Ready` needs to be durable.
 #[derive(Clone, Debug, Default)]
 pub struct Persist {
-    /// The Ready's number. Grows.
+    /// The number of the `Ready`. Numbers increase.
     pub number: u64,
-    /// Contiguous entries. If the first is not behind the log's last, those from its index on are replaced.
+    /// Contiguous entries. If they overlap the log, the log is first truncated at the first entry's index.
     pub entries: Vec<Entry>,
     /// The hard state, if it changed.
     pub hard_state: Option<HardState>,
-    /// A snapshot file that is durable and counts from now on.
+    /// A snapshot to record in the log. Its file must already be durable.
     pub snapshot: Option<SnapshotMark>,
-    /// False if only the commit index rose, which may be forgotten. Ignored when there is anything else.
+    /// False if only the commit index rose, which may be lost in a crash. Entries, snapshots and changes of term or
+    /// vote are synced regardless.
     pub must_sync: bool,
 }
 
-/// How a snapshot came to be.
+/// The origin and position of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotMark {
-    /// Made here: the log up to it may be removed from now on.
+    /// Created locally. The log up to this position may now be compacted.
     Created(Position),
-    /// From a peer: it replaces the log, which goes on after it.
+    /// Received from a peer. The snapshot replaces the log, which continues after this position.
     Installed(Position),
 }
 
 /// What [`Wal::write`] did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// The highest Ready number among what was asked.
+    /// The highest `Ready` number among the requests.
     pub number: u64,
     /// Bytes written to the segments.
     pub bytes: u64,
@@ -169,21 +170,21 @@ pub struct Written {
 pub struct Recovered {
     /// The last hard state; all zero in a new log. Its commit index is not past `last`.
     pub hard_state: HardState,
-    /// The newest recorded snapshot, whose file is there with an intact header and end.
+    /// The newest recorded snapshot. Its file exists and has an intact header and end record.
     pub snapshot: Option<SnapshotMeta>,
-    /// The first entry of the log, at most one past the snapshot; one past `last` when there is none.
+    /// The index of the first entry, at most one past the snapshot. One past `last` if the log is empty.
     pub first: Index,
-    /// The last entry, or what the snapshot ends with.
+    /// The position of the last entry, or of the snapshot if the log is empty.
     pub last: Position,
-    /// The position before `first`, and then the first entry of every term that differs from the one before.
+    /// The position before `first`, followed by the first position of each later term.
     pub terms: Vec<Position>,
-    /// Bytes of disk that the log after the snapshot takes.
+    /// The disk space used by the log after the snapshot, in bytes.
     pub bytes_since_snapshot: u64,
-    /// What a crash had left unfinished.
+    /// The torn write that recovery cut off, if any.
     pub cut: Option<Cut>,
 }
 
-/// What the next segment's header has to repeat.
+/// The log state that each segment header repeats.
 #[derive(Clone, Copy, Debug)]
 struct State {
     hard_state: HardState,
@@ -191,28 +192,28 @@ struct State {
     last: Position,
 }
 
-/// The log's writer. There is one, and the data directory's lock sees to it.
+/// The log's writer. The data directory's lock ensures that there is only one.
 #[derive(Debug)]
 pub struct Wal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     keys: Keyring,
-    /// What the segment that is written is sealed with. Held, so that it is not forgotten before that segment is done.
+    /// The key of the current segment. Holding it prevents its removal from the keyring while the segment is written.
     key: Arc<DataKey>,
     options: Options,
     entropy: Source,
     ahead: Preallocator,
     newest: Newest,
     reader: LogReader,
-    /// The segment that is written, and where its last batch ends.
+    /// The segment that is being written.
     segment: Arc<Segment>,
     appender: Appender,
     next_number: u64,
     /// Checksum of the last batch.
     previous: u32,
-    /// What is on the disk.
+    /// The state as of the last synced batch.
     durable: State,
-    /// What will be when the open batch is.
+    /// The state including the open batch.
     state: State,
     /// The open batch: room for its header, then its records in the clear.
     buffer: Vec<u8>,
@@ -223,7 +224,8 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens the log in `dir` (made if it is missing), which nobody else may use. A new segment is begun.
+    /// Opens the log in `dir` and starts a new segment. Creates `dir` if it is missing. The caller must have exclusive
+    /// use of `dir`.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -233,8 +235,8 @@ impl Wal {
         Self::open_with(disk, dir, keys, options, Box::new(OsEntropy), true)
     }
 
-    /// As [`Self::open`], and gives `each` every record in the order in which they were written, those that later ones made void
-    /// too: for whoever would else read all of it again. Nothing of that may be believed unless the log opens.
+    /// As [`Self::open`], but also passes every record to `each`, which saves the caller a second read of the log.
+    /// Records arrive in write order, including superseded ones. Discard them if the open fails.
     pub fn open_reading(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -245,8 +247,8 @@ impl Wal {
         Self::begin(disk, dir, keys.into(), options, Box::new(OsEntropy), true, &mut each)
     }
 
-    /// As [`Self::open`], with random bytes from `entropy` and, unless `threaded`, without the helper thread: the same
-    /// calls then do the same to the disk every time, which is what a simulation needs.
+    /// As [`Self::open`], with random bytes from `entropy`. If `threaded` is false, no helper thread runs. Disk
+    /// operations are then deterministic, as a simulation requires.
     pub fn open_with(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -301,7 +303,7 @@ impl Wal {
         let (segment, appender) = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut ahead)?;
         let newest = Newest::create(disk.as_ref(), dir, sequence)?;
         found.catalog.push(segment.clone());
-        // With those that are not the newest any more.
+        // Computed after the push, so that the previous segment counts in full.
         recovered.bytes_since_snapshot = found.catalog.bytes_since_snapshot();
         ahead.order();
         let wal = Self {
@@ -329,14 +331,14 @@ impl Wal {
         Ok((wal, recovered))
     }
 
-    /// Makes all of `batch` durable, in order: one positioned write and one sync, or one of each per MiB of entries and
-    /// where a segment ends. Nothing is written when only the commit index rose. After an error nothing may be
-    /// assumed about any of it, and the process has to stop.
+    /// Makes all of `batch` durable, in order. This takes one positioned write and one sync, plus one of each per
+    /// further MiB of entries and per segment boundary. Nothing is written if only the commit index rose. After an
+    /// error, the durability of `batch` is unknown and the process must stop.
     ///
     /// # Panics
     ///
-    /// When the entries are not contiguous, or a snapshot made here is not of an entry of this log: Raft's state is
-    /// broken, and so would be the log.
+    /// If the entries are not contiguous, or a locally created snapshot is past the end of the log. Raft's state is
+    /// then corrupt, and writing it would corrupt the log.
     pub fn write(&mut self, batch: &[Persist]) -> Result<Written, WalError> {
         let mut written = Written::default();
         self.guarded(|wal| {
@@ -350,12 +352,12 @@ impl Wal {
         Ok(written)
     }
 
-    /// Removes the segments that hold only entries before `keep_from`, or only entries that the newest recorded
-    /// snapshot covers, whichever is less. [`LogReader::read`] refuses entries before that from now on; a later open
-    /// may find some of them again.
+    /// Removes the segments that hold only entries before `keep_from`. `keep_from` is capped at the first entry after
+    /// the newest recorded snapshot. [`LogReader::read`] refuses earlier entries from now on, but a later open may find
+    /// some of them again.
     ///
-    /// If the segment that is written is sealed with a key that is not the newest any more, the next one is begun first, so
-    /// that this one can go too.
+    /// If the current segment is sealed with an old key, a new segment is started first, so that the current one can be
+    /// removed too.
     pub fn compact(&mut self, keep_from: Index) -> Result<(), WalError> {
         if self.failed {
             return Err(WalError::Failed);
@@ -376,13 +378,13 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes at once the segments that nobody needs any more ([`LogReader::needs_from`]). For [`Self::when_full`]: the call of
-    /// [`Self::compact`] that would do so waits behind the write that waits for room.
+    /// Returns a function that immediately removes unneeded segments (see [`LogReader::needs_from`]). Call it from the
+    /// [`Self::when_full`] callback: [`Self::compact`] cannot run while a write waits for space.
     pub fn relief(&self) -> impl FnMut() + Send + 'static {
         let (reader, remove) = (self.reader.clone(), self.ahead.remover());
         move || {
             let kept = reader.lock().let_go();
-            // Also those whose removal failed before: a full disk may refuse even that.
+            // This also retries earlier removals, which can fail on a full disk.
             remove(kept.unwrap_or(0));
         }
     }
@@ -392,18 +394,18 @@ impl Wal {
         self.reader.clone()
     }
 
-    /// Asks `ask` when there is no room for the next segment, not even with the reserve; while it says true, the write
-    /// waits, and nothing is lost. Without this a full disk is an error of [`Self::write`] like others.
+    /// Sets the callback for when the disk is full and the reserve is used up. The write is retried for as long as
+    /// `ask` returns true, and nothing is lost. Without a callback, [`Self::write`] fails on a full disk.
     pub fn when_full(&mut self, ask: impl FnMut() -> bool + Send + 'static) {
         self.ahead.when_full(Box::new(ask));
     }
 
-    /// Shows from outside whether the thread that [`run::spawn`] starts is getting on.
+    /// Returns a handle that shows the progress of the thread started by [`run::spawn`].
     pub fn pulse(&self) -> run::Pulse {
         self.pulse.clone()
     }
 
-    /// Writes a commit index that has been waiting for a batch, for an orderly stop.
+    /// Closes the log, first writing the commit index if it is not yet durable.
     pub fn close(mut self) -> Result<(), WalError> {
         self.guarded(|wal| {
             if wal.state.hard_state == wal.durable.hard_state { Ok(()) } else { wal.flush(&mut Written::default()) }
@@ -414,14 +416,14 @@ impl Wal {
         if self.failed {
             return Err(WalError::Failed);
         }
-        // Set before anything is tried, so that a panic counts as well.
+        // Set in advance, so that a panic also leaves the log failed.
         self.failed = true;
         act(self)?;
         self.failed = false;
         Ok(())
     }
 
-    /// Puts one Ready's needs into the open batch; true if it needs a sync.
+    /// Adds `persist` to the open batch. Returns true if its hard state requires a sync.
     fn gather(&mut self, persist: &Persist, written: &mut Written) -> Result<bool, WalError> {
         let before = self.state.hard_state;
         match persist.snapshot {
@@ -453,7 +455,7 @@ impl Wal {
         if let Some(hard_state) = persist.hard_state {
             self.state.hard_state = hard_state;
         }
-        // A snapshot holds nothing that is not committed, and Raft does not start from a commit index before its log.
+        // A snapshot covers only committed entries, and Raft cannot start with a commit index before its log.
         let commit = &mut self.state.hard_state.commit;
         *commit = (*commit).max(self.state.snapshot.index);
         for entry in &persist.entries {
@@ -472,7 +474,7 @@ impl Wal {
         let records = self.buffer.len() - BATCH_HEADER + OTHER_RECORDS;
         let longer = records + format::entry_bytes(entry);
         let rest = self.segment.header.bytes - self.appender.end();
-        // A batch that goes to the next segment has all of that.
+        // A batch that does not fit here moves to the next segment and may fill it.
         let room = if format::batch_bytes(records) > rest { self.options.segment_bytes - SECTOR } else { rest };
         if self.entries > 0 && (longer > BATCH_BYTES || format::batch_bytes(longer) > room) {
             self.flush(written)?;
@@ -485,7 +487,8 @@ impl Wal {
         Ok(())
     }
 
-    /// A record that changes earlier entries stands first in its batch, so that a batch's entries are contiguous.
+    /// Flushes the open batch, if any. An install or truncate record must come first in its batch, so that the entries
+    /// of a batch are contiguous.
     fn begin_anew(&mut self, written: &mut Written) -> Result<(), WalError> {
         if self.is_open() { self.flush(written) } else { Ok(()) }
     }
@@ -517,7 +520,7 @@ impl Wal {
             payload_crc: 0,
         };
         self.previous = self.segment.seal(&mut header, &mut self.buffer);
-        // The place is there already, but on a file system that copies what is written over.
+        // The segment is preallocated, but a copy-on-write file system can still run out of space here.
         let Self { ahead, segment, appender, buffer, .. } = self;
         let offset = appender.end();
         ahead.with_room(|| appender.append(buffer)).doing("write", &segment.path)?;
@@ -538,7 +541,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Whether the keyring has a newer key than the segment that is written is sealed with.
+    /// Whether the keyring has a newer key than the current segment's.
     fn key_is_old(&self) -> bool {
         !Arc::ptr_eq(&self.key, &self.keys.newest())
     }
@@ -568,7 +571,7 @@ impl Wal {
     }
 }
 
-/// A segment to begin.
+/// The header fields of a segment that is about to be started.
 struct Begin {
     sequence: u64,
     first_number: u64,
@@ -577,7 +580,7 @@ struct Begin {
 }
 
 impl Begin {
-    /// Takes the spare file, writes the header, and lets it take its place: it is there as a whole or not at all.
+    /// Writes the header to the spare file and renames the file into place, so the segment appears atomically.
     fn segment(
         self,
         disk: &dyn Disk,
@@ -615,7 +618,7 @@ impl Begin {
     }
 }
 
-/// Random bytes, of which nothing is shown.
+/// An entropy source whose `Debug` output hides its state.
 struct Source(Box<dyn Entropy>);
 
 impl std::fmt::Debug for Source {

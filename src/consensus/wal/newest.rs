@@ -1,9 +1,8 @@
-//! Which segment is the newest, written beside them, so that the loss of the last ones is noticed.
+//! Records the newest segment's sequence in a separate file, so that the loss of the last segments is detected.
 //!
-//! The chain of checksums shows a segment that is missing before another one. It cannot show that the last is missing:
-//! what is left then looks like a log that was closed there, and a manager would start with less than it has
-//! acknowledged. One sector, overwritten in place each time a segment has been begun and before anything is written to
-//! that, tells the two apart.
+//! The checksum chain detects a gap between segments, but not a missing last segment. The remaining segments would look
+//! like a complete log, and the manager would start without entries that it has acknowledged. The file is one sector.
+//! It is overwritten in place after a segment is started and before that segment's first batch.
 
 use std::io;
 use std::path::Path;
@@ -14,16 +13,15 @@ use super::format::{self, Cursor, MIN_READER, SECTOR, SECTOR_BYTES, VERSION};
 use super::reserve::with_reserve;
 use crate::base::sys::files::{self, Disk, File};
 
-/// Its file's name.
 pub(super) const NEWEST: &str = "newest";
 const MAGIC: [u8; 8] = *b"SKEPNEW\n";
 
-/// The file, open. Overwriting it needs no space.
+/// The open `newest` file. Overwriting it needs no free space.
 #[derive(Debug)]
 pub(super) struct Newest(Arc<dyn File>);
 
 impl Newest {
-    /// Writes that `sequence` is the newest segment, which must be durable. Makes the file if it is missing.
+    /// Records `sequence` as the newest segment, which must be durable. Creates the file if it is missing.
     pub(super) fn create(disk: &dyn Disk, dir: &Path, sequence: u64) -> Result<Self, WalError> {
         let path = dir.join(NEWEST);
         match disk.open(&path) {
@@ -40,7 +38,7 @@ impl Newest {
         disk.open(&path).doing("open", &path).map(Self)
     }
 
-    /// As [`Self::create`], in the file at hand. It is not durable before [`Self::sync`].
+    /// Records `sequence` as the newest segment. The record is durable after [`Self::sync`].
     pub(super) fn write(&self, sequence: u64) -> io::Result<()> {
         self.0.write_at(0, &encode(sequence))
     }
@@ -50,7 +48,7 @@ impl Newest {
     }
 }
 
-/// The newest segment that was begun; `None` when nothing says.
+/// The sequence of the newest segment that was started; `None` if the file does not exist.
 pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, WalError> {
     let path = dir.join(NEWEST);
     let file = match disk.open(&path) {
@@ -74,7 +72,7 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, WalError>
     sequence.map(Some).ok_or_else(|| WalError::damaged(NEWEST, 0, "the file is invalid"))
 }
 
-/// What to say when the segments end with `last` (zero for none) and should not.
+/// Returns an error if `newest` is past `last`, the last segment on disk (zero for none).
 pub(super) fn missing(newest: Option<u64>, last: u64) -> Option<WalError> {
     let newest = newest.filter(|newest| *newest > last)?;
     let what = format!("the segment is missing: the log went on to {}", super::segment::name(newest));

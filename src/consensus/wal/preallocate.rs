@@ -1,14 +1,14 @@
-//! Makes the next segment before it is needed, and removes old ones, off the path of writes.
+//! Preallocates the next segment and removes old segments, off the write path.
 //!
-//! A segment is reserved and filled with zeros, and both synced, before anything is written to it: a write then changes
-//! blocks that exist, and its sync has no file system journal to wait for. A full disk shows here, one segment early: to
-//! make one ahead is tried once and may fail; when it is needed, the reserve is there, and then a wait for space.
+//! A segment is allocated, zeroed and synced before it is used. A write then changes only existing blocks, so its sync
+//! does not wait for the file system's journal. A full disk shows here, one segment early. Preallocation is tried once
+//! and may fail. When the segment is needed, a second attempt uses the reserve and then waits for space.
 //!
-//! The zeros are as many bytes as the log itself, and its syncs wait behind them. So they are written a little at a time, and
-//! faster only as far as that is needed to be done before the log is.
+//! Zeroing writes as many bytes as the log itself, and delays the log's syncs. So it is paced, and speeds up only as
+//! needed to finish before the current segment is full.
 //!
-//! A file named [`SPARE`] is complete; one that is being made has another name. So a start takes over the spare of the
-//! run before, after a look at whether it still is all zeros, and need not wait for a new one to be filled.
+//! A file named [`SPARE`] is complete; an unfinished one has another name. So a start can reuse the previous run's
+//! spare, after checking that it is still all zeros, instead of waiting for a new one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,29 +27,28 @@ use crate::base::sys::thread::{self, Thread};
 
 /// The name of a segment that is not in use yet.
 pub(super) const SPARE: &str = "spare";
-/// The name of one that is being made.
+/// The name of a spare that is still being zeroed.
 pub(super) const UNFINISHED: &str = "spare.part";
 
-/// Zeros that are written between two syncs.
+/// Bytes zeroed between two syncs.
 const SYNC_BYTES: u64 = 1 << 20;
-/// Zeros that are written at once.
+/// Bytes zeroed by one write.
 const PIECE_BYTES: u64 = 128 << 10;
-/// Before a piece that is not due yet.
+/// The pause before each write while zeroing is ahead of schedule.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Where the next segment comes from.
+/// Supplies the next segment and removes old ones.
 #[derive(Debug)]
 pub(super) struct Preallocator {
     maker: Maker,
     /// The spare of an earlier run.
     left: Option<Arc<dyn File>>,
-    /// None makes segments when they are asked for, for simulations, which have one thread.
+    /// `None` in simulations, which have one thread. Segments are then created on demand.
     worker: Option<Worker>,
     when_full: WhenFull,
 }
 
-/// Asked when there is no room for the next segment, not even with the reserve; true to try again. Whoever is asked
-/// waits.
+/// Called when the disk is full and the reserve is used up. The callback does the waiting, and returns true to retry.
 struct WhenFull(Option<Box<dyn FnMut() -> bool + Send>>);
 
 impl std::fmt::Debug for WhenFull {
@@ -62,7 +61,7 @@ impl std::fmt::Debug for WhenFull {
 struct Worker {
     jobs: Option<Sender<Job>>,
     made: Receiver<io::Result<Arc<dyn File>>>,
-    /// A segment was ordered and not yet taken.
+    /// Whether a segment was requested and not yet taken.
     ordered: bool,
     thread: Option<Thread>,
 }
@@ -78,18 +77,18 @@ struct Maker {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: u64,
-    /// Bytes of the next segment that should be there by now.
+    /// How many bytes of the next segment should be zeroed by now.
     due: Arc<AtomicU64>,
-    /// Nobody waits for the segment that is being made any more.
+    /// Cancels the preallocation in progress.
     stop: Arc<AtomicBool>,
     /// Segments before this one are to be removed; zero for none.
     old: Arc<AtomicU64>,
-    /// The last of those numbers that could not be removed, so that it is not said again and again.
+    /// The last value of `old` for which removal failed. Prevents repeated warnings.
     stuck: Arc<AtomicU64>,
 }
 
 impl Preallocator {
-    /// Takes over the spare segment that an earlier run left, or removes what is left of one.
+    /// Reuses an earlier run's spare segment if it is intact, and removes it otherwise.
     pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, bytes: u64, threaded: bool) -> Result<Self, WalError> {
         let maker = Maker {
             disk,
@@ -105,12 +104,12 @@ impl Preallocator {
         Ok(Self { maker, left, worker, when_full: WhenFull(None) })
     }
 
-    /// Whom to ask when the disk is full; without anybody the call fails.
+    /// Sets the callback for a full disk. Without a callback, a full disk is an error.
     pub(super) fn when_full(&mut self, ask: Box<dyn FnMut() -> bool + Send>) {
         self.when_full = WhenFull(Some(ask));
     }
 
-    /// Orders the next segment. The spare one must have been taken and renamed.
+    /// Requests preallocation of the next segment. The previous spare must have been taken and renamed.
     pub(super) fn order(&mut self) {
         if let Some(worker) = &mut self.worker {
             self.maker.due.store(0, Relaxed);
@@ -118,13 +117,13 @@ impl Preallocator {
         }
     }
 
-    /// So many bytes of the present segment are used. The next one is due when four fifths are.
+    /// Reports that `bytes` of the current segment are used. The next segment should be ready at 80 % use.
     pub(super) fn used(&self, bytes: u64) {
         self.maker.due.store(bytes + bytes / 4, Relaxed);
     }
 
-    /// A file of the right length, all zeros and synced, under the name [`SPARE`]. Waits until it is made. On a full disk
-    /// the reserve is given up for it: what has to go into the log goes into the log.
+    /// Returns the zeroed and synced file [`SPARE`], waiting until it is ready. Uses the reserve on a full disk,
+    /// because log writes cannot be refused.
     pub(super) fn take(&mut self) -> Result<Arc<dyn File>, WalError> {
         self.used(self.maker.bytes);
         if let Some(file) = self.left.take() {
@@ -149,8 +148,8 @@ impl Preallocator {
         self.with_room_for(maker.bytes, || maker.make()).doing("make", &maker.spare())
     }
 
-    /// Does it, if the disk is full without the reserve, and then once there is room: a pause and no failure, as long as nothing
-    /// was said to be durable.
+    /// Runs `act`. On a full disk, retries with the reserve and then waits for space. Waiting is safe because the write
+    /// has not been reported durable.
     pub(super) fn with_room<T>(&mut self, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.with_room_for(0, act)
     }
@@ -165,7 +164,7 @@ impl Preallocator {
         }
     }
 
-    /// Removes all segments before one, at once and wherever it is called.
+    /// Returns a function that removes all segments before a given sequence, on the calling thread.
     pub(super) fn remover(&self) -> impl Fn(u64) + Send + 'static {
         let maker = self.maker.clone();
         move |sequence| {
@@ -174,8 +173,8 @@ impl Preallocator {
         }
     }
 
-    /// Removes all segments before this one, some time soon. That they are gone is not durable: those that come back
-    /// are removed by the next call.
+    /// Schedules the removal of all segments before `sequence`. The removal is not synced. If segments reappear after a
+    /// crash, the next call removes them.
     pub(super) fn remove_below(&self, sequence: u64) {
         self.maker.old.fetch_max(sequence, Relaxed);
         let sent = self.worker.as_ref().is_some_and(|worker| worker.send(Job::RemoveOld).is_ok());
@@ -191,7 +190,7 @@ impl Drop for Preallocator {
             worker.jobs = None;
             self.maker.stop.store(true, Relaxed);
             if let Some(thread) = worker.thread.take() {
-                // Whoever opens the log next must not find a helper at work on the spare.
+                // The helper must have stopped writing the spare before the log is reopened.
                 thread.join(Duration::from_secs(10));
             }
         }
@@ -200,14 +199,14 @@ impl Drop for Preallocator {
 
 impl Worker {
     fn start(maker: Maker) -> io::Result<Self> {
-        // One segment is ordered at a time; removals beyond the rest are done in place.
+        // At most one `Make` is queued. If removals fill the queue, the caller removes the segments itself.
         let (jobs, inbox) = queue::bounded(8, Gauge::default());
         let (outbox, made) = queue::bounded(1, Gauge::default());
         let thread = thread::spawn("wal-ahead", move || {
             while let Some(job) = inbox.recv() {
                 match job {
                     Job::Make => {
-                        // Full only if a segment was ordered twice, and then one is enough.
+                        // The queue is full only if a segment was requested twice, and then one result is enough.
                         let _ = outbox.try_send(maker.make());
                     }
                     Job::RemoveOld => maker.remove_old(),
@@ -234,7 +233,7 @@ impl Maker {
         self.dir.join(UNFINISHED)
     }
 
-    /// The spare, if it is whole. The zeros in it were synced before it got its name.
+    /// Returns the existing spare if it is intact. Its zeros were synced before it was renamed.
     fn left_over(&self) -> io::Result<Option<Arc<dyn File>>> {
         self.remove_if_there(&self.unfinished())?;
         let file = match self.disk.open(&self.spare()) {
@@ -249,7 +248,7 @@ impl Maker {
         }) {
             return Ok(Some(file));
         }
-        // Of another size, or given a header and not used, or on a part of the disk that fails. It holds nothing.
+        // The spare has the wrong size, has a header already, or is unreadable. It holds no entries.
         self.remove_if_there(&self.spare())?;
         Ok(None)
     }
@@ -296,11 +295,11 @@ impl Maker {
             }
             let len = (self.bytes - appender.end()).min(zeros.len() as u64);
             appender.append(&zeros[..len as usize])?;
-            // Often, so that a sync of the log, which goes on meanwhile, waits behind a little of this and not behind all.
+            // Sync often, so that a concurrent sync of the log waits for only a little data.
             if appender.end().is_multiple_of(SYNC_BYTES) || appender.end() == self.bytes {
                 file.sync_data()?;
-                // Nor do the old ones wait until this one is made: a process that is killed soon, again and again, would
-                // leave one more each time.
+                // Remove old segments now, not after zeroing. Otherwise a process that is repeatedly killed soon after
+                // its start would leave one more segment each time.
                 self.remove_old();
             }
         }
@@ -325,9 +324,9 @@ impl Maker {
         };
         for old in segment::sequences(&names).into_iter().take_while(|old| *old < sequence) {
             let path = self.dir.join(segment::name(old));
-            // Another thread may have been asked as well.
+            // Another thread may be removing the same segments.
             if let Err(error) = self.remove_if_there(&path) {
-                // Those after it stay too: the log must not have a hole.
+                // Keep the later segments too: the log must not have a gap.
                 return self.stay(sequence, "remove", &path, &error);
             }
             reserve::repay(self.disk.as_ref(), &self.dir, self.bytes);

@@ -1,8 +1,8 @@
-//! Reading a log that is about to be replaced, without changing anything of it.
+//! Reads a log without changing it.
 //!
-//! Opening a log rewrites its last batch, cuts an unfinished one and begins a segment. Who only wants the entries, such as a
-//! recovery that writes a new log elsewhere and must be able to stop at any moment, reads it through a disk on which
-//! nothing changes.
+//! Opening a log rewrites its last batch, cuts off a torn write and starts a segment. Some callers need only the
+//! entries, such as a recovery that writes a new log elsewhere and may be interrupted at any time. They read the log
+//! through a disk wrapper that discards all changes.
 
 use std::io;
 use std::path::Path;
@@ -15,8 +15,8 @@ use crate::base::pki::Keyring;
 use crate::base::sys::files::{Disk, File};
 use crate::base::types::{Index, Lineage};
 
-/// What [`super::Wal::open`] would find in `dir`, by the same rules, and a reader of the entries. Nothing is written: an
-/// unfinished last write is passed over and stays where it is. Nobody may write the log meanwhile.
+/// Recovers the log in `dir` as [`super::Wal::open`] does, but writes nothing. A torn last write is skipped and left in
+/// place. The log must not be written concurrently.
 pub fn look(
     disk: &dyn Disk,
     dir: &Path,
@@ -42,8 +42,8 @@ pub fn look(
     Ok((LogReader::new(found.catalog), recovered))
 }
 
-/// How far the log in `dir` was committed when its newest segment began. A guess, for nothing is checked: zero when it is not
-/// known.
+/// The commit index in the header of the newest segment in `dir`; zero if unknown. Only an estimate, because the rest
+/// of the log is not checked.
 pub fn committed_at_least(disk: &dyn Disk, dir: &Path) -> Index {
     let newest = || {
         let name = segment::name(segment::sequences(&disk.list(dir).ok()?).pop()?);
@@ -53,8 +53,8 @@ pub fn committed_at_least(disk: &dyn Disk, dir: &Path) -> Index {
     newest().map_or(Index(0), |header| header.hard_state.commit)
 }
 
-/// The history that the log in `dir` belongs to, by its newest file whose beginning can be read: for whoever has lost the
-/// note of it.
+/// The lineage of the log in `dir`, from the newest readable segment header, or else snapshot header. For callers that
+/// have lost their own record of the lineage.
 pub fn lineage_of(disk: &dyn Disk, dir: &Path) -> Option<Lineage> {
     let names = disk.list(dir).ok()?;
     let mut segments = segment::sequences(&names).into_iter().rev().map(segment::name);
@@ -72,7 +72,7 @@ pub fn lineage_of(disk: &dyn Disk, dir: &Path) -> Option<Lineage> {
     })
 }
 
-/// A disk that can be read, and on which every change succeeds and changes nothing.
+/// A disk wrapper that passes reads through and silently discards all changes.
 #[derive(Debug)]
 struct Frozen<'a>(&'a dyn Disk);
 
@@ -106,8 +106,8 @@ impl Disk for Frozen<'_> {
     }
 }
 
-/// A file of such a disk; `None` for one that was made there, and so is nowhere. It has no [`File::os_file`], and so is
-/// never mapped: under a map, a sector that the disk cannot deliver ends the process.
+/// A file of a [`Frozen`]; `None` if the file's creation was discarded. It has no [`File::os_file`], so it is never
+/// mapped: an unreadable sector under a map would end the process.
 #[derive(Debug)]
 struct FrozenFile(Option<Arc<dyn File>>);
 

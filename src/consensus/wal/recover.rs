@@ -1,11 +1,11 @@
-//! Opening: what the segments say, and which of two bad ends a bad end is.
+//! Recovery: replays the segments, and distinguishes a torn write from damage.
 //!
-//! A batch is written when the one before is synced, so a crash can spoil only the last batch of the last segment, and
-//! only by leaving some of its sectors unwritten, which are zero. Everything else that is wrong was done by something
-//! else than a crash of ours, and cutting it off could forget what this manager has promised to the others.
+//! A batch is written only after the previous one is synced. So a crash can tear only the last batch of the last
+//! segment, and only by leaving some of its sectors zero. Any other defect is damage. Cutting it off could lose entries
+//! or votes that this manager has acknowledged.
 //!
-//! What the disk cannot deliver is damage too, but for the end of a segment after which the next one goes on: nothing
-//! was written there, or it would be missed.
+//! An unreadable sector is damage too, unless it is in the unused tail of a segment. The tail is known to be unused if
+//! the next segment continues from the last readable batch.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,17 +32,17 @@ pub struct Cut {
     pub offset: u64,
     /// How many bytes were cut.
     pub bytes: u64,
-    /// The file that keeps them, sealed as they were; none where this process may not write it.
+    /// The file that holds the cut bytes, still sealed; `None` if this process lacked permission to write it.
     pub kept: Option<PathBuf>,
 }
 
-/// What the segments add up to.
+/// The state that results from replaying the segments.
 pub(super) struct State {
     pub(super) next_number: u64,
     pub(super) previous: u32,
     pub(super) hard_state: HardState,
     pub(super) catalog: Catalog,
-    /// The entry before the first, then the first of every term.
+    /// The position before the first entry, followed by the first position of each later term.
     pub(super) terms: Vec<Position>,
     /// The newest segment's sequence; zero for none.
     pub(super) sequence: u64,
@@ -51,10 +51,10 @@ pub(super) struct State {
     pub(super) cut: Option<Cut>,
 }
 
-/// Directory for what was cut off.
+/// The directory for data that was cut off.
 pub(super) const LOST: &str = "lost+found";
 
-/// Is given every record in the order in which they were written.
+/// A callback that receives every record, in write order.
 pub(super) type Each<'a> = &'a mut dyn FnMut(Record);
 
 pub(super) fn recover(
@@ -95,7 +95,7 @@ pub(super) fn recover(
 }
 
 impl State {
-    /// Starts from the oldest segment that is left: its header says what came before.
+    /// Initialises the state from the header of the oldest remaining segment.
     fn begin(&mut self, segment: &Segment) {
         let header = &segment.header;
         (self.next_number, self.previous, self.hard_state) = (header.first_number, header.previous, header.hard_state);
@@ -164,13 +164,14 @@ impl State {
         }
         segment.release();
         if !is_last {
-            // Hardly anybody reads it again, and its pages take the next segment: fresh ones cost more.
+            // Evict the segment, which is rarely read again. Reusing its pages for the next segment is cheaper than
+            // allocating new ones.
             segment.file.write_back(0, segment.header.bytes);
         }
         Ok(())
     }
 
-    /// Judges what stands at `offset` and takes in a batch.
+    /// Classifies the data at `offset`, and applies it if it is a valid batch.
     fn batch(&mut self, segment: &Segment, offset: u64, is_last: bool, each: Each<'_>) -> Result<Step, WalError> {
         let sector = segment.sector(offset)?;
         if segment::is_zero(&sector) {
@@ -212,7 +213,7 @@ impl State {
         Ok(Step::Batch(header.on_disk()))
     }
 
-    /// Takes in a batch's records; `None` when they contradict each other or the log so far.
+    /// Applies a batch's records; `None` if they contradict each other or the log so far.
     fn take(&mut self, records: Records, each: Each<'_>) -> Option<Effect> {
         let mut effect = Effect::default();
         let (mut last, mut snapshot) = (self.catalog.last(), self.catalog.snapshot());
@@ -225,7 +226,7 @@ impl State {
                     (last, snapshot) = (position, position);
                 }
                 Record::Truncate(_) if planted(Fault::TruncationForgotten) => {}
-                // What a snapshot covers is committed and stays.
+                // Entries that a snapshot covers are committed and cannot be truncated.
                 Record::Truncate(from) if at == 0 && from > snapshot.index && from <= last.index => {
                     effect.truncated = Some(from);
                     self.terms.retain(|run| run.index < from);
@@ -252,9 +253,9 @@ impl State {
         Some(effect)
     }
 
-    /// Finds the first entry whose predecessor's term is known, and checks that nothing is missing before it. The term is
-    /// not known when the oldest segment that is left begins by replacing entries of segments that were removed: then
-    /// its first entry, which a snapshot covers, stands in for the predecessor of the second.
+    /// Sets the log's first entry, and checks that the snapshot covers all earlier ones. The term of the first entry's
+    /// predecessor must be known. It is unknown if the oldest remaining segment starts by replacing entries of removed
+    /// segments. The log then starts at that segment's second entry; the snapshot covers the first.
     fn finish(&mut self, oldest: u64) -> Result<(), WalError> {
         let snapshot = self.catalog.snapshot();
         if let Some(held) = self.catalog.first_held()
@@ -280,15 +281,15 @@ impl State {
 enum Step {
     /// A batch of this many bytes.
     Batch(u64),
-    /// Nothing, as after the last batch.
+    /// The end of the segment's batches.
     End,
-    /// What a crash left of the last batch.
+    /// A last batch that a crash left incomplete.
     Torn,
 }
 
-/// Makes durable what was read, before anyone believes it: the process that wrote it may have died before its sync
-/// returned, or because it failed. After a failed sync the page cache shows what the disk does not have, and a further
-/// sync writes nothing, so the last batch is written again first. Those before it were synced.
+/// Makes the last batch durable before it is trusted. The previous process may have died during the batch's sync, or
+/// because the sync failed. After a failed sync, the page cache holds data that the disk lacks, and another sync writes
+/// nothing. So the batch is rewritten first. Earlier batches were already synced.
 fn settle(disk: &dyn Disk, dir: &Path, segment: &Segment, newest: Option<(u64, u64)>) -> Result<(), WalError> {
     if let Some((offset, bytes)) = newest {
         let mut batch = vec![0; usize::try_from(bytes).map_err(io::Error::other).doing("read", &segment.path)?];
@@ -298,14 +299,14 @@ fn settle(disk: &dyn Disk, dir: &Path, segment: &Segment, newest: Option<(u64, u
     segment.file.sync_data().doing("sync", &segment.path)
 }
 
-/// What the names of ends that crashes left begin with. What `repair` cuts off may have been acknowledged: it has other names,
-/// and is for people to remove.
+/// The file name prefix of saved torn writes. Data that `repair` cuts off may have been acknowledged, so it has no
+/// prefix and only the operator removes it.
 const TORN: &str = "torn-";
-/// So many of them are kept, the newest: a manager that is killed every day must not fill its disk with them.
+/// How many of the newest torn writes are kept. A manager that is killed every day must not fill its disk with them.
 const TORN_KEPT: usize = 8;
 
 fn forget_old_ends(disk: &dyn Disk, lost: &Path) {
-    // In order of their segments, which is that of their making.
+    // The names sort by segment, and so by age.
     let mut names = disk.list(lost).unwrap_or_default();
     names.retain(|name| name.starts_with(TORN));
     for old in names.iter().rev().skip(TORN_KEPT) {
@@ -315,23 +316,23 @@ fn forget_old_ends(disk: &dyn Disk, lost: &Path) {
     }
 }
 
-/// Writes what is cut off to a file of this name in the directory for that.
+/// Saves `bytes` as `lost+found/<name>`.
 fn keep(disk: &dyn Disk, dir: &Path, name: &str, bytes: &[u8]) -> Result<PathBuf, WalError> {
     let lost = dir.join(LOST);
     with_reserve(disk, dir, || disk.create_dir(&lost)).doing("create", &lost)?;
     disk.sync_dir(dir).doing("sync", dir)?;
     let kept = lost.join(name);
-    // Nothing is ever appended to a segment that was cut, so a file of this name is from a cut of the same bytes that a
-    // crash interrupted: it is whole, and the bytes here may be zeros by now.
+    // A segment is never appended to after a cut, so an existing file comes from an interrupted cut of the same bytes.
+    // Keep that file: it is complete, while `bytes` may already be partly zeroed.
     if disk.open(&kept).is_err() {
         with_reserve(disk, dir, || files::replace(disk, &kept, bytes)).doing("write", &kept)?;
     }
     Ok(kept)
 }
 
-/// Moves what stands from `offset` on to where it is kept, under a name that begins with `prefix`, and leaves zeros. That
-/// also mends what the disk cannot deliver, which is missing in the copy: a disk finds another place for a sector that is
-/// written again.
+/// Copies the segment from `offset` on to `lost+found/`, under a name that begins with `prefix`, and then zeroes that
+/// range. Unreadable sectors are missing from the copy. Zeroing repairs them, because a disk remaps a bad sector when
+/// it is written.
 pub(super) fn cut(disk: &dyn Disk, dir: &Path, segment: &Segment, offset: u64, prefix: &str) -> Result<Cut, WalError> {
     let end = segment.last_used(offset)?;
     let mut bytes = vec![0; usize::try_from(end - offset).map_err(io::Error::other).doing("read", &segment.path)?];
@@ -343,7 +344,7 @@ pub(super) fn cut(disk: &dyn Disk, dir: &Path, segment: &Segment, offset: u64, p
     }
     let name = format!("{prefix}{}-{:016x}-{offset}", segment.name, segment.header.epoch);
     let kept = match keep(disk, dir, &name, &bytes) {
-        // A log on a disk of its own may find the file system's directory of that name, which is root's.
+        // If the log has its own file system, `lost+found` may be that file system's directory, which root owns.
         Err(WalError::Io { path, source, .. })
             if prefix == TORN && source.kind() == io::ErrorKind::PermissionDenied =>
         {
@@ -352,11 +353,11 @@ pub(super) fn cut(disk: &dyn Disk, dir: &Path, segment: &Segment, offset: u64, p
         }
         kept => Some(kept?),
     };
-    // To the very end: what the disk holds behind the last byte that the page cache shows is not known either.
+    // Zero up to the segment's end: the disk may hold data where the page cache shows zeros.
     let zeros = vec![0; 256 << 10];
     let mut at = offset;
     while at < segment.header.bytes {
-        // No write ends within a page: the kernel would read the rest of that, which may be what cannot be read.
+        // End each write on a page boundary. Otherwise the kernel reads the rest of the page, which may be unreadable.
         let end = (at + 1).next_multiple_of(zeros.len() as u64).min(segment.header.bytes);
         segment.file.write_at(at, &zeros[..(end - at) as usize]).doing("write", &segment.path)?;
         at = end;

@@ -1,20 +1,19 @@
-//! Makes a damaged log one that opens, by cutting off everything on one side of the damage.
+//! Repairs a damaged log by cutting off everything on one side of the damage.
 //!
-//! When a whole snapshot covers the damage and everything before it, that beginning goes, and nothing is lost: it was kept
-//! only so that others can catch up, and every segment repeats what was promised before it.
+//! If an intact snapshot covers the damage, the log up to and including the damage is removed. Nothing is lost: those
+//! entries were kept only for lagging followers, and every segment header repeats the hard state.
 //!
-//! Otherwise everything from the first damage on goes, and that may have been acknowledged. So this is for whoever has no
-//! other copy: a manager whose log lost its end must never vote in the group it was a member of, and seeing to that is the
-//! caller's part, before [`carry_out`].
+//! Otherwise the log is cut from the first damage on, which may lose acknowledged entries. Use this only if no other
+//! copy exists. A manager whose log lost its end must never vote in its old Raft group again. The caller must ensure
+//! that before [`carry_out`].
 //!
-//! What is cut off is kept in `lost+found/`. When neither side would stand by itself, because the snapshot that it rests
-//! on is damaged or gone, there is nothing to repair.
+//! The removed data is kept in `lost+found/`. Repair is impossible if both sides depend on a snapshot that is damaged
+//! or missing.
 //!
-//! What the disk cannot deliver is damage. What could not be read for any other reason is an error, and nothing is cut
-//! for it.
+//! An unreadable sector is damage. Any other read failure is an error and never leads to a cut.
 //!
-//! Where to cut is what [`inspect`] says, which looks at the files one by one. Whether what is left opens is not concluded
-//! from that but tried: a plan has been opened, on a disk that shows the log as the cut would leave it.
+//! [`inspect`] examines the files one by one and finds where to cut. Each plan is then verified by running recovery on
+//! a view of the disk with the cuts applied.
 
 use std::io;
 use std::path::Path;
@@ -36,19 +35,19 @@ use crate::base::types::Index;
 /// What [`carry_out`] would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The file that is damaged first.
+    /// The first damaged file.
     pub file: String,
-    /// Where.
+    /// The byte offset of the damage.
     pub offset: u64,
-    /// What is wrong there.
+    /// A description of the damage.
     pub what: String,
-    /// What goes to `lost+found/`, in order.
+    /// The parts that move to `lost+found/`, in order.
     pub cuts: Vec<CutOff>,
-    /// All that is cut off is in the snapshot too, and nothing is lost.
+    /// Whether the snapshot covers everything that is cut off, so that nothing is lost.
     pub covered: bool,
     /// The last entry that stays.
     pub last: Index,
-    /// The snapshot that what stays rests on; zero for none.
+    /// The index of the snapshot that the remaining log depends on; zero for none.
     pub snapshot: Index,
     /// The newest segment that stays.
     sequence: u64,
@@ -57,11 +56,11 @@ pub struct Plan {
 /// A part of a file that is cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutOff {
-    /// The file.
+    /// The file's name.
     pub file: String,
-    /// From here on; zero for all of it.
+    /// The byte offset at which the part begins; zero for the whole file.
     pub from: u64,
-    /// So many bytes.
+    /// The part's length in bytes.
     pub bytes: u64,
 }
 
@@ -71,21 +70,21 @@ pub enum RepairError {
     /// A file could not be used, for a reason that is not damage.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// What would be left is not a log that opens.
+    /// No cut leaves a log that can be opened.
     #[error("{file} is damaged at byte {offset}: {what}; {why}, so no part of the log is usable")]
     Hopeless {
-        /// The file that is damaged first.
+        /// The first damaged file.
         file: String,
-        /// Where.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         what: String,
         /// Why cutting does not help.
         why: String,
     },
 }
 
-/// Finds out what a repair of the log in `dir` would cut off, and changes nothing; `None` when the log opens as it is.
+/// Plans a repair of the log in `dir` without changing anything. Returns `None` if the log needs no repair.
 pub fn plan(
     disk: &dyn Disk,
     dir: &Path,
@@ -94,7 +93,7 @@ pub fn plan(
 ) -> Result<Option<Plan>, RepairError> {
     let keys = &keys.into();
     let sequences = segment::sequences(&disk.list(dir).doing("list", dir)?);
-    // Another key or another swarm is no damage: cutting would destroy a log that somebody can still read.
+    // A wrong key or lineage is not damage: cutting would destroy a log that its owner can still read.
     for sequence in &sequences {
         match Segment::open(disk, dir, *sequence, keys, options.lineage) {
             Ok(_) | Err(WalError::Damaged { .. }) => {}
@@ -105,7 +104,7 @@ pub fn plan(
     let (mut last, mut rests_on) = (Index(0), Index(0));
     let mut is_first = true;
     let mut is_torn = false;
-    // As of before the segment at hand, whose header does not count if that goes as a whole.
+    // The state before the current segment. It is restored if that whole segment is cut off.
     let mut before = (String::new(), last, rests_on);
     let mut inspecting = inspect(disk, dir, Some(keys))?;
     for found in inspecting.by_ref() {
@@ -135,7 +134,7 @@ pub fn plan(
             Found::Problem { file, offset, what, harmless: false } => {
                 let sequence = segment::sequences(std::slice::from_ref(&file)).pop();
                 if file != NEWEST && sequence.is_none() {
-                    // A snapshot: whether what stays rests on it is looked at below.
+                    // A damaged snapshot matters only if the remaining log depends on it, which is checked below.
                     continue;
                 }
                 // A segment that is missing is noticed at the header of a later one.
@@ -152,7 +151,8 @@ pub fn plan(
                     snapshot: rests_on,
                     sequence: 0,
                 });
-                // That the last segment is missing, and damage to the file that says so, is told before anything else.
+                // A missing last segment and a damaged `newest` are reported first. In those cases, keep looking for
+                // earlier damage.
                 if sequence.is_some_and(|sequence| sequences.last().is_some_and(|newest| sequence <= *newest)) {
                     break;
                 }
@@ -180,7 +180,7 @@ pub fn plan(
     Ok(Some(plan))
 }
 
-/// A disk as a plan would leave it, for reading.
+/// A read-only view of a disk with a plan's cuts applied.
 #[derive(Debug)]
 struct Planned<'a> {
     disk: &'a dyn Disk,
@@ -189,7 +189,7 @@ struct Planned<'a> {
 }
 
 impl Planned<'_> {
-    /// Where the file is cut.
+    /// The offset at which the plan cuts the file, if it does.
     fn cut(&self, path: &Path) -> Option<u64> {
         let name = path.strip_prefix(self.dir).ok()?.to_str()?;
         self.plan.cuts.iter().find(|cut| cut.file == name).map(|cut| cut.from)
@@ -235,7 +235,7 @@ impl Disk for Planned<'_> {
     }
 }
 
-/// A segment with zeros from where it is cut.
+/// A segment that reads as zeros from offset `from` on.
 #[derive(Debug)]
 struct PlannedFile {
     file: Arc<dyn File>,
@@ -247,7 +247,7 @@ impl File for PlannedFile {
         let stays = usize::try_from(self.from.saturating_sub(offset)).unwrap_or(usize::MAX);
         let (kept, cut) = bytes.split_at_mut(stays.min(bytes.len()));
         cut.fill(0);
-        // What is cut off may be what cannot be read.
+        // Do not read the part that is cut off: it may be unreadable.
         if kept.is_empty() { Ok(()) } else { self.file.read_at(offset, kept) }
     }
 
@@ -272,7 +272,8 @@ impl File for PlannedFile {
     }
 }
 
-/// A plan that cuts off the damage and everything before it, if a whole snapshot covers that and the rest is whole.
+/// Plans to cut off the damage and everything before it. Returns `None` unless an intact snapshot covers that part and
+/// the rest of the log is intact.
 fn beginning(
     disk: &dyn Disk,
     dir: &Path,
@@ -283,11 +284,11 @@ fn beginning(
 ) -> Result<Option<Plan>, RepairError> {
     let Some(damaged) = segment::sequences(std::slice::from_ref(&damage.file)).pop() else { return Ok(None) };
     let Some(newest) = sequences.last().copied().filter(|newest| *newest > damaged) else { return Ok(None) };
-    // With segments missing at the end too, what they held is in no snapshot.
+    // If the last segments are missing too, no snapshot covers their entries.
     if !newest::read(disk, dir).is_ok_and(|told| newest::missing(told, newest).is_none()) {
         return Ok(None);
     }
-    // There may be more damage further on, and damage that shows only in the segment after it: what opens is what counts.
+    // Drop segments until the log opens: there may be more damage, and some damage shows only in the next segment.
     let mut plan = Plan { covered: true, sequence: newest, ..damage.clone() };
     for sequence in sequences.iter().copied().filter(|sequence| *sequence < newest) {
         let file = segment::name(sequence);
@@ -308,7 +309,7 @@ fn beginning(
                 (plan.last, plan.snapshot) = (left.last.index, snapshot);
                 return Ok(Some(plan));
             }
-            // One that is not whole is told of by the plan that cuts off the end.
+            // The caller reports a damaged snapshot when it plans to cut off the end.
             Err(RepairError::Hopeless { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -316,7 +317,7 @@ fn beginning(
     Ok(None)
 }
 
-/// Lists what is to be cut off from the damage on.
+/// Adds everything from the damage on to `plan.cuts`.
 fn cut_from(disk: &dyn Disk, dir: &Path, sequences: &[u64], plan: &mut Plan) -> Result<(), RepairError> {
     let damaged = segment::sequences(std::slice::from_ref(&plan.file)).pop().unwrap_or(u64::MAX);
     for sequence in sequences.iter().copied().filter(|sequence| *sequence >= damaged) {
@@ -335,7 +336,7 @@ fn cut_from(disk: &dyn Disk, dir: &Path, sequences: &[u64], plan: &mut Plan) -> 
     Ok(())
 }
 
-/// Whether the snapshot that a log rests on is whole.
+/// Checks that the snapshot of `index`, which the log depends on, is intact.
 fn check_snapshot(
     disk: &dyn Disk,
     dir: &Path,
@@ -381,7 +382,7 @@ impl Plan {
     }
 }
 
-/// Does it. A crash in the middle leaves a log that is still refused, and a plan for the rest.
+/// Executes `plan`. After a crash midway, the log still fails to open, and a new plan completes the repair.
 pub fn carry_out(
     disk: &dyn Disk,
     dir: &Path,
@@ -393,7 +394,7 @@ pub fn carry_out(
     let lost = dir.join(LOST);
     disk.create_dir(&lost).doing("create", &lost)?;
     disk.sync_dir(dir).doing("sync", dir)?;
-    // The newest first: what is left is a log with damage at its end at every moment.
+    // Cut the newest file first, so that after each step the remaining log is still damaged at its end.
     for cut in plan.cuts.iter().rev() {
         let path = dir.join(&cut.file);
         if cut.from == 0 {
@@ -409,7 +410,7 @@ pub fn carry_out(
         disk.sync_dir(&lost).doing("sync", &lost)?;
         disk.sync_dir(dir).doing("sync", dir)?;
     }
-    // A damaged one is replaced as a whole.
+    // `newest` may itself be damaged, so recreate it.
     match disk.remove(&dir.join(NEWEST)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).doing("remove", &dir.join(NEWEST));

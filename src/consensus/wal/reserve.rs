@@ -1,13 +1,13 @@
-//! Space that is kept for a full disk, and how much is left beside it.
+//! Reserves space for a full disk, and monitors the remaining free space.
 //!
-//! What needs space: the next segment, which is made ahead; a snapshot, after which old segments go; and small files. A
-//! disk that others fill up must not end in a manager that cannot even write the snapshot that would free its log. So a
-//! file holds space that nobody else gets: enough for one segment and one snapshot of today's size. Whoever finds the
-//! disk full takes what it needs with [`with_reserve`], and no more, because others take whatever is free.
-//! [`Reserve::check`] fills the reserve again when there is room.
+//! The log needs space for the next segment, for snapshots and for small files. Even if other programs fill the disk, a
+//! manager must be able to write the snapshot that lets it compact its log. So a reserve file holds enough space for
+//! one segment and one snapshot of the current size. On a full disk, [`with_reserve`] releases only as much as a write
+//! needs, because other programs would take the rest. [`Reserve::check`] refills the reserve when there is room.
 //!
-//! The reserve is not for changes. Below the marks of [`Reserve::check`] a leader refuses those, while segment, spare and
-//! reserve still have room for what a manager cannot refuse: votes, what is already in the log, and a snapshot.
+//! The reserve is not for client changes: a leader refuses those below the thresholds of [`Reserve::check`]. At that
+//! point the segment, the spare and the reserve still have room for the writes that a manager cannot refuse: votes,
+//! entries that Raft has already accepted, and a snapshot.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -27,14 +27,14 @@ pub struct Reserve {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segment_bytes: u64,
-    /// What the file system said to the last attempts to fill the reserve.
+    /// The backoff after failed attempts to fill the reserve.
     refused: Mutex<Refused>,
 }
 
-/// How often the file system had no room though it had said so: a quota, or a thin disk.
+/// Backoff for a file system that reports free space but cannot allocate it, due to a quota or thin provisioning.
 #[derive(Debug, Default)]
 struct Refused {
-    /// Checks in which it is not tried again, and how many there will be the next time.
+    /// The number of checks to skip before the next attempt. Starts at `pause`, which doubles after each failure.
     skip: u32,
     pause: u32,
 }
@@ -42,34 +42,34 @@ struct Refused {
 /// Enough for a small file and its metadata.
 const SMALLEST_RELEASE: u64 = 64 << 10;
 const REPAY_PARTS: u64 = 32;
-/// At most so many checks pass between two attempts.
+/// The most checks that are skipped between two attempts.
 const LONGEST_PAUSE: u32 = 128;
 
 impl Reserve {
-    /// For the log in `dir`. Nothing is reserved before the first check.
+    /// Creates the reserve for the log in `dir`. No space is allocated before the first check.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> Self {
         Self { disk, dir: dir.to_owned(), segment_bytes, refused: Mutex::default() }
     }
 
-    /// Fills the reserve if there is room, and judges what is left beside it. `before` is the verdict of the last time, so
-    /// that a disk at a mark does not flicker; `state_bytes` is the size of what a snapshot would hold.
+    /// Fills the reserve if there is room, and rates the remaining free space. `before` is the previous level, used for
+    /// hysteresis. `state_bytes` is the size of the state that a snapshot would hold.
     pub fn check(&self, before: DiskLevel, state_bytes: u64) -> io::Result<DiskSpace> {
         let Self { disk, dir, segment_bytes, refused } = self;
         let mut refused = refused.lock().expect("nothing panics while it holds this lock");
         let low = segment_bytes / 2;
-        // Heads and seals of the records are a small part of a snapshot; what else is in it fits into a segment's length.
+        // The extra quarter covers the snapshot's record heads and tags. Its other overhead is less than a segment.
         let wanted = segment_bytes + state_bytes.saturating_add(state_bytes / 4);
-        // With some to spare, or every change would move it.
+        // Add slack, so that not every change of the state resizes the reserve.
         let target = wanted.saturating_add(wanted / 8);
         let has_spare = [SPARE, UNFINISHED].into_iter().any(|name| length(disk.as_ref(), &dir.join(name)) > 0);
         let mut held = length(disk.as_ref(), &dir.join(RESERVE));
-        // ZFS answers fallocate with a sparse file. What the reserve does not hold is kept out of the free space instead.
+        // On ZFS, fallocate creates a sparse file. Subtract the reserve's unallocated part from the free space instead.
         let unbacked = || sparse_bytes(disk.as_ref(), &dir.join(RESERVE));
         let free_bytes = || disk.free_bytes(dir).map(|free| free.saturating_sub(unbacked()));
         let mut free = free_bytes()?;
         let missing = |held: u64| if held < wanted { target - held } else { 0 };
         let room = missing(held) + low + if has_spare { 0 } else { *segment_bytes };
-        // A state that became much smaller gives some back.
+        // Grow the reserve unless backing off. Shrink it if the state has become much smaller.
         if held < wanted && free >= room && refused.skip > 0 {
             refused.skip -= 1;
         } else if held < wanted && free >= room || held > target.saturating_mul(2) {
@@ -89,7 +89,7 @@ impl Reserve {
                 refused.skip = refused.pause;
             }
         }
-        // What is said to be free and is not helps nobody.
+        // After a failed allocation, the reported free space is not usable.
         let usable = if refused.pause > 0 { 0 } else { free };
         let for_segment = if has_spare { free } else { usable };
         // More entries would need a segment or a snapshot for which neither the disk nor the reserve has room.
@@ -110,13 +110,14 @@ impl Reserve {
         Ok(DiskSpace { level, free_bytes: free, reserve_bytes, segments, needed_bytes, dir })
     }
 
-    /// Makes the reserve so long; how long it is then. That it may be gone after a crash does no harm.
+    /// Resizes the reserve to `bytes` and returns its new length. Does not sync: losing the reserve in a crash is
+    /// harmless.
     fn fill(&self, bytes: u64) -> io::Result<u64> {
         let Self { disk, dir, .. } = self;
         let path = dir.join(RESERVE);
         let file = match disk.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => match disk.create(&path) {
-                // There is no room for another file, whatever there is in bytes.
+                // Creating a file can fail even when bytes are free.
                 Err(error) if is_full(&error) => return Ok(0),
                 result => result?,
             },
@@ -128,7 +129,7 @@ impl Reserve {
         }
         match file.allocate(bytes) {
             Ok(()) => Ok(bytes),
-            // Somebody else was faster. Half a reserve is none, and its space may help them.
+            // Another writer took the space. A partial reserve is useless, so free it.
             Err(error) if is_full(&error) => {
                 disk.remove(&path)?;
                 Ok(0)
@@ -142,7 +143,7 @@ impl Reserve {
 fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
     let path = dir.join(RESERVE);
     let held = length(disk, &path);
-    // Some file systems give space away only when the change is on the disk.
+    // Some file systems free the space only at the sync.
     let shorten = || disk.open(&path).and_then(|file| file.set_len(held - bytes).and_then(|()| file.sync_data()));
     if held > bytes && shorten().is_ok() {
         return Some(bytes);
@@ -152,17 +153,17 @@ fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
     Some(held)
 }
 
-/// A segment was removed. If the reserve has paid for one, it takes the space back before others do.
+/// Called after a segment was removed. A depleted reserve reclaims the freed space before other programs can.
 pub(super) fn repay(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
     let Ok(file) = disk.open(&dir.join(RESERVE)) else { return };
     if let Some(held) = file.len().ok().filter(|held| *held < segment_bytes) {
-        // In parts, because a single call gets nothing once another writer has taken one block. `Reserve::check` adds the rest
-        // when there is room.
+        // Allocate in parts: a single call would fail entirely if another writer took even one block. `Reserve::check`
+        // adds the rest when there is room.
         let _ = (1..=REPAY_PARTS).try_for_each(|part| file.allocate(held + segment_bytes * part / REPAY_PARTS));
     }
 }
 
-/// Gives back what was kept for the log in `dir`, which nobody will write again.
+/// Removes the reserve and the spare of the log in `dir`. For a log that will not be written again.
 pub fn abandon_reserve(disk: &dyn Disk, dir: &Path) {
     let removed = [RESERVE, SPARE, UNFINISHED].map(|name| disk.remove(&dir.join(name)).is_ok());
     if removed.contains(&true) {
@@ -170,12 +171,12 @@ pub fn abandon_reserve(disk: &dyn Disk, dir: &Path) {
     }
 }
 
-/// Whether a call failed for want of space.
+/// Whether `error` means a full disk or an exceeded quota.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Does it, and while the disk is full again with ever more of the reserve of the log in `dir`.
+/// Runs `act`. While it fails for lack of space, releases more of the reserve in `dir` and retries.
 pub fn with_reserve<T>(disk: &dyn Disk, dir: &Path, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     with_reserve_for(disk, dir, 0, act)
 }

@@ -1,4 +1,4 @@
-//! The log's thread: writes what queued up, syncs once, and says what that released.
+//! The log's thread: writes all queued requests with one sync, and reports them as durable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -12,14 +12,14 @@ use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::Index;
 
-/// What the thread is asked to do.
+/// A request to the log's thread.
 #[derive(Debug)]
 pub enum Request<R> {
-    /// Make this durable, then let go of what waits for it.
+    /// Make `batch` durable, then hand back `release`.
     Persist {
-        /// What.
+        /// The data to persist.
         batch: Persist,
-        /// What may leave this manager then, such as acknowledgements to peers.
+        /// The output that must wait until `batch` is durable, such as acknowledgements to peers.
         release: R,
     },
     /// Remove segments that hold only entries before this one; see [`Wal::compact`].
@@ -40,7 +40,7 @@ pub struct Durable {
     pub took: Duration,
 }
 
-/// Shows from outside whether the thread is getting on. Clones show the same thread.
+/// Lets other threads observe the progress of the log's thread. Clones observe the same thread.
 #[derive(Clone, Debug, Default)]
 pub struct Pulse(Arc<Beat>);
 
@@ -53,17 +53,17 @@ struct Beat {
 }
 
 impl Pulse {
-    /// When the write that is going on now began; `None` while there is none. Requests queued since then are younger.
+    /// When the current write began; `None` if the thread is idle. Requests queued since then have waited less.
     pub fn oldest_unsynced(&self) -> Option<Instant> {
         self.0.busy_since.load(Relaxed).checked_sub(1).map(Instant::from_nanos)
     }
 
-    /// How many groups of requests were finished. A thread that is busy while this stands still makes no progress.
+    /// The number of finished request groups. The thread is stalled if it is busy and this number does not rise.
     pub fn progress(&self) -> u64 {
         self.0.turns.load(Relaxed)
     }
 
-    /// The process stops: a write that waits for space on a full disk waits no longer.
+    /// Makes a write stop waiting for space on a full disk. Call this at shutdown.
     pub fn give_up(&self) {
         self.0.given_up.store(true, Relaxed);
     }
@@ -78,9 +78,9 @@ impl Pulse {
     }
 }
 
-/// Starts the thread `wal`. Each turn takes what is queued, makes it durable with one [`Wal::write`], and calls `on_durable`
-/// with what that released, in the order it was asked for. It ends when all senders of `inbox` are gone; if the log
-/// fails, the process ends.
+/// Starts the thread `wal`. Each iteration persists the queued requests with one [`Wal::write`], and calls `on_durable`
+/// with their `release` values in request order. The thread ends when all senders of `inbox` are dropped. If the log
+/// fails, the process aborts.
 pub fn spawn<R: Send + 'static>(
     wal: Wal,
     inbox: Receiver<Request<R>>,
@@ -95,8 +95,8 @@ pub fn spawn<R: Send + 'static>(
                 warn!("stopped while the log was blocked, so the last writes are not in it: {error}");
                 return;
             }
-            // Nobody knows what the disk holds now, and a second attempt would be answered with a success that means
-            // nothing (LWN 752063, "PostgreSQL's fsync() surprise"). The next start reads it from the disk.
+            // The state of the disk is unknown, and a retried sync could falsely report success (LWN 752063,
+            // "PostgreSQL's fsync() surprise"). The next start recovers from the disk.
             thread::abort(&format!(
                 "the log failed, so this manager stops; the next start checks what the disk holds: {error}"
             ));
@@ -161,8 +161,8 @@ fn run<R>(
     wal.close()
 }
 
-/// Waits a little each time there is no room for the next segment, for as long as the process lives: to stop would help
-/// nobody, and whoever makes room need not start anything again. A wait is progress as far as a watchdog is concerned.
+/// Returns the full-disk callback, which pauses and retries until shutdown. Exiting would not help, and this way the
+/// operator need not restart the manager after freeing space. Each pause counts as progress for the watchdog.
 fn wait_for_space(pulse: Pulse, mut relieve: impl FnMut() + Send + 'static) -> impl FnMut() -> bool + Send + 'static {
     let mut told = None;
     move || {
@@ -179,12 +179,12 @@ fn wait_for_space(pulse: Pulse, mut relieve: impl FnMut() + Send + 'static) -> i
     }
 }
 
-/// Between two looks at a full disk.
+/// The pause between retries on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
-/// Between two lines about it.
+/// The interval between log messages about a full disk.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// What one turn writes.
+/// The requests that one iteration writes together.
 struct Group<R> {
     batch: Vec<Persist>,
     releases: Vec<R>,
@@ -192,8 +192,7 @@ struct Group<R> {
     bytes: usize,
 }
 
-/// A turn takes no more requests once it has this many bytes of entries: what waits for the first of them should not wait
-/// for ever.
+/// A group takes no more requests once it has this many bytes. This bounds the latency of its first request.
 const GROUP_BYTES: usize = 1 << 20;
 
 impl<R> Default for Group<R> {
@@ -206,7 +205,7 @@ impl<R> Group<R> {
     fn push(&mut self, request: Request<R>) {
         match request {
             Request::Persist { batch, release } => {
-                // Requests without entries count too, so that an endless row of them ends a turn as well.
+                // Requests without entries count too, so that a steady stream of them also fills the group.
                 self.bytes += 64 + batch.entries.iter().map(format::entry_bytes).sum::<usize>();
                 self.batch.push(batch);
                 self.releases.push(release);

@@ -15,7 +15,7 @@ use crate::base::pki::seal::{DataKey, SegmentKey};
 use crate::base::sys::files::{Disk, File};
 use crate::base::types::Lineage;
 
-/// A segment's file, open. Its readers keep it alive when the log has removed it.
+/// An open segment file. Readers can keep using it after the log has removed it.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) name: String,
@@ -23,24 +23,24 @@ pub(super) struct Segment {
     pub(super) header: SegmentHeader,
     pub(super) file: Arc<dyn File>,
     key: SegmentKey,
-    /// A starting manager reads through this map. It exists only from a read until [`Self::release`], because a whole log may not
-    /// fit into a 32-bit address space.
+    /// A starting manager reads through this map. It exists only from a read until [`Self::release`], because a whole
+    /// log may not fit into a 32-bit address space.
     map: Mutex<Option<Arc<Map>>>,
-    /// The manager runs: from now on the file is read, so that a disk that fails is an error for whoever reads, and not the end
-    /// of a manager that could go on.
+    /// Set after the startup replay. Reads then bypass the map, so that a media error fails only the read instead of
+    /// ending the process.
     is_replayed: AtomicBool,
 }
 
-/// What stands behind a place in a segment.
+/// The result of searching a segment for the next batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Next {
     /// A batch begins at this byte.
     Batch(u64),
-    /// No batch can be seen, and there may be one, because the disk cannot deliver this byte.
+    /// No batch was found, but the unreadable area at this offset may hide one.
     Unreadable(u64),
 }
 
-/// The kernel reads so much at least, and delivers nothing of it when a sector in it is bad.
+/// The kernel's smallest read. One bad sector makes the whole page unreadable.
 const PAGE: u64 = 4096;
 
 impl Segment {
@@ -59,7 +59,8 @@ impl Segment {
         }
     }
 
-    /// Opens an existing segment and checks that it is whole and ours. It is read through a map until [`Self::replayed`].
+    /// Opens an existing segment and checks its header, length, lineage and key. Reads use a map until
+    /// [`Self::replayed`].
     pub(super) fn open(
         disk: &dyn Disk,
         dir: &Path,
@@ -93,7 +94,7 @@ impl Segment {
         .map_err(|error| WalError::of_read(&self.name, &self.path, offset, error))
     }
 
-    /// [`Self::copy`] into memory of its own.
+    /// As [`Self::copy`], but into a new vector.
     fn to_vec(&self, offset: u64, len: usize) -> Result<Vec<u8>, WalError> {
         if let Some(map) = self.map() {
             return map.to_vec(offset, len).map_err(|error| WalError::of_read(&self.name, &self.path, offset, error));
@@ -102,8 +103,8 @@ impl Segment {
         self.copy(offset, &mut bytes).map(|()| bytes)
     }
 
-    /// The map, made on demand. `None` means that the file is read instead: after the replay, on a simulated disk, or if mapping
-    /// fails.
+    /// The map, made on demand. `None` means that the file is read instead: after the replay, on a simulated disk, or
+    /// if mapping fails.
     fn map(&self) -> Option<Arc<Map>> {
         let file = self.file.os_file().filter(|_| !self.is_replayed.load(Relaxed))?;
         let mut map = self.lock_map();
@@ -117,8 +118,8 @@ impl Segment {
         self.map.lock().expect("no code panics while it holds this lock")
     }
 
-    /// Copies what the disk delivers of these bytes, never through the map. In place of the rest stands [`FILLER`], neither
-    /// a header nor the zeros of what was never written. Gives the first place that is missing.
+    /// Copies the readable pages of a range, without using the map. Unreadable pages are set to [`FILLER`], which
+    /// cannot be mistaken for a header or for unwritten zeros. Returns the first unreadable offset.
     pub(super) fn salvage(&self, offset: u64, bytes: &mut [u8]) -> Result<Option<u64>, WalError> {
         if self.is_delivered(offset, bytes)? {
             return Ok(None);
@@ -145,13 +146,13 @@ impl Segment {
         }
     }
 
-    /// Nobody reads it through a map any more.
+    /// Switches the segment from mapped reads to ordinary reads.
     pub(super) fn replayed(&self) {
         self.is_replayed.store(true, Relaxed);
         self.release();
     }
 
-    /// Unmaps the segment; the page cache keeps the contents as long as it likes.
+    /// Unmaps the segment. Its pages may stay in the page cache.
     pub(super) fn release(&self) {
         *self.lock_map() = None;
     }
@@ -163,14 +164,14 @@ impl Segment {
         Ok(sector)
     }
 
-    /// The batch at `offset`: its header, its checksum and its opened records. Anything but a whole batch is an error:
-    /// this is for batches that were synced.
+    /// Reads the header, checksum and unsealed records of the batch at `offset`. Meant for synced batches, so an
+    /// incomplete batch is an error.
     pub(super) fn batch(&self, offset: u64) -> Result<(BatchHeader, u32, Bytes), WalError> {
         let (header, crc, payload) = self.checked(offset)?;
         Ok((header, crc, self.unseal(offset, &header, payload)?))
     }
 
-    /// The batch at `offset`, still sealed, when its checksums are right.
+    /// Reads the batch at `offset` and verifies its checksums, without unsealing it.
     pub(super) fn checked(&self, offset: u64) -> Result<(BatchHeader, u32, Vec<u8>), WalError> {
         let (header, crc) = BatchHeader::decode(&self.sector(offset)?)
             .filter(|(header, _)| header.epoch == self.header.epoch)
@@ -182,7 +183,7 @@ impl Segment {
         Ok((header, crc, payload))
     }
 
-    /// What stands between a batch's header and the next batch, as it is on the disk.
+    /// The raw bytes between a batch's header and the next batch.
     pub(super) fn payload(&self, offset: u64, header: &BatchHeader) -> Result<Vec<u8>, WalError> {
         let end = offset + header.on_disk();
         if end > self.header.bytes {
@@ -190,13 +191,13 @@ impl Segment {
         }
         let len = usize::try_from(end - offset).map_err(io::Error::other).doing("read", &self.path)? - BATCH_HEADER;
         match self.to_vec(offset + BATCH_HEADER as u64, len) {
-            // The readable part ends where the batch begins.
+            // Report the damage at the start of the batch, where the usable log ends.
             Err(WalError::Damaged { what, .. }) => Err(self.damaged(offset, what)),
             copied => copied,
         }
     }
 
-    /// Opens a payload whose checksum was right.
+    /// Unseals a payload whose checksum has been verified.
     pub(super) fn unseal(&self, offset: u64, header: &BatchHeader, mut payload: Vec<u8>) -> Result<Bytes, WalError> {
         payload.truncate(header.length as usize);
         self.key
@@ -205,8 +206,8 @@ impl Segment {
         Ok(Bytes::from(payload))
     }
 
-    /// Seals a batch's records, which stand behind its header in `batch`, and completes it up to the next sector.
-    /// Returns the batch's checksum. `header.number` must never have been sealed in this segment before.
+    /// Seals the records in `batch`, pads them to a sector boundary, and writes the header in front of them. Returns
+    /// the batch's checksum. `header.number` is the nonce and must not repeat within this segment.
     pub(super) fn seal(&self, header: &mut BatchHeader, batch: &mut Vec<u8>) -> u32 {
         let (place, records) = batch.split_at_mut(BATCH_HEADER);
         let tag = self.key.seal_slice(header.number, &header.encode()[..BATCH_AAD], records);
@@ -221,7 +222,7 @@ impl Segment {
         crc
     }
 
-    /// The next valid header of this segment, from `offset` on; `None` only when there certainly is none.
+    /// Finds the next valid batch header from `offset` on. Returns `None` only if there certainly is none.
     pub(super) fn next(&self, offset: u64) -> Result<Option<Next>, WalError> {
         let mut found = None;
         let missing = self.sectors(offset, |at, sector| {
@@ -232,12 +233,12 @@ impl Segment {
         Ok(found.or(missing.map(Next::Unreadable)))
     }
 
-    /// The first place from `offset` on that the disk cannot deliver.
+    /// The first unreadable offset from `offset` on.
     pub(super) fn unreadable(&self, offset: u64) -> Result<Option<u64>, WalError> {
         self.sectors(offset, |_, _| true)
     }
 
-    /// The end of the last sector that is not zero, or not known to be, from `offset` on; `offset` when all are.
+    /// The end of the last non-zero or unreadable sector from `offset` on; `offset` if there is none.
     pub(super) fn last_used(&self, offset: u64) -> Result<u64, WalError> {
         let mut end = offset;
         self.sectors(offset, |at, sector| {
@@ -249,9 +250,8 @@ impl Segment {
         Ok(end)
     }
 
-    /// Shows the sectors from `offset` to the end of the segment until one is answered with false. Reads as
-    /// [`Self::salvage`] does and gives what that gives: this part may never have been written, and then nobody needs
-    /// what the disk cannot deliver of it.
+    /// Calls `each` for every sector from `offset` on, until it returns false. Returns the first unreadable offset.
+    /// Reads with [`Self::salvage`], because an unreadable sector is harmless if it was never written.
     fn sectors(&self, mut offset: u64, mut each: impl FnMut(u64, &[u8]) -> bool) -> Result<Option<u64>, WalError> {
         let mut chunk = vec![0; 64 << 10];
         let mut missing = None;
@@ -292,9 +292,9 @@ pub(super) fn read_header(name: &str, path: &Path, file: &dyn File) -> Result<Se
     Ok(header)
 }
 
-/// The number of a segment's first batch, and the checksum of the one before it; `None` when there is no such segment
-/// or its header cannot be read. The segment before it misses nothing if it ends there, whatever the disk delivers of
-/// its rest.
+/// The `first_number` and `previous` of a segment's header; `None` if the segment is missing or its header is
+/// unreadable. If the preceding segment's batches lead up to these values, that segment is complete, even if its tail
+/// is unreadable.
 pub(super) fn begins(disk: &dyn Disk, dir: &Path, sequence: u64) -> Option<(u64, u32)> {
     let name = name(sequence);
     let path = dir.join(&name);
@@ -303,7 +303,7 @@ pub(super) fn begins(disk: &dyn Disk, dir: &Path, sequence: u64) -> Option<(u64,
     (header.sequence == sequence).then_some((header.first_number, header.previous))
 }
 
-/// Whether a sector, or a part of one, is all zeros. By comparison with zeros, which is as fast as memory.
+/// Whether a sector, or a part of one, is all zeros. A slice comparison runs at memory speed.
 pub(super) fn is_zero(sector: &[u8]) -> bool {
     sector == &[0; SECTOR_BYTES][..sector.len()]
 }

@@ -6,9 +6,9 @@
 //! end    = head (32 bytes) sealed total   the checksum over the heads of all chunks, which hold those of the payloads
 //! ```
 //!
-//! A snapshot counts from the moment it has its name: before that it is a temporary file, which a transfer that broke off
-//! can take up again after a restart. What was written before then keeps its key, and a new salt begins, because a chunk
-//! that was cut off in the middle must not be sealed again under the same number.
+//! A snapshot is a temporary file until it is finished and renamed. An interrupted transfer can resume that file after
+//! a restart. The existing chunks keep their key, and later chunks use a new salt. Otherwise a partly written chunk
+//! would be sealed again with the same key and nonce.
 
 mod reader;
 mod writer;
@@ -28,32 +28,32 @@ use crate::base::types::log::Configuration;
 use crate::base::types::{Index, Lineage, Position, RaftId};
 
 const MAGIC: [u8; 8] = *b"SKEPSNAP";
-/// The format that this program writes: since 2 the state hash in it is made of XXH3.
+/// The format that this program writes. Since version 2, the state hash uses XXH3.
 const VERSION: u16 = 2;
-/// The oldest reader that understands it.
+/// The oldest reader that understands this format.
 const MIN_READER: u16 = 2;
-/// The header before the configuration.
+/// The length of the header, without the configuration.
 const HEADER: usize = 96;
-/// A record's head; its checksum covers the 28 bytes before it, the seal the first 24.
+/// The length of a record's head. The checksum covers the first 28 bytes, and the seal the first 24.
 const HEAD: usize = 32;
 const HEAD_AAD: usize = 24;
-/// Plain bytes of one chunk, at most.
+/// The most plaintext bytes in one chunk.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The end record: its sealed payload is a checksum.
+/// The length of the end record, whose sealed payload is a checksum.
 const END: usize = HEAD + 4 + TAG_BYTES;
 
 const CHUNK: u8 = 1;
 const SALT: u8 = 2;
 const LAST: u8 = 3;
 
-/// What a snapshot is of.
+/// A snapshot's position, members and size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The last entry it covers.
     pub position: Position,
     /// The members of the Raft group as of that entry.
     pub configuration: Configuration,
-    /// Bytes of the state in it, unsealed.
+    /// The size of the unsealed state, in bytes.
     pub bytes: u64,
 }
 
@@ -138,7 +138,7 @@ impl Header {
         Ok((header, bytes))
     }
 
-    /// The key that the snapshot is sealed with, if it is one of ours.
+    /// Checks the lineage and returns the key that seals the snapshot.
     fn check(&self, name: &str, keys: &Keyring, lineage: Lineage) -> Result<Arc<DataKey>, WalError> {
         let file = name.to_owned();
         if self.lineage != lineage {
@@ -153,7 +153,7 @@ impl Header {
 }
 
 fn members(cursor: &mut Cursor<'_>) -> Option<Vec<RaftId>> {
-    // Not allocated ahead: the count is as true as the file.
+    // Do not preallocate: the count comes from the file and may be wrong.
     (0..cursor.u32()?).map(|_| cursor.u64().map(RaftId)).collect()
 }
 
@@ -161,11 +161,11 @@ fn length(len: usize) -> u32 {
     u32::try_from(len).expect("a chunk or a list of members is far below 4 GiB")
 }
 
-/// What stands before a record's payload.
+/// The head that precedes a record's payload.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     kind: u8,
-    /// Of the payload.
+    /// The payload's length in bytes.
     len: u32,
     /// Counts chunks from 0; the seal's nonce.
     number: u64,
@@ -196,22 +196,22 @@ impl Head {
     }
 }
 
-/// Where a stream of records stands: the same for its writer and its readers.
+/// A position in the stream of records, used by both the writer and the readers.
 #[derive(Debug)]
 struct Stream {
     key: SegmentKey,
-    /// In the file.
+    /// The file offset of the next record.
     at: u64,
     /// The next chunk's number.
     number: u64,
-    /// Plain bytes before it.
+    /// The number of plaintext bytes before the next chunk.
     plain: u64,
     /// Checksum over the heads so far, and the header.
     total: u32,
 }
 
 impl Stream {
-    /// At the first record. The total begins with the header, so the sealed end vouches for that too.
+    /// Starts at the first record. `total` includes the header, so the sealed end record covers the header too.
     fn new(key: SegmentKey, header: &[u8]) -> Self {
         Self { key, at: header.len() as u64, number: 0, plain: 0, total: crc32fast::hash(header) }
     }
@@ -251,7 +251,7 @@ impl Source {
         WalError::damaged(&self.name, offset, what)
     }
 
-    /// The head of the record where the stream stands, which must continue it and lie within the file.
+    /// Reads the next record's head, and checks that the record continues the stream and lies within the file.
     fn head(&self, stream: &Stream) -> Result<Head, WalError> {
         let at = stream.at;
         let rest = self.len.saturating_sub(at);
@@ -278,7 +278,7 @@ impl Source {
         Ok(head)
     }
 
-    /// Passes the next chunk and returns its contents; `None` at the end.
+    /// Reads and unseals the next chunk; `None` at the end.
     fn next(&self, stream: &mut Stream, key: &DataKey) -> Result<Option<Vec<u8>>, WalError> {
         loop {
             let head = self.head(stream)?;
@@ -305,8 +305,8 @@ impl Source {
         }
     }
 
-    /// Passes records up to the chunk that holds byte `offset` of the state, which is not before the stream; returns how
-    /// much of that chunk comes before it.
+    /// Advances to the chunk that holds byte `offset` of the state, and returns that byte's offset within the chunk.
+    /// `offset` must not precede the stream's position.
     fn skip(&self, stream: &mut Stream, key: &DataKey, offset: u64) -> Result<usize, WalError> {
         while stream.plain < offset {
             let head = self.head(stream)?;
@@ -332,13 +332,13 @@ impl Source {
         Ok(payload)
     }
 
-    /// What follows is sealed under another salt.
+    /// Advances past a salt record and derives the key for the following records.
     fn pass_salt(&self, stream: &mut Stream, key: &DataKey, head: &Head, salt: &[u8]) {
         stream.key = SegmentKey::derive(key, salt.try_into().expect("the length of a salt was checked with its head"));
         stream.passed(head);
     }
 
-    /// The head of the end record, read from where it must stand.
+    /// Reads the head of the end record from the end of the file.
     fn end(&self, first: u64) -> Result<Head, WalError> {
         let at = self.len.checked_sub(END as u64).filter(|at| *at >= first);
         let at = at.ok_or_else(|| self.damaged(self.len, "the snapshot ends before its end record"))?;
@@ -362,8 +362,8 @@ pub fn list_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<Index>, WalErro
     Ok(indexes)
 }
 
-/// Removes the snapshots before `index`, finished or not. The newest that the log has recorded must be at `index` or
-/// after it.
+/// Removes the snapshots before `index`, finished or not. `index` must not be past the newest snapshot that the log has
+/// recorded.
 pub fn remove_snapshots_before(disk: &dyn Disk, dir: &Path, index: Index) -> Result<(), WalError> {
     for file in disk.list(dir).doing("list", dir)? {
         let number = file.strip_prefix("snap-").map(|rest| rest.strip_suffix(UNFINISHED).unwrap_or(rest));
@@ -376,7 +376,7 @@ pub fn remove_snapshots_before(disk: &dyn Disk, dir: &Path, index: Index) -> Res
     Ok(())
 }
 
-/// Removes the snapshots that an earlier run of the process did not finish. For a start, before any is begun.
+/// Removes the snapshots that an earlier run did not finish. Call this at startup, before any snapshot is started.
 pub fn remove_unfinished_snapshots(disk: &dyn Disk, dir: &Path) -> Result<(), WalError> {
     for file in disk.list(dir).doing("list", dir)? {
         if matches!(index_of(&file), Some((_, false))) {
@@ -395,7 +395,7 @@ pub(super) fn index_of(file: &str) -> Option<(Index, bool)> {
     (file == name(index) || file == temporary(index)).then_some((index, digits.is_none()))
 }
 
-/// The history that a snapshot's file belongs to, finished or not, and the id of the key that it is sealed with.
+/// The lineage and key id of a snapshot file, finished or not.
 pub(super) fn origin(file: Arc<dyn File>, name: &str, path: &Path) -> Result<(Lineage, u64), WalError> {
     let source = Source::new(file, name.to_owned(), path.to_owned())?;
     let (header, _) = Header::read(&source)?;

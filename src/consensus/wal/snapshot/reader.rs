@@ -11,8 +11,8 @@ use crate::base::sys::files::Disk;
 use crate::base::types::{Index, Lineage, Position};
 use crate::consensus::wal::error::{Doing, WalError};
 
-/// Reads one snapshot file, chunk by chunk, and believes nothing that its checksums and seals do not vouch for. The
-/// snapshot is whole only when [`Self::next_chunk`] has returned `None`.
+/// Reads one snapshot file, chunk by chunk, and verifies all checksums and seals. The snapshot is known to be complete
+/// only when [`Self::next_chunk`] has returned `None`.
 #[derive(Debug)]
 pub struct SnapshotReader {
     source: Source,
@@ -41,12 +41,12 @@ impl SnapshotReader {
         Ok(Self { source, key, meta, stream, skip: 0, done: false })
     }
 
-    /// What it is a snapshot of.
+    /// The snapshot's position, members and size.
     pub const fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
 
-    /// The next bytes of the state; `None` after the last, once the end record has vouched for all of them.
+    /// The next chunk of the state; `None` after the last chunk, once the end record has been verified.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, WalError> {
         if self.done {
             return Ok(None);
@@ -64,8 +64,8 @@ impl SnapshotReader {
         }
     }
 
-    /// Goes on after the first `offset` bytes of the state, which is not before where it stands. The contents of what is
-    /// skipped are not read, only the heads of its chunks. An offset past the end is an error.
+    /// Skips forward to byte `offset` of the state. Reads only the heads of the skipped chunks. `offset` must not
+    /// precede the current position, and an offset past the end is an error.
     pub fn skip_to(&mut self, offset: u64) -> Result<(), WalError> {
         let offset = offset.max(self.stream.plain);
         self.skip = self.source.skip(&mut self.stream, &self.key, offset)?;
@@ -73,12 +73,12 @@ impl SnapshotReader {
     }
 }
 
-/// A snapshot's file by itself, wherever it is: what can be known of it without its key.
+/// A snapshot file at any path, with the metadata that is readable without its key.
 #[derive(Debug)]
 pub struct SnapshotFile {
-    /// What it is of.
+    /// The snapshot's position, members and size.
     pub meta: SnapshotMeta,
-    /// The history it belongs to.
+    /// The snapshot's lineage.
     pub lineage: Lineage,
     /// The id of the key it is sealed with.
     pub key_id: u64,
@@ -88,7 +88,7 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens the snapshot at `path`, under whatever name, and checks its header and that it has an end.
+    /// Opens the snapshot at `path`, which may have any name. Checks the header and the presence of the end record.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, WalError> {
         let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
         let file = disk.open(path).doing("open", path)?;
@@ -101,7 +101,7 @@ impl SnapshotFile {
         Ok(Self { meta, lineage, key_id, source, header, bytes })
     }
 
-    /// To read what is in it.
+    /// Returns a reader of the snapshot's contents.
     pub fn reader(self, keys: impl Into<Keyring>) -> Result<SnapshotReader, WalError> {
         let key = self.header.check(&self.source.name, &keys.into(), self.lineage)?;
         let stream = Stream::new(SegmentKey::derive(&key, &self.header.salt), &self.bytes);
@@ -109,7 +109,7 @@ impl SnapshotFile {
     }
 }
 
-/// Opens the snapshot of `index` and reads its header, which is returned decoded and as it is.
+/// Opens the snapshot of `index` and returns its header, both decoded and raw.
 fn open(disk: &dyn Disk, dir: &Path, index: Index) -> Result<(Source, Header, Vec<u8>), WalError> {
     let name = name(index);
     let path = dir.join(&name);
@@ -122,7 +122,7 @@ fn open(disk: &dyn Disk, dir: &Path, index: Index) -> Result<(Source, Header, Ve
     Ok((source, header, bytes))
 }
 
-/// What a snapshot says of itself, its lineage and the id of its key. Needs no key.
+/// Returns a snapshot's metadata, lineage and key id. Needs no key.
 pub(in crate::consensus::wal) fn describe(
     disk: &dyn Disk,
     dir: &Path,
@@ -134,7 +134,7 @@ pub(in crate::consensus::wal) fn describe(
     Ok((meta, header.lineage, header.key_id))
 }
 
-/// What the snapshot of `position`, which the log rests on, says of itself: its header and end are checked.
+/// Returns the metadata of the snapshot that the log depends on, after checking its header and end record.
 pub(in crate::consensus::wal) fn meta(
     disk: &dyn Disk,
     dir: &Path,

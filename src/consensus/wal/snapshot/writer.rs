@@ -1,4 +1,4 @@
-//! Writing a snapshot file, in one go or in several.
+//! Writing a snapshot file, and resuming an interrupted write.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,12 +17,13 @@ use crate::base::types::{Lineage, Position};
 use crate::consensus::wal::error::{Doing, WalError};
 use crate::consensus::wal::reserve::with_reserve;
 
-/// Writes one snapshot file. Nothing of it counts before [`Self::finish`]; dropped before that, it removes what it wrote.
+/// Writes one snapshot file. The snapshot exists only after [`Self::finish`]. Dropping the writer earlier removes the
+/// file.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// Held until the file is finished: the key must not be forgotten before.
+    /// Holding the key prevents its removal from the keyring until the file is finished.
     key: Arc<DataKey>,
     header: Header,
     file: Arc<dyn File>,
@@ -35,9 +36,9 @@ pub struct SnapshotWriter {
     finished: bool,
 }
 
-/// So much is synced at a time.
+/// Bytes written between two syncs.
 const SYNC_BYTES: usize = 4 << 20;
-/// And so much, a multiple of any page, is given to the disk.
+/// Writeback is started in units of this size, which is a multiple of every page size.
 const WRITE_BACK_BYTES: u64 = 512 << 10;
 
 impl SnapshotWriter {
@@ -92,8 +93,8 @@ impl SnapshotWriter {
         Ok(writer)
     }
 
-    /// Takes up an unfinished snapshot of `position` that an earlier run of the process left, after its last intact
-    /// chunk; `None` if there is none that fits, and then it has to be created.
+    /// Resumes an earlier run's unfinished snapshot of `position`, after its last intact chunk. Returns `None` if there
+    /// is no matching file; the caller must then create the snapshot.
     pub fn resume(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -111,7 +112,7 @@ impl SnapshotWriter {
             Err(error) => return Err(error).doing("open", &path),
         };
         let Ok((header, bytes)) = Header::read(&source) else { return Ok(None) };
-        // What was begun with a key that is to go is begun again with the new one.
+        // Do not resume a file that is sealed with an old key, because that key is being retired.
         let newest = keys.into().newest();
         let key = header.check(&source.name, &Keyring::from(&*newest), lineage);
         let fits = key.is_ok() && header.position == position && header.configuration == *configuration;
@@ -139,14 +140,15 @@ impl SnapshotWriter {
         Ok(Some(writer))
     }
 
-    /// For a snapshot that nobody will read soon: what is on the disk leaves the page cache, and its pages take the next bytes.
+    /// Evicts synced data from the page cache, so that later writes reuse the pages. For a snapshot that will not be
+    /// read soon.
     #[must_use]
     pub const fn uncached(mut self) -> Self {
         self.is_cached = false;
         self
     }
 
-    /// Appends bytes of the state. Where one call ends and the next begins is kept (up to 1 MiB), but means nothing.
+    /// Appends bytes of the state. Each call is stored as chunks of up to 1 MiB. Chunk boundaries have no meaning.
     pub fn write_chunk(&mut self, plain: &[u8]) -> Result<(), WalError> {
         for chunk in plain.chunks(CHUNK_BYTES) {
             self.put(CHUNK, chunk)?;
@@ -154,12 +156,12 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Bytes of the state written so far: where a transfer that broke off goes on.
+    /// Bytes of the state written so far. An interrupted transfer resumes at this offset.
     pub const fn plain_bytes_written(&self) -> u64 {
         self.stream.plain
     }
 
-    /// Makes the snapshot durable and gives it its name.
+    /// Syncs the snapshot and durably renames it to its final name.
     pub fn finish(mut self) -> Result<SnapshotMeta, WalError> {
         let total = self.stream.total.to_le_bytes();
         let bytes = self.stream.plain;
@@ -209,8 +211,7 @@ impl SnapshotWriter {
         self.buffer[..HEAD].copy_from_slice(&head.encode());
         let write = || self.file.write_at(self.stream.at, &self.buffer);
         with_reserve(self.disk.as_ref(), &self.dir, write).doing("write", &self.temporary())?;
-        // The log's syncs wait behind what the disk is given in one go: little by little, and not all of it at a sync or
-        // even at the end.
+        // Start writeback in small steps. One large flush would delay the log's syncs.
         let begun = self.stream.at / WRITE_BACK_BYTES * WRITE_BACK_BYTES;
         self.stream.passed(head);
         let whole = self.stream.at / WRITE_BACK_BYTES * WRITE_BACK_BYTES - begun;

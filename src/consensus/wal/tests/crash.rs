@@ -3,8 +3,8 @@ use crate::base::sys::files::Disk;
 use crate::consensus::wal::format::SECTOR_BYTES;
 use crate::consensus::wal::look;
 
-/// Writes `before` batches, then one of `sectors` sectors whose sync the power cut forestalls, and comes back with the
-/// sectors of it that `mask` says.
+/// Writes `before` batches, then a batch of `sectors` sectors, and cuts the power before its sync. `mask` selects the
+/// sectors that reach the disk.
 fn check(before: u64, sectors: usize, mask: usize) {
     let mut pair = Pair::new(8192);
     for index in 1..=before {
@@ -12,7 +12,7 @@ fn check(before: u64, sectors: usize, mask: usize) {
     }
     let all = (1 << sectors) - 1;
     let (next, offset) = (before + 1, 512 + before as usize * 1024);
-    // Header, tag, records of an entry and of the hard state leave this much.
+    // Subtract the batch header, the tag, the entry header and the hard state record.
     let len = sectors * SECTOR_BYTES - 64 - 16 - 26 - 25;
     let group = vec![persist(entries(1, next..next + 1, len), None)];
     pair.disk.set_budget(1);
@@ -24,7 +24,7 @@ fn check(before: u64, sectors: usize, mask: usize) {
     let written = pair.disk.bytes(&segment);
     pair.disk = pair.disk.crash(usize::MAX, |path, sector| {
         assert!(*path == *segment && (first / 8 * 8..(first + sectors).next_multiple_of(8)).contains(&sector));
-        // The rest of its pages is written too, and must be what it was.
+        // A direct write also rewrites the other sectors of the batch's pages, which must stay unchanged.
         !(first..first + sectors).contains(&sector) || mask & 1 << (sector - first) != 0
     });
     if mask == all {
@@ -98,7 +98,7 @@ fn after_a_failed_sync_what_only_the_page_cache_has_is_written_again() {
     pair.disk.fail_next_sync();
     let group = vec![persist(entries(1, 3..5, 700), Some(hard_state(1, 1, 2)))];
     assert!(pair.wal().write(&group).is_err());
-    // The next process sees the batch, because the page cache still has it, and must not believe that the disk does.
+    // The next process sees the batch in the page cache, but must not assume that it is durable.
     pair.model.apply(&group[0]);
     pair.reopen();
     pair.wal = None;
@@ -106,9 +106,9 @@ fn after_a_failed_sync_what_only_the_page_cache_has_is_written_again() {
     pair.reopen();
 }
 
-/// A history with everything in it: rolls, votes, replaced suffixes, snapshots of both kinds, compaction. Every write has
-/// one entry at most and so is one batch, so it is there as a whole or not at all. Stops at the first error and tells the model of what was
-/// acknowledged, and the one with what was being written.
+/// Runs a history of segment rolls, votes, truncations, both kinds of snapshot, and compaction. Every write has at most
+/// one entry, so it is one atomic batch. Stops at the first error. `model` then holds the acknowledged state, and the
+/// returned model also includes the write in flight.
 pub(super) fn history(disk: &Arc<dyn Disk>, wal: &mut Wal, model: &mut Model) -> Result<(), Model> {
     let write = |wal: &mut Wal, model: &mut Model, persist: Persist| {
         let mut after = model.clone();
@@ -152,7 +152,7 @@ pub(super) fn shared(disk: &TestDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-/// Whether the log holds what the model says. It may begin earlier or later, but not after the snapshot.
+/// Whether the log matches the model. The log may begin earlier or later, but not after the snapshot.
 pub(super) fn matches(wal: &Wal, recovered: &Recovered, model: &Model) -> bool {
     let held = wal.reader().read(recovered.first, recovered.last.index.next(), u64::MAX).unwrap();
     let from = recovered.first.max(model.before.index.next());
@@ -162,8 +162,8 @@ pub(super) fn matches(wal: &Wal, recovered: &Recovered, model: &Model) -> bool {
         && (recovered.last, recovered.hard_state, snapshot) == (model.last(), model.hard_state, model.snapshot)
 }
 
-/// Cuts the power after every single operation of a history, loses a random part of what was not synced, cuts the power
-/// again while the log is being opened, and looks for everything that was acknowledged.
+/// Cuts the power after each operation of a history, losing a random part of the unsynced data. Cuts it again during
+/// recovery. All acknowledged data must survive.
 #[test]
 fn whenever_the_power_fails_what_was_acknowledged_is_there() {
     let disk = TestDisk::new();
@@ -178,7 +178,7 @@ fn whenever_the_power_fails_what_was_acknowledged_is_there() {
             let mut disk = TestDisk::new();
             let mut acknowledged = Model::default();
             let mut possible = Model::default();
-            // Two lives with a power cut in each.
+            // Two runs, each ended by a power cut.
             for life in 0..2 {
                 let mut wal = match open(&disk, 4096, life) {
                     Ok((wal, recovered)) => {
@@ -197,7 +197,7 @@ fn whenever_the_power_fails_what_was_acknowledged_is_there() {
                 };
                 drop(wal);
                 disk = disk.crash_at_random(&mut random);
-                // A power cut while opening costs nothing either.
+                // A power cut during recovery loses nothing either.
                 for _ in 0..random.below(3) {
                     disk.set_budget(random.below(30));
                     let _ = open(&disk, 4096, 100 + random.below(100));
@@ -211,8 +211,8 @@ fn whenever_the_power_fails_what_was_acknowledged_is_there() {
     }
 }
 
-/// Everything that may be found after a crash within a group: each entry of it may be the last one there. The hard state of
-/// a Ready may be there before its first entry, if that replaces none, with a commit index that fits what is there.
+/// All valid states after a crash within `group`. The log may end at any entry of the group. If a Ready replaces no
+/// entries, its hard state may be durable before its first entry. The commit index is capped at the last entry.
 fn possible(model: &Model, group: &[Persist]) -> Vec<Model> {
     let mut now = model.clone();
     let mut states = vec![now.clone()];

@@ -13,7 +13,7 @@ pub(super) fn written() -> Pair {
     pair
 }
 
-/// Where the batches of a segment stand: their first byte, and the one behind the last.
+/// The half-open byte range of each batch in a segment.
 pub(super) fn batches(disk: &TestDisk, path: &Path) -> Vec<(usize, usize)> {
     let bytes = disk.bytes(path);
     let mut found = Vec::new();
@@ -32,13 +32,13 @@ pub(super) fn check(pair: &Pair, path: &Path, change: impl FnOnce(&mut Vec<u8>))
     check_disk(pair, disk)
 }
 
-/// Opens what became of the log: either all of it is there, or it is refused with the file and offset where it is damaged.
-/// Inspecting it, which goes first because opening changes it, finds damage at the same place, or none.
+/// Opens the changed log. The open must recover everything, or fail with the file and offset of the damage. `inspect`
+/// must agree. It runs first, because opening changes the log.
 pub(super) fn check_disk(pair: &Pair, disk: TestDisk) -> Result<(), (String, u64)> {
     let damage: Vec<(String, u64)> = crate::consensus::wal::inspect(&disk, dir(), Some(&key().into()))
         .unwrap()
         .filter_map(|found| match found {
-            // The newest snapshot's contents are read by who loads it.
+            // This includes damage inside a snapshot, whose contents an open does not read.
             Found::Problem { file, offset, harmless: false, .. } => Some((file, offset)),
             _ => None,
         })
@@ -49,7 +49,7 @@ pub(super) fn check_disk(pair: &Pair, disk: TestDisk) -> Result<(), (String, u64
         Ok((wal, recovered)) => {
             assert!(damage.iter().all(|(file, _)| file.starts_with("snap-")), "{damage:?}");
             drop(wal);
-            // What was opened with a loss would not match the model.
+            // `reopen` compares with the model, so it detects lost entries.
             copy.reopen();
             let last = recovered.last.index.0;
             copy.append(9, last + 1..last + 3, 600);
@@ -81,7 +81,7 @@ fn an_unwritten_sector_is_a_crash_only_in_the_last_batch() {
                     continue; // The crash tests are about that one.
                 }
                 let result = check(&pair, path, |bytes| bytes[sector..sector + SECTOR_BYTES].fill(0));
-                // The last batch of an earlier segment: that the segment ends too soon shows at the next one.
+                // If an older segment loses its last batch, the gap is detected at the next segment.
                 let is_end = at + 1 == batches.len() && sector == batch.0;
                 let expected =
                     if is_end { (segment::name(number as u64 + 2), 0) } else { (name.clone(), batch.0 as u64) };
@@ -110,7 +110,7 @@ fn a_batch_that_was_cut_out_is_missed() {
         for (at, batch) in batches.iter().enumerate().take(batches.len() - 1) {
             let result = check(&pair, path, |bytes| bytes[batch.0..batch.1].fill(0));
             assert_eq!(result, Err((segment::name(number as u64 + 1), batch.0 as u64)), "batch {at}");
-            // Those after it moved up, as if it had never been.
+            // Remove the batch and shift the later batches into its place.
             let result = check(&pair, path, |bytes| {
                 bytes.drain(batch.0..batch.1);
                 bytes.resize(4096, 0);
@@ -199,7 +199,7 @@ fn damage_under_a_running_manager_is_found_by_the_reader() {
     assert_eq!(error.to_string(), expected);
 }
 
-/// Changes a few bytes at random, now and then to a value that is special.
+/// Changes a few random bytes, sometimes to boundary values.
 fn mutate(bytes: &mut Vec<u8>, random: &mut SeededEntropy) {
     for _ in 0..=random.below(4) {
         let at = random.below(bytes.len() as u64) as usize;
@@ -213,7 +213,7 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut SeededEntropy) {
     }
 }
 
-/// Puts the right checksum where one belongs, so that what lies behind it is reached.
+/// Recomputes a checksum, so that the changed bytes reach the decoder.
 fn forge(bytes: &mut [u8], start: usize, body: usize) {
     if let Some(whole) = bytes.get_mut(start..start + body + 4) {
         let crc = crc32fast::hash(&whole[..body]);
@@ -264,7 +264,7 @@ fn no_bytes_make_a_reader_panic() {
             Err(error) => assert!(!error.to_string().is_empty()),
         }
     }
-    // Some changes hit bytes that mean nothing.
+    // Some changes hit unused bytes.
     assert!(opened > 100 && opened < 5000, "{opened}");
 }
 

@@ -10,7 +10,7 @@ use crate::base::sys::files::{Disk, File};
 
 const SECTOR: usize = 512;
 
-/// A disk whose clones are the same disk.
+/// An in-memory disk. Clones share its state.
 #[derive(Clone, Debug)]
 pub(crate) struct TestDisk(Arc<Mutex<State>>);
 
@@ -23,11 +23,11 @@ struct State {
     pending: Vec<Rename>,
     /// Operations until the power fails; every one after that is an error.
     budget: u64,
-    /// The next sync fails as Linux does it: the error is reported once, the page cache keeps what the disk never got.
+    /// The next sync fails as on Linux: the error is reported once, and the unwritten data stays in the page cache.
     fail_sync: bool,
-    /// Space runs out.
+    /// Whether `allocate` fails for lack of space.
     is_full: bool,
-    /// Bytes that all files may have together.
+    /// The limit on the total size of all files, in bytes.
     capacity: u64,
     syncs: u64,
     operations: u64,
@@ -76,8 +76,8 @@ impl TestDisk {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// The disk after the power failed and came back. `keep` decides for each unsynced sector, by path and number,
-    /// whether it had been written; as many unsynced name changes as `names` had been, in order.
+    /// Returns the disk after a power cut. `keep` decides, by path and sector number, which unsynced sectors survive.
+    /// The first `names` unsynced name changes survive.
     pub(crate) fn crash(&self, names: usize, mut keep: impl FnMut(&Path, usize) -> bool) -> Self {
         let state = self.lock();
         let mut kept = state.durable.clone();
@@ -101,7 +101,7 @@ impl TestDisk {
     /// The disk after a crash that kept a random part of what was not synced.
     pub(crate) fn crash_at_random(&self, random: &mut SeededEntropy) -> Self {
         let names = random.below(self.lock().pending.len() as u64 + 1) as usize;
-        // Now and then all or nothing, which single coins make unlikely.
+        // Sometimes keep all sectors or none, which independent random choices would rarely do.
         let bias = random.below(4);
         self.crash(names, |_, _| match bias {
             0 => false,
@@ -120,12 +120,12 @@ impl TestDisk {
         self.lock().fail_sync = true;
     }
 
-    /// Takes away or gives back the room for new files.
+    /// Sets whether `allocate` fails for lack of space.
     pub(crate) fn set_full(&self, is_full: bool) {
         self.lock().is_full = is_full;
     }
 
-    /// Gives the disk a size, of which files that are removed give their part back.
+    /// Limits the total size of the files. Removing a file frees its space.
     pub(crate) fn set_capacity(&self, bytes: u64) {
         self.lock().capacity = bytes;
     }
@@ -153,7 +153,7 @@ impl TestDisk {
         self.lock().live[path].lock().unwrap().live.clone()
     }
 
-    /// Changes a file behind everybody's back, durably.
+    /// Changes a file durably, bypassing the `File` interface.
     pub(crate) fn change(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let state = self.lock();
         let mut contents = state.live[path].lock().unwrap();
@@ -167,7 +167,7 @@ impl TestDisk {
         self.lock().live.keys().cloned().collect()
     }
 
-    /// A copy that shares nothing, all of it durable.
+    /// An independent copy of the disk in which all data is durable.
     pub(crate) fn duplicate(&self) -> Self {
         let state = self.lock();
         let names = state.live.iter().map(|(path, contents)| {

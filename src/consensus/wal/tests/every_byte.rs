@@ -1,6 +1,5 @@
-//! Every byte of every file changed in three ways, and every file cut to every length. What a change may do is stated
-//! exactly: the log opens with everything that was acknowledged, or it is refused with the file and the offset, and
-//! inspecting it says the same.
+//! Changes every byte of every file, and truncates every file to every length. The log must then open with all
+//! acknowledged data, or fail with the exact file and offset. `inspect` must agree.
 
 use super::damage::{batches, check, check_disk};
 use super::*;
@@ -12,8 +11,7 @@ use crate::consensus::wal::{Found, SnapshotReader, inspect};
 const SEGMENT: usize = 4096;
 const SNAPSHOT: &str = "snap-000000000005";
 
-/// A log with everything in it: four segments, batches of one to four sectors, votes, a suffix that was replaced, a
-/// snapshot that was recorded. Closed.
+/// A closed log with four segments, batches of one to four sectors, votes, a replaced suffix and a recorded snapshot.
 fn written() -> Pair {
     let mut pair = Pair::new(SEGMENT as u64);
     pair.write(vec![persist(vec![], Some(hard_state(2, 1, 0)))]);
@@ -30,14 +28,14 @@ fn written() -> Pair {
     }
     pair.wal = None;
     assert_eq!(pair.segments().len(), 4);
-    // Without its helper thread the log makes none ahead.
+    // Without its helper thread the log preallocates no spare, so create one.
     let spare = pair.disk.create(&dir().join("spare")).unwrap();
     spare.write_at(0, &[0; SEGMENT]).unwrap();
     spare.sync_data().unwrap();
     pair
 }
 
-/// What the byte is after a change: another bit everywhere; nothing and everything in headers and here and there.
+/// The values to try for a byte: always a flipped bit, plus 0 and 0xFF in headers and at every seventh offset.
 fn changes(at: usize, byte: u8) -> impl Iterator<Item = u8> {
     let all = if at % SECTOR_BYTES < 80 || at.is_multiple_of(7) { 3 } else { 1 };
     [byte ^ (1 << (at % 8)), 0, 0xFF].into_iter().take(all).filter(move |changed| *changed != byte)
@@ -54,12 +52,12 @@ fn every_byte_of_a_segment_is_vouched_for_or_means_nothing() {
         let bytes = pair.disk.bytes(path);
         for at in 0..SEGMENT {
             let expected = match batches.iter().find(|batch| (batch.0..batch.1).contains(&at)) {
-                // The last batch is no exception: a crash leaves sectors of zeros, and one byte makes none.
+                // This holds for the last batch too: a torn write has a zero sector, which one byte cannot produce.
                 Some(batch) => Err((name.clone(), batch.0 as u64)),
                 None if at < SECTOR_BYTES => Err((name.clone(), 0)),
-                // Where the next batch would begin, it is a header that fails its checksum.
+                // In the sector after the last batch, the change looks like a header with a wrong checksum.
                 None if at < end + SECTOR_BYTES => Err((name.clone(), end as u64)),
-                // Behind that it may be what is left of a write whose first sector never came: nothing acknowledged.
+                // Further on, the change looks like a torn write that lost its first sector.
                 None => Ok(()),
             };
             for changed in changes(at, bytes[at]) {
@@ -98,7 +96,7 @@ fn a_snapshot_of_any_other_length_is_refused() {
     }
 }
 
-/// A damaged snapshot is never read to its end, and named by whoever looks. True if the log was refused for it.
+/// Checks that reading the damaged snapshot fails and that `inspect` reports it. Returns true if the log fails to open.
 fn check_snapshot(pair: &Pair, disk: TestDisk, change: &str) -> bool {
     let read = SnapshotReader::open(&disk, dir(), key(), LINEAGE, Index(5))
         .and_then(|mut reader| std::iter::from_fn(|| reader.next_chunk().transpose()).collect::<Result<Vec<_>, _>>());
@@ -110,7 +108,7 @@ fn check_snapshot(pair: &Pair, disk: TestDisk, change: &str) -> bool {
         let named = inspect(&disk, dir(), key)
             .unwrap()
             .any(|found| matches!(found, Found::Problem { file, harmless: false, .. } if file == SNAPSHOT));
-        // Without the key only its header and its end are looked at.
+        // Without the key, only the header and the end record are checked.
         assert!(named || key.is_none(), "{change}");
     }
     match check_disk(pair, disk) {

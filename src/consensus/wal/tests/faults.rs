@@ -1,4 +1,4 @@
-//! One call after the other fails, or has half its effect, or all of it and says that it failed.
+//! Fails each disk call in turn, with none, half or all of the call's effect.
 
 use std::io;
 use std::sync::Mutex;
@@ -10,18 +10,18 @@ use crate::base::sys::files::{self, Disk, File};
 /// How a call fails.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
-    /// Nothing happens, and the error is this one.
+    /// The call has no effect and returns this error.
     Refused(io::ErrorKind),
-    /// The first half of a write is there, of anything else nothing.
+    /// A write stores its first half. Other calls have no effect.
     Half,
-    /// It is done, and reported as failed.
+    /// The call takes full effect but returns an error.
     Done,
 }
 
 pub(crate) const FAULTS: [Fault; 4] =
     [Fault::Refused(io::ErrorKind::StorageFull), Fault::Refused(io::ErrorKind::Other), Fault::Half, Fault::Done];
 
-/// A disk of which one call fails. Clones are the same disk.
+/// A disk on which one call fails. Clones share its state.
 #[derive(Clone, Debug)]
 pub(crate) struct FaultyDisk<D = TestDisk> {
     disk: D,
@@ -43,7 +43,7 @@ impl<D: Disk + Clone + 'static> FaultyDisk<D> {
         Arc::new(self.clone())
     }
 
-    /// So many calls there were.
+    /// The number of calls so far.
     pub(crate) fn calls(&self) -> u64 {
         self.plan.lock().unwrap().calls
     }
@@ -106,7 +106,7 @@ struct FaultyFile<D> {
 
 impl<D: Disk + Clone + 'static> File for FaultyFile<D> {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        // Whole sectors of a log write: what a disk does in one piece is one piece here too.
+        // Round down to whole sectors, which a disk writes atomically.
         let half = bytes.len() / 2 / 512 * 512;
         let half = || self.file.write_at(offset, &bytes[..half]).unwrap();
         self.disk.call(half, || self.file.write_at(offset, bytes))
@@ -138,8 +138,8 @@ fn open_faulty(disk: &FaultyDisk, seed: u64) -> Result<(Wal, Recovered), WalErro
     Wal::open_with(Arc::new(disk.clone()), dir(), key(), options, Box::new(SeededEntropy::new(seed)), false)
 }
 
-/// What the next process finds is what was acknowledged, with or without what was being written: when it starts at once,
-/// and when the power failed before.
+/// Checks that the next process finds the acknowledged state, with or without the write in flight. Covers both a plain
+/// restart and a power cut.
 #[track_caller]
 fn check_next(disk: &TestDisk, acknowledged: &Model, possible: &Model, random: &mut SeededEntropy, what: &str) {
     let at_once = disk.duplicate();
@@ -148,7 +148,7 @@ fn check_next(disk: &TestDisk, acknowledged: &Model, possible: &Model, random: &
         let (mut wal, recovered) = open(&disk, 4096, 77).unwrap_or_else(|error| panic!("{what}: {error}"));
         let found = [possible, acknowledged].into_iter().find(|model| matches(&wal, &recovered, model));
         let mut model = found.unwrap_or_else(|| panic!("{what}: {recovered:?}")).clone();
-        // And it works.
+        // The recovered log accepts writes.
         history(&shared(&disk), &mut wal, &mut model)
             .unwrap_or_else(|_| panic!("{what}: the next process cannot write"));
     }
@@ -184,13 +184,13 @@ fn whichever_call_of_the_log_fails_what_was_acknowledged_is_there() {
             check_next(&faulty.disk, &acknowledged, &possible, &mut random, &what);
         }
     }
-    // Old segments that stay for want of a removal harm nobody; everything else ends the process or refuses a snapshot.
+    // A failed removal of old segments is harmless. Every other fault ends the process or fails a snapshot.
     assert!(stopped > 200 && unharmed > 0 && unharmed < 40, "{stopped} {unharmed}");
 }
 
 #[test]
 fn whichever_call_of_an_open_fails_the_next_one_finds_everything() {
-    // A log with a torn end, so that opening it cuts.
+    // Tear the end of the log, so that recovery has something to cut off.
     let disk = TestDisk::new();
     let mut wal = open(&disk, 4096, 0).unwrap().0;
     let mut model = Model::default();
@@ -237,7 +237,7 @@ fn whichever_call_of_a_snapshot_fails_it_is_whole_or_not_there() {
                         crate::consensus::wal::SnapshotReader::open(&disk, dir(), key(), LINEAGE, index).unwrap();
                     while reader.next_chunk().unwrap().is_some() {}
                 }
-                // The next attempt does not stumble over what is left.
+                // Leftover files do not break the next attempt.
                 write(&FaultyDisk::new(disk, None)).unwrap_or_else(|error| panic!("{what}: {error}"));
             }
         }

@@ -1,4 +1,4 @@
-//! The bytes on the disk, which outlive the program that wrote them. A golden file changes only with the format's version.
+//! Pins the on-disk format. A golden file may change only together with the format version.
 
 use super::*;
 use crate::consensus::wal::SnapshotReader;

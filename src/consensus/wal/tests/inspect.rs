@@ -2,7 +2,7 @@ use super::*;
 use crate::base::pki::Keyring;
 use crate::consensus::wal::{Found, Record, inspect};
 
-/// One word for each thing found.
+/// Inspects the log and renders each finding as a short string.
 fn check(disk: &TestDisk, key: Option<&DataKey>) -> String {
     let keys = key.map(Keyring::from);
     let words = inspect(disk, dir(), keys.as_ref()).unwrap().map(|found| match found {

@@ -1,4 +1,4 @@
-//! A new data key takes over while the log is written, and the old one is needed no more.
+//! Rotation of the data key while the log is written.
 
 use super::*;
 use crate::base::pki::Keyring;
@@ -46,7 +46,7 @@ fn what_is_begun_after_a_new_key_is_sealed_with_it_and_what_was_there_opens() {
     assert_eq!(wal.reader().read(Index(1), Index(5), u64::MAX).unwrap(), entries(1, 1..5, 700));
     drop(wal);
 
-    // Both keys are needed until the old segment goes; the newest alone opens nothing.
+    // Both keys are needed until the old segment is removed.
     let alone = Keyring::from(new_key());
     let error = open_with(&disk, &alone, 2).unwrap_err();
     assert!(matches!(error, WalError::WrongKey { found, .. } if found == key().id()), "{error}");
@@ -70,7 +70,7 @@ fn after_a_snapshot_and_a_compaction_nothing_names_the_old_key() {
         if written {
             wal.write(&[persist(entries(1, 5..6, 700), Some(hard_state(1, 1, 5)))]).unwrap();
         }
-        // The snapshot of the same entry once more: it takes the place of the one that is there.
+        // Rewrite the snapshot of the same index, which replaces the existing file.
         make_snapshot(&disk, &keys, position(1, 4));
         wal.compact(Index(5)).unwrap();
         assert_eq!(named(&disk).ids, ids(&[new_key()]), "{written}");
@@ -106,8 +106,8 @@ fn files_that_are_not_finished_name_their_keys_and_those_that_cannot_be_read_hol
     assert!(named(&disk).unknown.is_some() && !named(&disk).ids.contains(&key().id()));
 }
 
-/// What a rotation does to the disk, from a log with a snapshot to one without the old key. Each step comes to its end or
-/// not at all; what is acknowledged is told through `acknowledged`.
+/// Performs the disk operations of a key rotation: a write, a snapshot and a compaction. Stops at the first error.
+/// Stores the last acknowledged index in `acknowledged`.
 fn rotate(disk: &TestDisk, keys: &Keyring, acknowledged: &mut u64) -> Result<(), WalError> {
     let (mut wal, recovered) = open_with(disk, keys, 7 + disk_seed(disk))?;
     let last = recovered.last.index.0;
@@ -123,7 +123,7 @@ fn rotate(disk: &TestDisk, keys: &Keyring, acknowledged: &mut u64) -> Result<(),
     Ok(())
 }
 
-/// Another one for each state of the disk: a salt must not be used twice.
+/// A different seed for each state of the disk, because a salt must not be reused.
 fn disk_seed(disk: &TestDisk) -> u64 {
     disk.paths().iter().map(|path| u64::from(crc32fast::hash(&disk.bytes(path)))).sum()
 }
@@ -141,7 +141,7 @@ fn a_power_cut_at_any_point_of_a_rotation_loses_nothing_and_the_next_run_ends_it
         disk.set_budget(budget);
         let ended = rotate(&disk, &keys, &mut acknowledged).is_ok();
         let disk = disk.crash_at_random(&mut random);
-        // Whatever is there names one of the two keys, and an old one is forgotten only if nothing names it.
+        // Every file names one of the two keys. The old key is discarded only if no file names it.
         let found = named(&disk);
         let still_named = found.unknown.is_some() || found.ids.contains(&key().id());
         let after = if still_named { Keyring::new([new_key(), key()]) } else { Keyring::from(new_key()) };
@@ -153,7 +153,7 @@ fn a_power_cut_at_any_point_of_a_rotation_loses_nothing_and_the_next_run_ends_it
             while reader.next_chunk().unwrap().is_some() {}
         }
         drop(wal);
-        // The next run goes on, and then the old key is nowhere.
+        // The next run completes the rotation, after which no file names the old key.
         rotate(&disk, &after, &mut acknowledged).unwrap();
         assert_eq!(named(&disk).ids, ids(&[new_key()]), "{budget}");
         open_with(&disk, &Keyring::from(new_key()), 1000 + budget).unwrap();

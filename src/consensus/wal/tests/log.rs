@@ -40,7 +40,7 @@ fn a_commit_index_alone_waits_for_the_next_batch_or_for_the_end() {
     let before = pair.disk.operations();
     pair.wal().write(&[lazy(3)]).unwrap();
     assert_eq!(pair.disk.operations(), before);
-    // A stop that is not orderly forgets it.
+    // A stop without `close` loses the commit index.
     pair.reopen();
 
     pair.write(vec![lazy(4)]);
@@ -51,13 +51,13 @@ fn a_commit_index_alone_waits_for_the_next_batch_or_for_the_end() {
     pair.wal.take().unwrap().close().unwrap();
     pair.reopen();
 
-    // Asked for in earnest, it is written even when it was known before.
+    // With `must_sync`, a pending commit index is written even though it has not changed.
     pair.append(1, 6..8, 10);
     pair.write(vec![lazy(6)]);
     let before = pair.disk.syncs();
     pair.write(vec![persist(vec![], Some(hard_state(0, 0, 6)))]);
     assert_eq!(pair.disk.syncs() - before, 1);
-    // And a vote is never lazy.
+    // A vote is always synced.
     pair.write(vec![Persist { must_sync: false, ..persist(vec![], Some(hard_state(9, 2, 6))) }]);
     pair.reopen();
 }
@@ -178,8 +178,8 @@ fn bytes_since_the_snapshot_are_those_of_the_entries_after_it() {
         pair.write(vec![Persist { snapshot: Some(created), ..persist(vec![], None) }]);
         pair.wal().reader().bytes_since_snapshot()
     };
-    // A batch of one entry is two sectors here, one with a snapshot's mark is one, and a segment's head too: six segments have
-    // three entries and a sector that is left, and the seventh two entries.
+    // A batch with one entry takes two sectors here. A batch with a snapshot mark takes one, as does a segment header.
+    // Six segments have three entries and one unused sector, and the seventh has two entries.
     assert_eq!(pair.wal().reader().bytes_since_snapshot(), 6 * (3 * 1024 + 512) + 2 * 1024);
     assert_eq!(check(&mut pair, 8), 1024 + 512 + 3 * (3 * 1024 + 512) + 2 * 1024 + 512);
     assert_eq!(check(&mut pair, 19), 1024 + 2 * 512);
@@ -236,7 +236,7 @@ fn a_segment_of_every_start_counts_whole_so_that_a_snapshot_becomes_due() {
     pair.append(1, 1..2, 10);
     for starts in 1..20 {
         pair.reopen();
-        // Of each segment but the newest all that stands after its head.
+        // Each closed segment counts in full, except for its header.
         assert_eq!(pair.wal().reader().bytes_since_snapshot(), starts * (4096 - 512));
         let ends: Vec<_> = (1..=starts).map(|segment| (Index(segment), segment * 4096)).collect();
         assert_eq!(pair.wal().reader().segment_ends(), ends);
@@ -306,7 +306,7 @@ fn random_histories_survive_reopening() {
                     pair.write(vec![Persist { snapshot, ..persist(vec![], hard_state) }]);
                 }
                 11 => {
-                    // Everything was synced, so a power cut takes nothing.
+                    // Everything was synced, so a power cut loses nothing.
                     if random.below(2) == 0 {
                         pair.wal = None;
                         pair.disk = pair.disk.crash_at_random(&mut random);
@@ -325,7 +325,7 @@ fn a_full_disk_ends_the_log_at_a_segments_end_and_loses_nothing() {
     let mut pair = Pair::new(8192);
     pair.append(1, 1..6, 1000);
     pair.disk.set_full(true);
-    // The segment at hand has its space already.
+    // The current segment is already allocated.
     pair.append(1, 6..7, 1000);
     let error = pair.wal().write(&[persist(entries(1, 7..10, 1000), None)]).unwrap_err();
     assert_eq!(error.to_string(), "cannot make raft/spare: no storage space");
@@ -345,7 +345,7 @@ fn a_spare_segment_is_taken_over_only_if_it_is_whole() {
         let mut pair = Pair::new(8192);
         pair.append(1, 1..2, 100);
         pair.wal = None;
-        // What the helper does while the log is written.
+        // Create a spare, as the helper thread would.
         let disk = pair.disk.clone();
         let file = crate::base::sys::files::Disk::create(&disk, &spare).unwrap();
         file.write_at(0, &[0; 8192]).unwrap();

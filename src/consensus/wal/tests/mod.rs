@@ -50,7 +50,7 @@ fn members() -> Configuration {
     Configuration { voters: vec![RaftId(1), RaftId(2)], learners: vec![RaftId(7)] }
 }
 
-/// An entry whose contents tell its place and term, `len` bytes long.
+/// An entry of `len` bytes whose data names its index and term.
 fn entry(term: u64, index: u64, len: usize) -> Entry {
     let mut data = format!("entry {index} of term {term} ").into_bytes();
     data.resize(len, b'.');
@@ -70,7 +70,7 @@ fn open(disk: &TestDisk, segment_bytes: u64, seed: u64) -> Result<(Wal, Recovere
     Wal::open_with(Arc::new(disk.clone()), dir(), key(), options, Box::new(SeededEntropy::new(seed)), false)
 }
 
-/// A log beside the plainest thing that does the same.
+/// A log, paired with a simple model of it.
 struct Pair {
     disk: TestDisk,
     wal: Option<Wal>,
@@ -85,7 +85,7 @@ struct Pair {
 struct Model {
     /// Entries after the snapshot, and some that it covers.
     entries: Vec<Entry>,
-    /// The entry before the first of them.
+    /// The position before the first of `entries`.
     before: Position,
     snapshot: Position,
     hard_state: HardState,
@@ -133,7 +133,7 @@ impl Pair {
         self.wal.as_mut().unwrap()
     }
 
-    /// Writes one group to both and compares them.
+    /// Writes one group to the log and the model, and compares them.
     fn write(&mut self, batch: Vec<Persist>) -> Written {
         let mut batch = batch;
         for persist in &mut batch {
@@ -160,7 +160,7 @@ impl Pair {
         self.check();
     }
 
-    /// Stops and starts, on whatever the disk is now.
+    /// Drops the log, reopens it on the current disk, and compares it with the model.
     fn reopen(&mut self) -> Recovered {
         self.wal = None;
         self.opened += 1;
@@ -184,8 +184,8 @@ impl Pair {
         recovered
     }
 
-    /// Segments are removed as a whole, so an opened log may begin earlier than the closed one did. What it begins with
-    /// must still be entries that were written: here, those of the one term that these tests use before compacting.
+    /// Aligns the start of the model with a reopened log. Only whole segments are removed, so compacted entries may
+    /// reappear. They must be entries that were really written.
     fn adopt_older(&mut self, recovered: &Recovered) {
         let before = recovered.terms[0];
         if before.index < self.model.before.index {
@@ -196,7 +196,7 @@ impl Pair {
             self.model.entries.splice(0..0, older);
             self.model.before = before;
         }
-        // And it may begin one entry later, when what is left does not tell the term before the first entry.
+        // The log may also begin one entry later, if the term before the first entry is unknown.
         if before.index > self.model.before.index {
             assert_eq!(before.index, self.model.before.index.next());
             self.model.compact(before.index.next());
@@ -204,7 +204,7 @@ impl Pair {
         assert_eq!(before, self.model.before);
     }
 
-    /// Reads the log in every way that matters and compares.
+    /// Reads several ranges of the log and compares them with the model.
     fn check(&mut self) {
         let reader = self.wal().reader();
         let (first, last) = (self.model.before.index.next(), self.model.last());
@@ -233,7 +233,7 @@ impl Pair {
     }
 }
 
-/// Puts a snapshot of `position` on the disk, if there is none.
+/// Writes a snapshot of `position` to the disk.
 fn snapshot(disk: &TestDisk, position: Position) {
     let mut writer =
         SnapshotWriter::create(Arc::new(disk.clone()), dir(), key(), LINEAGE, position, &members()).unwrap();

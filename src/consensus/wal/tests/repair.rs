@@ -25,8 +25,8 @@ fn written() -> TestDisk {
     pair.disk
 }
 
-/// Damages a log, repairs it, and opens it: the last entry that is left. Until then nothing but the repair changes it, and a
-/// repair that the power cuts short can be done again.
+/// Damages, repairs and opens a log. Returns the plan and the last remaining index. Also checks that planning changes
+/// nothing, and that a repair can be repeated after a power cut.
 #[track_caller]
 fn check(change: impl FnOnce(&TestDisk)) -> Result<(Plan, u64), RepairError> {
     check_log(&written(), change)
@@ -56,7 +56,7 @@ fn check_log(disk: &TestDisk, change: impl FnOnce(&TestDisk)) -> Result<(Plan, u
         }
         assert_eq!(last(&broken), last(&whole), "after {budget} operations");
     }
-    // Everything that was cut off is still somewhere.
+    // Every part that was cut off is in `lost+found/`.
     let kept: u64 = whole.paths().iter().filter(|path| path.starts_with(dir().join("lost+found"))).count() as u64;
     assert_eq!(kept, planned.cuts.len() as u64);
     let last = last(&whole);
@@ -64,7 +64,7 @@ fn check_log(disk: &TestDisk, change: impl FnOnce(&TestDisk)) -> Result<(Plan, u
     Ok((planned, last))
 }
 
-/// Opens a log and writes to it; its last entry before that.
+/// Opens a log, checks that it accepts writes, and returns the last recovered index.
 fn last(disk: &TestDisk) -> u64 {
     let (mut wal, recovered) = open(&disk.duplicate(), 4096, 3).unwrap();
     let last = recovered.last.index.0;
@@ -78,7 +78,7 @@ fn last(disk: &TestDisk) -> u64 {
 fn a_whole_log_is_left_alone() {
     let disk = written();
     assert_eq!(plan(&disk, dir(), key(), OPTIONS).unwrap(), None);
-    // An unfinished write at its end is no damage.
+    // A torn last write is not damage.
     disk.change(&path(5), |bytes| bytes[4000] = 7);
     assert_eq!(plan(&disk, dir(), key(), OPTIONS).unwrap(), None);
 }
@@ -122,8 +122,7 @@ fn the_loss_of_segments_is_accepted() {
     assert_eq!((planned.cuts.len(), planned.cuts[0].from), (2, 0));
 }
 
-/// What a log of several segments was made of: snapshots of its own and of others, entries that were replaced, and what was
-/// removed at its beginning.
+/// A random log of several segments, with created and installed snapshots, replaced entries and compactions.
 fn eventful(seed: u64) -> TestDisk {
     let mut random = SeededEntropy::new(seed);
     let mut pair = Pair::new(4096);
@@ -176,7 +175,7 @@ fn whatever_segments_are_missing_a_plan_leaves_a_log_that_opens() {
                 let removed = disk.duplicate();
                 remove(&removed);
                 if plan(&removed, dir(), key(), OPTIONS).is_ok_and(|plan| plan.is_none()) {
-                    // The oldest ones had been covered by a snapshot, and nobody needs them.
+                    // The removed segments were the oldest, and a snapshot covers them.
                     assert!(open(&removed, 4096, 3).is_ok());
                     continue;
                 }
@@ -194,8 +193,8 @@ fn whatever_segments_are_missing_a_plan_leaves_a_log_that_opens() {
     assert!(planned > 100 && hopeless > 2, "{planned} {hopeless}");
 }
 
-/// Entries 1 to 14 in five segments, a snapshot of entry 12 in the place of the one of entry 2: what comes before was kept
-/// for others only.
+/// Entries 1 to 14 in five segments. A snapshot of entry 12 has replaced that of entry 2, so the older entries are kept
+/// only for lagging followers.
 fn kept_for_others() -> TestDisk {
     let mut pair = Pair::new(4096);
     for index in 1..15 {
@@ -234,7 +233,7 @@ fn a_damaged_beginning_that_a_snapshot_covers_goes_and_nothing_is_lost() {
             assert_eq!((last, planned.snapshot), (14, Index(12)));
         }
     }
-    // In two places, and a batch that is missing at the end of a segment, which the next one tells.
+    // Damage in two places. Then a missing last batch of a segment, which shows only in the next segment.
     let (planned, last) = check_log(&disk, |disk| {
         disk.change(&path(2), |bytes| bytes[600] ^= 1);
         disk.change(&path(4), |bytes| bytes[600] ^= 1);
@@ -249,7 +248,7 @@ fn a_damaged_beginning_that_a_snapshot_covers_goes_and_nothing_is_lost() {
     let end = check_log(&disk, |disk| disk.change(&path(5), |bytes| bytes[last_batch] ^= 1));
     let Err(RepairError::Hopeless { why, .. }) = end else { panic!("{end:?}") };
     assert!(why.contains("needs snap-000000000002"), "{why}");
-    // With a segment missing at the end too, or a snapshot that is not whole, the beginning stays.
+    // If the last segment is missing too, or the snapshot is damaged, the repair cuts off the end instead.
     let both: [&dyn Fn(&TestDisk); 2] = [&|disk| disk.remove(&path(5)).unwrap(), &|disk| {
         disk.change(&dir().join(crate::consensus::wal::snapshot::name(Index(12))), |bytes| bytes[20] ^= 1);
     }];

@@ -1,4 +1,4 @@
-//! Files that are whole, and not where they belong.
+//! Intact files that are missing, swapped, duplicated or foreign.
 
 use super::damage::{check_disk, written};
 use super::*;
@@ -37,7 +37,7 @@ fn a_missing_segment_is_named_wherever_it_was() {
 
 #[test]
 fn without_the_file_that_names_the_newest_segment_only_the_loss_of_the_last_goes_unnoticed() {
-    // A log of a version that had no such file opens, and has one from then on.
+    // A log from a version without the `newest` file opens, and the open creates the file.
     assert_eq!(check(|disk| disk.remove(&dir().join(NEWEST)).unwrap()), Ok(()));
     for missing in [1, 2] {
         let result = check(|disk| {
@@ -66,7 +66,7 @@ fn a_segment_that_is_there_twice_is_refused() {
         let result = check(|disk| put(disk, &path(4), disk.bytes(&path(original))));
         assert_eq!(result, Err((segment::name(4), 0)));
     }
-    // Under a name that is not a segment's it is nobody's.
+    // A copy whose name is not a segment name is ignored.
     for name in ["wal-1", "wal-00000001.bak", "wal-0000000000002"] {
         assert_eq!(check(|disk| put(disk, &dir().join(name), disk.bytes(&path(1)))), Ok(()));
     }
@@ -81,7 +81,7 @@ fn an_empty_file_in_place_of_a_segment_is_refused() {
 
 #[test]
 fn a_segment_of_another_history_or_another_member_is_refused() {
-    // As the first and as one more at the end.
+    // The foreign segment replaces the first segment, or follows the last.
     for at in [1, 4] {
         for (lineage, key) in [(Lineage(1), key()), (LINEAGE, DataKey::from_bytes([1; 32]))] {
             let pair = written();
@@ -106,7 +106,7 @@ fn a_segment_of_another_history_or_another_member_is_refused() {
 
 #[test]
 fn a_segment_of_an_earlier_state_of_the_same_log_is_refused() {
-    // The last segment as it was before its last batch: what a partial restore leaves.
+    // Revert a segment to its state before its last batch, as a partial restore would.
     let mut pair = Pair::new(4096);
     pair.append(1, 1..2, 100);
     pair.append(1, 2..3, 100);
@@ -135,12 +135,12 @@ fn a_snapshot_that_is_missing_or_under_another_name_is_refused() {
     let name = crate::consensus::wal::snapshot::name;
     assert_eq!(attempt(&|disk| disk.remove(&snapshot(5)).unwrap()), Err((name(Index(5)), 0)));
     assert_eq!(attempt(&|disk| disk.rename(&snapshot(5), &snapshot(4)).unwrap()), Err((name(Index(5)), 0)));
-    // An older one under the name of the newest.
+    // An older snapshot under the name of the newest.
     let replaced = attempt(&|disk| {
         super::snapshot(disk, position(2, 3));
         disk.rename(&snapshot(3), &snapshot(5)).unwrap();
     });
     assert_eq!(replaced, Err((name(Index(5)), 0)));
-    // A copy that the log does not rest on is not looked at by the log.
+    // The log ignores a snapshot that it does not depend on.
     assert_eq!(attempt(&|disk| put(disk, &snapshot(9), disk.bytes(&snapshot(5)))), Ok(()));
 }

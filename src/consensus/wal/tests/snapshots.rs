@@ -47,7 +47,7 @@ fn a_snapshot_comes_back_from_any_offset() {
         assert_eq!(writer.plain_bytes_written(), len as u64);
         let meta = writer.finish().unwrap();
         assert_eq!(meta, SnapshotMeta { position: AT, configuration: members(), bytes: len as u64 });
-        // Synced and named for good: a power cut takes nothing.
+        // The contents and the name are synced, so a power cut loses nothing.
         let disk = disk.crash(0, |_, _| false);
         for skip in [0, 1, 7, 8, len / 2, len.saturating_sub(1), len].into_iter().filter(|skip| *skip <= len) {
             assert_eq!(read(&disk, skip as u64).unwrap(), (meta.clone(), state[skip..].to_vec()), "{len} {skip}");
@@ -124,7 +124,7 @@ fn a_transfer_goes_on_after_a_restart_from_its_last_whole_chunk() {
         let written = writer.plain_bytes_written() as usize;
         assert_eq!(written, 600 - lost.div_ceil(148) * 100);
         writer.write_chunk(&state[written..800]).unwrap();
-        // And once more.
+        // Suspend and resume a second time.
         writer.suspend();
         let mut writer = resume(&disk, AT).unwrap();
         assert_eq!(writer.plain_bytes_written(), 800);
@@ -145,7 +145,7 @@ fn a_transfer_goes_on_only_with_the_same_snapshot() {
     assert!(resume(&disk, position(3, 71)).is_none());
     disk.change(&dir().join("snap-000000000070.part"), |bytes| bytes[50] ^= 1);
     assert!(resume(&disk, AT).is_none());
-    // What does not fit gives way to a new one.
+    // A new snapshot replaces a file that cannot be resumed.
     create(&disk).finish().unwrap();
     assert_eq!(disk.paths(), [path()]);
 }

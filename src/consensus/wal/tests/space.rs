@@ -1,4 +1,4 @@
-//! A disk with a size, which others fill up.
+//! A disk of limited size that other programs fill up.
 
 use super::*;
 use crate::base::sys::files::Disk as _;
@@ -6,14 +6,14 @@ use crate::base::types::api::{DiskLevel, DiskSpace};
 use crate::consensus::wal::Reserve;
 
 const SEGMENT: u64 = 8192;
-/// With a state of no size.
+/// The size of the reserve for an empty state.
 const RESERVE: u64 = SEGMENT + SEGMENT / 8;
 
-/// A manager's disk of so many segments, with a file of somebody else.
+/// A manager's disk of limited size, shared with another program's file.
 struct Filled {
     pair: Pair,
     reserve: Reserve,
-    /// What a snapshot would hold.
+    /// The size of the state, in bytes.
     state: u64,
     space: DiskSpace,
 }
@@ -21,7 +21,7 @@ struct Filled {
 impl Filled {
     fn new(segments: u64) -> Self {
         let pair = Pair::new(SEGMENT);
-        // What the helper thread has made ahead.
+        // Create a spare, as the helper thread would.
         pair.disk.create(&dir().join("spare")).unwrap().allocate(SEGMENT).unwrap();
         pair.disk.create(Path::new("others")).unwrap();
         pair.disk.set_capacity(segments * SEGMENT);
@@ -31,7 +31,7 @@ impl Filled {
         filled
     }
 
-    /// Somebody else leaves so much free.
+    /// Resizes the other program's file so that `bytes` stay free.
     fn leave(&self, bytes: u64) {
         let others = self.pair.disk.open(Path::new("others")).unwrap();
         others.set_len(0).unwrap();
@@ -53,7 +53,7 @@ impl Filled {
 #[test]
 fn the_marks_leave_room_between_them() {
     let mut filled = Filled::new(16);
-    // The segment, the spare, and the file that names the newest one.
+    // Besides the reserve, the disk holds one segment, the spare and `newest`.
     assert_eq!((filled.space.reserve_bytes, filled.space.free_bytes), (RESERVE, 14 * SEGMENT - 512 - RESERVE));
     for (free, expected) in [
         (SEGMENT, DiskLevel::Ok),
@@ -67,7 +67,7 @@ fn the_marks_leave_room_between_them() {
         filled.leave(free);
         filled.check(expected);
     }
-    // Where a snapshot, or the next segment, would not fit, nothing more is taken.
+    // The level is `Full` if a snapshot or the next segment would not fit.
     filled.state = SEGMENT;
     filled.check(DiskLevel::Full);
     filled.state = 0;
@@ -113,14 +113,14 @@ fn the_reserve_grows_with_the_state() {
     filled.check(DiskLevel::Ok);
     let held = filled.space.reserve_bytes;
     assert!((6 * SEGMENT..7 * SEGMENT).contains(&held));
-    // Not for every little change.
+    // A small change of the state does not resize the reserve.
     filled.state += 1000;
     filled.check(DiskLevel::Ok);
     assert_eq!(filled.space.reserve_bytes, held);
     filled.state = 0;
     filled.check(DiskLevel::Ok);
     assert_eq!(filled.space.reserve_bytes, RESERVE);
-    // What does not fit is not taken, and that is said.
+    // If a larger reserve does not fit, the reserve keeps its size and the level is `Low`.
     filled.state = 40 * SEGMENT;
     filled.check(DiskLevel::Low);
     assert_eq!(filled.space.reserve_bytes, RESERVE);
@@ -144,7 +144,7 @@ fn a_snapshot_is_written_on_a_full_disk_and_makes_room_for_more() {
     filled.pair.compact(11);
     filled.check(DiskLevel::Ok);
     assert!(filled.has_reserve());
-    // The same without a reserve: refused, and nothing is left of it.
+    // Without a reserve, the snapshot fails and leaves no file.
     filled.pair.disk.remove(&dir().join("reserve")).unwrap();
     filled.leave(0);
     let shared = Arc::new(filled.pair.disk.clone());
@@ -188,7 +188,7 @@ fn the_log_goes_on_with_the_reserve_then_waits_for_room_and_loses_nothing() {
     let asked = Arc::new(std::sync::atomic::AtomicU32::new(0));
     let count = asked.clone();
     filled.pair.wal().when_full(move || {
-        // Somebody makes room at the third look.
+        // Space is freed at the third call.
         if count.fetch_add(1, std::sync::atomic::Ordering::Relaxed) == 2 {
             disk.open(Path::new("others")).unwrap().set_len(0).unwrap();
         }
@@ -220,7 +220,7 @@ fn a_log_that_waits_for_room_lets_go_of_what_nobody_needs() {
     wal.when_full(move || {
         relieve();
         asked += 1;
-        // What is asked for while the log waits cannot reach it.
+        // A compaction request cannot reach a waiting log, but `needs_from` can.
         reader.needs_from(Index(6));
         asked < 3
     });
@@ -245,8 +245,8 @@ fn a_wait_for_room_that_is_given_up_is_an_error_and_keeps_what_was_acknowledged(
     assert_eq!((recovered.last, recovered.cut), (position(1, 2), None));
 }
 
-/// What a full disk may cost at its worst: the disk fills up at any moment, a leader obeys the level, and votes, snapshots
-/// and compaction go on in any case.
+/// The disk fills up at random times, and the leader refuses changes according to the level. Votes, snapshots and
+/// compaction must always succeed.
 #[test]
 fn however_full_the_disk_votes_and_snapshots_are_written_and_changes_resume() {
     let (mut refused, mut taken) = (0, 0);
@@ -255,13 +255,13 @@ fn however_full_the_disk_votes_and_snapshots_are_written_and_changes_resume() {
         let mut filled = Filled::new(14);
         filled.pair.wal().when_full(|| panic!("the log ran out of room"));
         for _ in 0..80 {
-            // Others take what is free, at any moment when this manager has what it keeps for that.
+            // Other programs take the free space, but only while the manager has its reserve and spare.
             let spare = dir().join("spare");
             if random.below(3) == 0 && filled.has_reserve() && filled.pair.disk.open(&spare).is_ok() {
                 filled.leave(random.below(3 * SEGMENT));
             }
             filled.space = filled.reserve.check(filled.space.level, filled.state).unwrap();
-            // What the helper thread does, without the reserve.
+            // Create a spare without using the reserve, as the helper thread would.
             if filled.pair.disk.open(&spare).is_err() && filled.pair.disk.free_bytes(dir()).unwrap() >= SEGMENT {
                 filled.pair.disk.create(&spare).unwrap().allocate(SEGMENT).unwrap();
             }
@@ -306,7 +306,7 @@ fn a_quota_that_nobody_tells_of_is_run_against_ever_less_often() {
         assert!(filled.space.needed_bytes >= RESERVE, "{:?}", filled.space);
     }
     assert!((5..20).contains(&attempts), "{attempts}");
-    // It is noticed by itself when it is lifted.
+    // The periodic checks notice when the quota is lifted.
     disk.set_full(false);
     for _ in 0..129 {
         filled.space = filled.reserve.check(filled.space.level, filled.state).unwrap();

@@ -1,4 +1,4 @@
-//! On the operating system's files and threads.
+//! Tests with real files and threads.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ fn the_thread_releases_in_order_what_its_syncs_made_durable() {
     let mut bytes = 0;
     while next <= 1000 {
         let (durable, numbers) = releases.recv_timeout(PATIENCE).unwrap();
-        // What was released can be read, by any thread.
+        // Any thread can read an entry that was reported durable.
         let last = *numbers.last().unwrap();
         assert_eq!(durable.number, last);
         assert_eq!(reader.read(Index(last), Index(last + 1), 0).unwrap(), [entry(1, last, 300)]);
@@ -58,14 +58,14 @@ fn the_thread_releases_in_order_what_its_syncs_made_durable() {
     assert!(thread.join(PATIENCE));
     assert_eq!(pulse.oldest_unsynced(), None);
     assert!(pulse.progress() > 1);
-    // A thousand queued requests are a handful of syncs: one a turn, and one for each of the five segments.
+    // A thousand queued requests take few syncs: one per group, and one for each of the five segments.
     let syncs = metrics.counter("skep_wal_syncs_total").get();
     assert!((5..20).contains(&syncs), "{syncs}");
     assert_eq!(metrics.counter("skep_wal_batches_total").get(), syncs);
     assert_eq!(metrics.counter("skep_wal_bytes_total").get(), bytes);
     assert!(metrics.histogram("skep_wal_sync_seconds").count() > 0);
 
-    // The commit index that waited was written at the end.
+    // The pending commit index was written at shutdown.
     let (wal, recovered) = open_real(dir.path(), 64 << 10);
     assert_eq!((recovered.last, recovered.hard_state), (position(1, 1000), hard_state(0, 0, 1000)));
     let all = wal.reader().read(Index(1), Index(1001), u64::MAX).unwrap();
@@ -172,7 +172,7 @@ fn a_replayed_log_does_not_stay_in_memory() {
     assert_eq!(mapped_in(dir.path()), 0);
 }
 
-/// Runs this test's second half in a process of its own, because it ends that process.
+/// Reruns itself in a child process, because the tested code ends the process.
 #[test]
 fn a_failed_sync_ends_the_process_and_releases_nothing() {
     use std::os::unix::process::ExitStatusExt;
@@ -201,7 +201,7 @@ fn a_failed_sync_ends_the_process_and_releases_nothing() {
     assert_eq!(output.status.signal(), Some(6), "SIGABRT");
 }
 
-/// Runs this test's second half in a process of its own, which is killed.
+/// Reruns itself in a child process, and kills the child.
 #[test]
 fn what_was_acknowledged_before_a_kill_is_there() {
     use std::io::{BufRead, BufReader, Write};

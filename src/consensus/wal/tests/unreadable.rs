@@ -1,4 +1,4 @@
-//! A disk that cannot deliver a part of the log: what that costs, and what it does not.
+//! Recovery and repair on a disk with unreadable pages.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,11 +12,11 @@ use crate::consensus::wal::format::FILLER;
 use crate::consensus::wal::repair::{Plan, RepairError, carry_out, plan};
 use crate::consensus::wal::{Found, inspect, look, segment};
 
-/// What the kernel reads at least.
+/// The kernel's smallest read.
 const PAGE: u64 = 4096;
 
-/// A disk of which some pages are an error. Clones are the same disk. Its files have the maps of the disk below, which
-/// show all of them: whoever should see the error and does not has read through a map.
+/// A disk with unreadable pages. Clones share its state. Maps bypass this wrapper and can read every page, so code that
+/// misses an error must have used a map.
 #[derive(Clone, Debug)]
 pub(crate) struct UnreadableDisk<D = TestDisk> {
     disk: D,
@@ -36,12 +36,12 @@ impl<D: Disk + Clone + 'static> UnreadableDisk<D> {
         Self { disk, pages: Arc::default(), error: Errno::IO }
     }
 
-    /// From now on a page of a file is an error, until all of it is written again.
+    /// Makes a page of a file unreadable until the whole page is rewritten.
     pub(crate) fn lose(&self, path: &Path, page: u64) {
         self.pages.lock().unwrap().insert((path.to_owned(), page));
     }
 
-    /// Other files may get these names.
+    /// Clears the unreadable pages under `path`, because other files may reuse the names.
     fn forget(&self, path: &Path) {
         self.pages.lock().unwrap().retain(|(lost, _)| !lost.starts_with(path));
     }
@@ -142,8 +142,8 @@ fn path(sequence: u64) -> PathBuf {
     dir().join(segment::name(sequence))
 }
 
-/// Entries 1 to 100, one to a batch of two sectors: the segments begin with 1, 32, 63 and 94, and a batch lies across the
-/// beginning of each page but the first. Nothing was ever written behind the last.
+/// Entries 1 to 100, each in a batch of two sectors. The segments begin at entries 1, 32, 63 and 94. A batch straddles
+/// every page boundary. The space after the last batch was never written.
 fn written() -> Pair {
     let mut pair = Pair::new(OPTIONS.segment_bytes);
     for index in 1..101 {
@@ -153,7 +153,7 @@ fn written() -> Pair {
     pair
 }
 
-/// The same with a snapshot of entry 95.
+/// As [`written`], with a snapshot of entry 95.
 fn covered() -> TestDisk {
     let mut pair = written();
     let created = Some(SnapshotMark::Created(position(2, 95)));
@@ -161,7 +161,7 @@ fn covered() -> TestDisk {
     pair.disk
 }
 
-/// A disk that has lost these pages of these segments.
+/// Makes `pages`, given as (segment sequence, page number), unreadable.
 fn lose(disk: TestDisk, pages: &[(u64, u64)]) -> UnreadableDisk {
     let disk = UnreadableDisk::new(disk);
     pages.iter().for_each(|(sequence, page)| disk.lose(&path(*sequence), *page));
@@ -172,7 +172,7 @@ fn open_lossy(disk: &UnreadableDisk) -> Result<(Wal, Recovered), WalError> {
     Wal::open_with(Arc::new(disk.clone()), dir(), key(), OPTIONS, Box::new(SeededEntropy::new(5)), false)
 }
 
-/// Opens a log in which nothing is damaged any more: its last entry.
+/// Opens a log that needs no repair, and returns its last index.
 #[track_caller]
 fn last(disk: &UnreadableDisk) -> Index {
     assert_eq!(plan(disk, dir(), key(), OPTIONS).unwrap(), None);
@@ -183,8 +183,8 @@ fn last(disk: &UnreadableDisk) -> Index {
     last
 }
 
-/// Repairs a log that has lost these pages. What is left is what was planned, also when the power fails on the way and the
-/// disk still cannot deliver them after that.
+/// Repairs a log with unreadable `pages`, and checks that the result matches the plan. This must also hold if the power
+/// fails during the repair and the pages stay unreadable.
 #[track_caller]
 fn check(disk: &TestDisk, pages: &[(u64, u64)]) -> Plan {
     let whole = lose(disk.duplicate(), pages);
@@ -235,10 +235,10 @@ fn a_log_is_cut_where_the_disk_fails_and_the_page_is_mended_by_it() {
     let whole = written().disk;
     let planned = check(&whole, &[(3, 2)]);
     assert_eq!((planned.cuts.len(), planned.cuts[0].from, planned.last), (2, 7680, Index(69)));
-    // The header, and with it all of the segment.
+    // An unreadable header loses the whole segment.
     let planned = check(&whole, &[(3, 0)]);
     assert_eq!((planned.cuts.len(), planned.cuts[0].from, planned.last), (2, 0, Index(62)));
-    // A second page far behind the first.
+    // A second unreadable page far after the first.
     let mut long = Pair::new(512 << 10);
     for index in 1..6 {
         long.append(2, index..index + 1, 700);
@@ -258,7 +258,7 @@ fn a_page_that_a_snapshot_covers_costs_nothing() {
 
 #[test]
 fn a_page_in_which_nothing_was_written_is_missed_by_nobody() {
-    // The first segment ends with a page, and the next start leaves the rest of it empty.
+    // The first segment's batches end on a page boundary, and the reopen leaves the rest unused.
     let mut pair = Pair::new(OPTIONS.segment_bytes);
     for (index, len) in (1..).zip([700, 700, 700, 100]) {
         pair.append(2, index..index + 1, len);
@@ -277,7 +277,7 @@ fn a_page_in_which_nothing_was_written_is_missed_by_nobody() {
         assert_eq!(problems, [(segment::name(1), PAGE, true)]);
         assert_eq!(last(&disk), Index(5));
     }
-    // Behind the last batch of all, nobody knows that nothing was.
+    // After the log's last batch, an unreadable page could hide another batch, so it is damage.
     assert_eq!(check(&pair.disk, &[(2, 3)]).last, Index(5));
 }
 
