@@ -1,4 +1,4 @@
-//! The root certificate authority: makes itself once, then signs nodes' requests.
+//! The root certificate authority: generates or loads a root, and signs nodes' requests.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -27,41 +27,41 @@ mod sign;
 
 pub use cross::{RootFacts, root_facts};
 
-/// The common name of a root that we made, and a name that every manager's certificate also has.
+/// The common name of a generated root. Also a subject alternative name in every manager's certificate.
 pub const ROOT_NAME: &str = "swarm-ca";
 
-/// A root certificate with its key: able to sign.
+/// A root certificate with its private key.
 pub struct RootCa {
     certificate_pem: String,
-    /// The one of them that belongs to the key.
+    /// The certificate in `certificate_pem` that matches the key.
     certificate: CertificateDer<'static>,
-    /// Stands at the end of every chain: this root's certificate signed by the one before it. `None` but in a rotation.
+    /// This root's certificate, signed by the previous root and appended to every chain. Set only during a rotation.
     cross_signed: Option<String>,
     key: PrivateKey,
     signer: Signer,
     /// The subject key identifier in the root's certificate.
     key_identifier: Option<Vec<u8>>,
-    /// The DER subject of the root; must be the issuer of what it signs, byte for byte.
+    /// The root's subject, DER. Each signed certificate must have exactly these bytes as its issuer.
     subject: Vec<u8>,
-    /// Of the public key, as [`identity::key_digest`] prints it.
+    /// The digest of the public key, from [`identity::key_digest`].
     key_digest: String,
     not_after_s: i64,
-    /// How many authorities may stand between this one and a node; `None` is any number.
+    /// How many intermediate CAs may follow this root in a chain; `None` means no limit.
     path_length: Option<u32>,
 }
 
 impl RootCa {
-    /// A new root: ed25519, valid for 20 years, may sign nodes and its successor, which may sign nodes.
+    /// Generates an ed25519 root that is valid for 20 years. It may sign nodes and cross-sign its successor.
     ///
     /// # Errors
-    /// [`PkiError::Signing`] when `now_ms` is no date that a certificate can hold.
+    /// [`PkiError::Signing`] when `now_ms` is outside the range of certificate dates.
     pub fn generate(now_ms: u64, entropy: &mut dyn Entropy) -> Result<Self, PkiError> {
         let key = generate_key(entropy);
         let mut params = CertificateParams::default();
         params.distinguished_name = name(&[(DnType::CommonName, ROOT_NAME)]);
         params.serial_number = Some(serial(entropy));
-        // One authority below this one: a successor that it signs. Without that, no verifier that looks at the length of
-        // a path takes what the successor signs, and the root could never be replaced.
+        // Allow one intermediate CA: the cross-signed successor. Otherwise verifiers that check path lengths would
+        // reject the successor's chains, and the root could never be rotated.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = authority_usages();
         (params.not_before, params.not_after) = validity_at(now_ms, ROOT_VALIDITY)?;
@@ -80,12 +80,13 @@ impl RootCa {
         Self::with_key(certificate_pem.to_owned(), PrivateKey::from_pem_among(key_pem, "root key", &candidates)?)
     }
 
-    /// Whether builds below feature level 3 can use this root. They know ed25519 and P-256 only, and sign only under simple names.
+    /// Whether builds below feature level 3 can use this root. They know ed25519 and P-256 only, and sign only under
+    /// simple names.
     pub(crate) fn suits_older_nodes(&self) -> bool {
         self.key.public().is_basic() && identity::parse(&self.certificate).is_ok_and(|root| is_simple(root.subject()))
     }
 
-    /// All root certificates, PEM: what is handed out and what join tokens hold the digest of.
+    /// All root certificates, PEM. Nodes receive this text, and join tokens hold its digest.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
@@ -95,7 +96,7 @@ impl RootCa {
         &self.key
     }
 
-    /// Who signs: what [`super::issuer_of`] finds in chains that this root signed.
+    /// The digest of this root's public key, which [`super::issuer_of`] returns for chains that this root signed.
     pub fn issuer(&self) -> &str {
         &self.key_digest
     }
@@ -103,8 +104,8 @@ impl RootCa {
     /// Signs a node's request (PEM) and returns its chain (PEM, the node's certificate first; during a rotation this
     /// root's certificate follows, signed by the root that it replaces).
     ///
-    /// Of the request only the public key is used, after checking that the request is signed with it. The certificate
-    /// is valid from 24 hours ago, because clocks differ, to `validity` from now, but not beyond the root.
+    /// Only the request's public key is used, after verifying the request's signature. The certificate is backdated by
+    /// 24 hours to allow for clock skew. It expires after `validity`, or with the root if that is earlier.
     ///
     /// # Errors
     /// When the request is unreadable, over 16 KiB, not signed with its own key, or for a key that is neither ed25519
@@ -202,7 +203,7 @@ pub(super) fn check_authority(der: &CertificateDer<'_>) -> Result<(), PkiError> 
     if certificate.is_ca() && may_sign { Ok(()) } else { Err(PkiError::NotAnAuthority) }
 }
 
-/// How many authorities a certificate allows between itself and a node; `None` is any number.
+/// The certificate's path length constraint; `None` means no limit.
 fn path_length(certificate: &X509Certificate<'_>) -> Option<u32> {
     certificate.basic_constraints().ok().flatten().and_then(|constraints| constraints.value.path_len_constraint)
 }
@@ -229,7 +230,7 @@ fn is_simple(name: &X509Name<'_>) -> bool {
         })
 }
 
-/// Whether a request (PEM) can be signed, as far as the request goes: what [`RootCa::sign_request`] asks of it.
+/// Validates a signing request (PEM) as [`RootCa::sign_request`] does, without signing it.
 ///
 /// # Errors
 /// When it is unreadable, over 16 KiB, not signed with its own key, or for a key that is neither ed25519 nor P-256.
@@ -237,7 +238,7 @@ pub fn check_request(request_pem: &str) -> Result<(), PkiError> {
     requested_key(request_pem).map(|_| ())
 }
 
-/// The public key of a signing request that is signed with it. Nothing else of the request is looked at.
+/// Verifies a signing request's signature and returns its public key. The other fields are ignored.
 fn requested_key(request_pem: &str) -> Result<PublicKey, PkiError> {
     const WHAT: &str = "signing request";
     if request_pem.len() > MAX_REQUEST_BYTES {
@@ -277,7 +278,7 @@ fn dns(name: &str) -> Result<SanType, PkiError> {
     name.try_into().map(SanType::DnsName).map_err(signing)
 }
 
-/// 16 random bytes, of which the top two bits are fixed so that the number is positive and always as long.
+/// A random 16-byte serial number. The top two bits are fixed, so that it is positive and of constant length.
 fn serial(entropy: &mut dyn Entropy) -> SerialNumber {
     let mut bytes = [0; 16];
     entropy.fill(&mut bytes);
@@ -308,8 +309,8 @@ const ROOT: &str = "root certificate";
 /// swarmkit's root validity, 630,720,000 s.
 const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 86_400);
 
-/// Milliseconds by which the beginning of a certificate is dated back: so far behind a node's clock may be and still accept a fresh
-/// one.
+/// How far certificates are backdated, in milliseconds. A node whose clock lags by up to this much still accepts a new
+/// certificate.
 pub const BACKDATED_MS: u64 = 86_400_000;
 
 /// 9999-12-31T23:59:59Z, the last date of X.509 (RFC 5280 section 4.1.2.5).

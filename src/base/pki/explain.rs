@@ -1,4 +1,4 @@
-//! TLS errors as sentences for people.
+//! Human-readable messages for TLS errors.
 
 use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
 
@@ -7,7 +7,7 @@ use crate::base::types::Timestamp;
 
 /// Says what a TLS error means and what to do about it: (message, hint); the hint may be empty.
 ///
-/// A client that a server refuses learns it as an alert, and in TLS 1.3 only when it first reads.
+/// A refused client receives an alert. In TLS 1.3, the alert arrives only at the client's first read.
 pub fn explain(error: &Error) -> (String, String) {
     let (message, hint) = match error {
         Error::InvalidCertificate(bad) => return explain_certificate(bad),
@@ -30,7 +30,7 @@ pub fn explain(error: &Error) -> (String, String) {
     (message.to_owned(), hint.to_owned())
 }
 
-/// Whether it comes down to what time it is: a certificate that is over, or has not begun.
+/// Whether the error is about a certificate that has expired or is not yet valid.
 pub const fn concerns_time(error: &Error) -> bool {
     matches!(
         error,
@@ -40,7 +40,7 @@ pub const fn concerns_time(error: &Error) -> bool {
     )
 }
 
-/// How far another machine's clock is from ours, as the end of a sentence about a certificate and the time.
+/// Describes the offset of another machine's clock, as a clause for a message about certificate validity.
 pub fn clock_words(whose: &str, offset_ms: i64) -> String {
     let apart = offset_ms.unsigned_abs();
     if apart < CLOCKS_AGREE_MS {
@@ -56,7 +56,7 @@ pub fn clock_words(whose: &str, offset_ms: i64) -> String {
     format!("{whose} is {amount} {direction} this machine's")
 }
 
-/// Closer clocks cannot be told apart by what a message takes on its way.
+/// A smaller clock offset cannot be distinguished from network latency.
 const CLOCKS_AGREE_MS: u64 = 2000;
 
 fn explain_certificate(bad: &Bad) -> (String, String) {
@@ -91,7 +91,7 @@ fn explain_certificate(bad: &Bad) -> (String, String) {
             format!(
                 "another node answers at this address: expected {}, found {}",
                 expected.to_str(),
-                // Its role and its swarm are among them, and say nothing here.
+                // Skip the `swarm-*` names, which do not identify a node.
                 presented
                     .iter()
                     .find(|name| !name.contains("swarm-"))
@@ -109,8 +109,8 @@ fn explain_certificate(bad: &Bad) -> (String, String) {
         | Bad::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             ("the other side's certificate is signed with an algorithm that is not accepted".to_owned(), SWARM)
         }
-        // What is left are chains that no authority of ours makes: a node's certificate that signs another, a root in
-        // place of a node's certificate, unknown critical extensions.
+        // The remaining errors are for chains that skep never issues: a node certificate that signs another, a root
+        // used as a node certificate, or unknown critical extensions.
         _ => ("the other side's certificate chain is invalid".to_owned(), SWARM),
     };
     (message, hint.to_owned())
@@ -138,16 +138,16 @@ fn date(seconds: u64) -> Timestamp {
     Timestamp(seconds.saturating_mul(1000))
 }
 
-/// How a message begins about a certificate under a root that is not known here.
+/// The start of the message for a peer certificate with an unknown root.
 pub const UNKNOWN_ROOT: &str = "the other side's certificate is not signed by this swarm's root";
-/// What a message is about when the other side does not know the root of our certificate.
+/// The message for a peer that does not know the root of this node's certificate.
 const UNKNOWN_THERE: &str = "the other side does not know the root that signed our certificate: it belongs to another swarm, or the \
                              root was replaced while this node was away";
 const ANOTHER_ROOT: &str = "it belongs to another swarm, or the root was replaced while one of the two was away";
 const ROOT: &str = "check that the address is that of a manager of the swarm that this node belongs to; a node that was away \
                     while the root was replaced joins again, on an empty data directory with a new token, after \
                     `skep shim --stop --data-dir DIR`";
-/// The hint of what comes down to what time it is, [`concerns_time`].
+/// The hint for errors that match [`concerns_time`].
 pub const CLOCKS: &str = "compare the clocks of both machines (`date -u`)";
 const SWARM: &str = "check that the address is that of a manager of the swarm that this node belongs to";
 const SKIPPED: &str = "if it is the right swarm (`skep ca show` there), this node was skipped when the root was rotated: remove \
@@ -171,7 +171,7 @@ mod tests {
         let error = error.into();
         let (message, hint) = explain(&error);
         assert!(message.contains(words) && hint.contains(advice), "{error:?}: {message} / {hint}");
-        // For people: no names of types or variants.
+        // Messages must not contain names of types or variants.
         for text in [&message, &hint] {
             let camel = text
                 .split(|c: char| !c.is_alphanumeric())

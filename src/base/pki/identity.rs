@@ -13,11 +13,11 @@ use crate::base::types::{Caller, ClusterId, NodeId, Role};
 /// The identity in a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// CN.
+    /// The node's id, from the common name (CN).
     pub node_id: NodeId,
-    /// OU.
+    /// The node's role, from the organizational unit (OU).
     pub role: Role,
-    /// O.
+    /// The swarm's id, from the organization (O).
     pub cluster_id: ClusterId,
     /// Valid from, milliseconds since 1970.
     pub not_before_ms: u64,
@@ -26,18 +26,18 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether the certificate is past its end.
+    /// Whether the certificate has expired at `now_ms`.
     pub const fn is_expired(&self, now_ms: u64) -> bool {
         // Certificates count whole seconds, the last one included.
         now_ms / 1000 > self.not_after_ms / 1000
     }
 }
 
-/// Reads the identity from a certificate (DER). Says nothing about who signed it.
+/// Reads the identity from a certificate (DER). Does not verify the signature.
 ///
 /// # Errors
-/// [`PkiError::Unreadable`] for anything but one certificate, trailing bytes included; [`PkiError::NoIdentity`] when the
-/// subject has not exactly one CN, OU and O, or they are not a node id, a role and a cluster id.
+/// [`PkiError::Unreadable`] unless `der` is exactly one certificate without trailing bytes. [`PkiError::NoIdentity`]
+/// unless the subject has exactly one CN, OU and O, holding a node id, a role and a cluster id.
 pub fn identity_of(der: &[u8]) -> Result<Identity, PkiError> {
     let certificate = parse(der)?;
     let common_name = only(&certificate, &oid_registry::OID_X509_COMMON_NAME)
@@ -58,7 +58,7 @@ pub fn identity_of(der: &[u8]) -> Result<Identity, PkiError> {
     })
 }
 
-/// The identity in the first certificate of a chain (PEM). Says nothing about who signed it.
+/// Reads the identity from the first certificate of a chain (PEM). Does not verify the signature.
 ///
 /// # Errors
 /// As [`identity_of`], and when the text holds no certificate.
@@ -67,12 +67,12 @@ pub fn identity_of_pem(chain_pem: &str) -> Result<Identity, PkiError> {
     identity_of(chain.first().expect("a chain that was read is not empty"))
 }
 
-/// Who signed a node's chain (PEM, the node's certificate first): the digest of the public key that did, found among the
-/// other certificates of the chain and in `roots_pem`. An authority keeps its digest when another one signs its
-/// certificate, so that it does not matter which way the chain leads to a root.
+/// The digest of the public key that signed the first certificate of `chain_pem`. The key is searched in the rest of
+/// the chain and in `roots_pem`. Cross-signing does not change a CA's key, so the digest is the same under either root.
 ///
 /// # Errors
-/// [`PkiError::Unreadable`] when either text is; [`PkiError::UnknownIssuer`] when none of these keys signed it.
+/// [`PkiError::Unreadable`] when either text is malformed; [`PkiError::UnknownIssuer`] when none of the keys signed the
+/// certificate.
 pub fn issuer_of(chain_pem: &str, roots_pem: &str) -> Result<String, PkiError> {
     let chain = pem::certificates(chain_pem, "node certificate")?;
     let roots = pem::certificates(roots_pem, "root certificate")?;
@@ -109,14 +109,14 @@ pub(super) fn key_digest(certificate: &X509Certificate<'_>) -> String {
     super::token::digest_text(certificate.public_key().raw)
 }
 
-/// What a peer's certificate amounts to. That a node was removed is for the caller to find out: the store knows.
+/// The status of a peer's certificate. The caller must check in the store whether the node was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// No certificate: somebody who wants to join, or who knows the port.
+    /// No certificate: a joining node, or any other anonymous client.
     None,
     /// A node of this swarm.
     Valid(Identity),
-    /// Once a node of this swarm, and may ask for a new certificate.
+    /// A node of this swarm whose certificate has expired. It may request a new one.
     Expired(Identity),
 }
 
@@ -151,7 +151,7 @@ pub fn classify(peer_certificates: Option<&[CertificateDer<'_>]>, now_ms: u64) -
     match identity_of(leaf) {
         Ok(identity) if identity.is_expired(now_ms) => Class::Expired(identity),
         Ok(identity) => Class::Valid(identity),
-        // The handshake refuses such a certificate, except where anything is trusted: there it proves nothing.
+        // Such a certificate passes the handshake only under `Trust::Anything`, where it proves nothing.
         Err(_) => Class::None,
     }
 }
@@ -166,7 +166,7 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// From the chain (PEM, the node's certificate first) and the key it was asked for.
+    /// Pairs a chain (PEM, the node's certificate first) with its private key.
     ///
     /// # Errors
     /// When the chain is unreadable, names no node, or is for another key.
@@ -190,9 +190,9 @@ impl NodeIdentity {
         tls::client_verifier(roots_pem, None)?.verify_client_cert(leaf, rest, now).map(|_| ()).map_err(PkiError::Tls)
     }
 
-    /// Checks that each of these roots itself signed the certificate, and that it was valid once. One that did not might be
-    /// anybody's, offered beside one that everybody knows. A root that only vouches for the one that did is a former one: the
-    /// chain still leads to it, and whoever has its key could offer it again.
+    /// Checks that every root in `roots_pem` directly signed the node's certificate, which need not be valid now.
+    /// Otherwise an attacker could bundle a foreign root with the real one. A root that only cross-signed the issuer is
+    /// rejected too: it is a former root, and a holder of its key could offer it again.
     ///
     /// # Errors
     /// [`PkiError::Tls`] with the reason.
@@ -202,8 +202,8 @@ impl NodeIdentity {
         roots.iter().try_for_each(|root| alone.verify_at_its_time(&pem::encode("CERTIFICATE", root), now_ms))
     }
 
-    /// Checks that the chain was signed by one of the roots, and that it was valid once: before its end if it is over, after
-    /// its beginning if that is still to come by our clock.
+    /// As [`Self::verify`], but clamps `now_ms` to the certificate's validity period. So a certificate that has expired
+    /// or is not yet valid passes.
     ///
     /// # Errors
     /// [`PkiError::Tls`] with the reason.
@@ -212,7 +212,7 @@ impl NodeIdentity {
         self.verify(roots_pem, now_ms.max(not_before_ms).min(not_after_ms))
     }
 
-    /// Who the node is.
+    /// The identity in the certificate.
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -290,7 +290,7 @@ mod tests {
         let cn = (DnType::CommonName, node.as_str());
         let ou = (DnType::OrganizationalUnitName, "swarm-worker");
         let o = (DnType::OrganizationName, cluster.as_str());
-        // The same attribute under its number: rcgen keeps one of each kind otherwise.
+        // Repeat an attribute by its OID, because rcgen keeps only one value per `DnType`.
         let again = |number, value| (DnType::CustomDnType(vec![2, 5, 4, number]), value);
         let check = |parts: &[(DnType, &str)], expected: &str| {
             let error = identity_of(&with_subject(parts)).unwrap_err();
@@ -367,7 +367,7 @@ mod tests {
         assert_eq!(node.verify(old.certificate_pem(), NOW_MS), Ok(()));
         assert!(node.verify_signed_by(old.certificate_pem(), NOW_MS).is_err());
         assert_eq!(node.verify_signed_by(new.certificate_pem(), NOW_MS), Ok(()));
-        // One that signed it vouches for no other that comes with it.
+        // A bundle is rejected if any of its roots did not sign the certificate.
         for both in [[&new, &old], [&old, &new], [&new, &root(3)]] {
             let both = both.map(|root| root.certificate_pem()).concat();
             assert!(node.verify_signed_by(&both, NOW_MS).is_err(), "{both}");

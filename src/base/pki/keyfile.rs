@@ -13,13 +13,13 @@
 //!
 //! contents = flags u8, number of data keys u8, data keys of 32 bytes (newest first), private key (PKCS#8 DER)
 //! body     = contents, CRC-32 of headers and contents   in the clear
-//!          | AES-256-GCM of contents, tag               sealed: the key is HKDF-SHA-256 of the unlock key under the salt
+//!          | AES-256-GCM of contents, tag               sealed: key = HKDF-SHA-256 of unlock key and salt
 //! ```
 //!
-//! Every writing has a new random salt, so that no key and nonce (twelve zeros) are used twice. The associated data of the
-//! seal is everything from the first header to the empty line. Flag 1: the newest data key is to be replaced. Flag 2: the
-//! private key is to be replaced. Unknown headers and flags are refused: whoever adds one that older readers may ignore
-//! raises `Format` only.
+//! Every write uses a new random salt, so the fixed nonce (twelve zeros) is never reused with a key. The seal's
+//! associated data is everything from the first header to the empty line. Flag 1: the newest data key must be replaced.
+//! Flag 2: the private key must be replaced. Unknown headers and flags are refused. An addition that older readers may
+//! ignore raises only `Format`.
 
 use std::fmt;
 
@@ -38,39 +38,39 @@ use crate::base::types::{Revision, base64};
 pub struct KeyFile {
     /// The private key of the node's certificate.
     pub node_key: PrivateKey,
-    /// What seals log and snapshots, newest first: the newest seals what is written from now on, the others are there
-    /// because files may still name them. Never empty.
+    /// The keys that seal the log and snapshots, newest first; never empty. New files use the newest key. Existing
+    /// files may still need the older ones.
     pub data_keys: Vec<DataKey>,
-    /// The newest data key is to be replaced, when no replacement is under way any more.
+    /// Whether the newest data key must be rotated, after any rotation in progress has finished.
     pub rotate: bool,
     /// The private key is to be replaced, with a new certificate.
     pub renew: bool,
-    /// What the file is sealed under.
+    /// The file's autolock setting.
     pub lock: Lock,
 }
 
-/// What a key file is sealed under, and since when.
+/// An autolock setting: the unlock key that seals a key file, and the version of the setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lock {
     /// The unlock key; `None`: in the clear.
     pub key: Option<UnlockKey>,
-    /// The version of the swarm's settings that said so; zero before any was heard of.
+    /// The version of the swarm's settings that set this lock; zero until settings are received.
     pub version: Revision,
 }
 
-/// Whether a swarm's word about the lock is to be followed.
+/// How a lock received from the swarm compares with the current one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Word {
-    /// It is what is so already, or older than that.
+    /// The received lock has the same key or an older version. Ignore it.
     Old,
-    /// It is to be done.
+    /// The received lock has another key and a newer version. Apply it.
     New,
-    /// It contradicts what was followed before, under the same version: one of them is not the swarm's.
+    /// The received lock has another key but the same version, so one of the two is not from this swarm.
     Contradiction,
 }
 
 impl Lock {
-    /// Judges another word than the one that is followed now.
+    /// Compares the received lock `word` with this one.
     pub fn judge(&self, word: &Self) -> Word {
         if self.key == word.key || word.version < self.version {
             Word::Old
@@ -88,8 +88,8 @@ impl KeyFile {
         Self { node_key, data_keys: vec![data_key], rotate: false, renew: false, lock: Lock::default() }
     }
 
-    /// Follows the swarm's word about the lock. Keys that lay there in the clear, or under another unlock key, may have
-    /// been copied: what is sealed anew is to be replaced.
+    /// Applies the received lock `word`. If it has an unlock key, marks the data key and the private key for
+    /// replacement: they may have been copied while they were in the clear or under another unlock key.
     pub fn follow(&mut self, word: Lock) {
         if word.key.is_some() {
             (self.rotate, self.renew) = (true, true);
@@ -122,7 +122,7 @@ impl KeyFile {
                 contents.extend_from_slice(&crc.to_le_bytes());
             }
         }
-        // Room for everything from the start: a string that grows leaves copies behind.
+        // Allocate once: a string that grows leaves copies of the keys in memory.
         let mut text = Zeroizing::new(String::with_capacity(head.len() + 2 * contents.len() + 128));
         text.push_str(BEGIN);
         text.push_str(&head);
@@ -169,9 +169,9 @@ impl KeyFile {
 /// A key file that was read.
 #[derive(Clone, Debug)]
 pub enum Read {
-    /// It was in the clear.
+    /// The file is not sealed.
     Open(KeyFile),
-    /// It is sealed.
+    /// The file is sealed under an unlock key.
     Locked(Locked),
 }
 
@@ -192,10 +192,10 @@ impl fmt::Debug for Locked {
 }
 
 impl Locked {
-    /// Opens it.
+    /// Unseals the file with `key`.
     ///
     /// # Errors
-    /// [`KeyFileError::WrongKey`], and [`KeyFileError::Damaged`] when the key is the right one and the contents are not.
+    /// [`KeyFileError::WrongKey`], or [`KeyFileError::Damaged`] when the key is right but the contents are corrupt.
     pub fn unlock(&self, key: &UnlockKey) -> Result<KeyFile, KeyFileError> {
         if key.id() != self.key_id {
             return Err(KeyFileError::WrongKey);
@@ -212,16 +212,16 @@ impl Locked {
 /// Why a key file cannot be used. No variant holds key material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFileError {
-    /// It holds something else than was written.
+    /// The file is corrupt.
     #[error("{0}")]
     Damaged(&'static str),
-    /// A newer program wrote it.
+    /// The file's format requires a newer version of skep.
     #[error("it was written by a newer skep (format {min_reader}, this one reads up to {FORMAT})")]
     Newer {
         /// The oldest reader that understands it.
         min_reader: u32,
     },
-    /// It is sealed under another unlock key.
+    /// The file is sealed under another unlock key.
     #[error("this is not the unlock key that its keys are encrypted with")]
     WrongKey,
 }
@@ -273,7 +273,7 @@ impl Headers {
             line.strip_prefix(name)?.strip_prefix(": ").map(str::to_owned)
         };
         let number = |text: Option<String>| text.and_then(|text| text.parse::<u32>().ok());
-        // The place of these two is the same in every format, past and future.
+        // These two headers come first in every format version.
         number(next("Format")).ok_or(malformed)?;
         let min_reader = number(next("Min-Reader")).ok_or(malformed)?;
         if min_reader > FORMAT {
@@ -321,7 +321,7 @@ const BEGIN: &str = "-----BEGIN SKEP KEY FILE-----\n";
 const END: &str = "-----END SKEP KEY FILE-----\n";
 const ROTATE: u8 = 1;
 const RENEW: u8 = 2;
-/// 255 data keys and the largest private key are a third of it.
+/// A file with 255 data keys and the largest private key takes a third of this limit.
 const MAX_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
@@ -351,7 +351,7 @@ mod tests {
         file.encode(&mut SeededEntropy::new(2)).to_string()
     }
 
-    /// Opens a file with whatever it takes.
+    /// Reads a key file, and unlocks it if it is sealed.
     fn open(text: &str) -> Result<KeyFile, KeyFileError> {
         match read(text)? {
             Read::Open(file) => Ok(file),
@@ -386,7 +386,7 @@ mod tests {
         let Read::Locked(locked) = read(&text).unwrap() else { panic!("it is sealed") };
         assert_same(&locked.unlock(&unlock_key(9)).unwrap(), &sealed);
         assert_eq!(locked.unlock(&unlock_key(8)).unwrap_err(), KeyFileError::WrongKey);
-        // The same contents in the clear have these, and every writing looks different.
+        // The plaintext appears only in the unsealed file, and each sealed write differs.
         let mut shown = String::new();
         base64::encode_into(&sealed.contents()[..48], &mut shown);
         assert!(encode(&file(None)).contains(&shown) && !text.contains(&shown));

@@ -1,22 +1,21 @@
-//! A manager's data keys at work: the one that seals what is written from now on, and those that files still name.
+//! A manager's data keys in memory: the newest for new files, and older ones that existing files still need.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::seal::DataKey;
 
-/// The data keys of one manager, newest first, shared: a clone sees what the others do. Whoever writes a file takes the
-/// newest key and holds on to it until the file is finished, so that [`Self::is_held`] tells when a key is out of use in
-/// this process.
+/// The data keys of one manager, newest first. Clones share the keys. A writer takes the newest key and holds it until
+/// its file is finished, so [`Self::is_held`] shows whether this process still uses a key.
 #[derive(Clone)]
 pub struct Keyring(Arc<Mutex<Vec<Arc<DataKey>>>>);
 
 impl Keyring {
-    /// These keys, newest first.
+    /// Creates a keyring from `keys`, newest first.
     ///
     /// # Panics
     ///
-    /// When there are none.
+    /// If `keys` is empty.
     pub fn new(keys: impl IntoIterator<Item = DataKey>) -> Self {
         let keys: Vec<_> = keys.into_iter().map(Arc::new).collect();
         assert!(!keys.is_empty(), "a manager has a data key");
@@ -28,7 +27,7 @@ impl Keyring {
         self.lock().first().expect("a keyring is never empty").clone()
     }
 
-    /// The key with this id, to open what is sealed with it.
+    /// The key with this id, if the keyring has it.
     pub fn of(&self, id: u64) -> Option<Arc<DataKey>> {
         self.lock().iter().find(|key| key.id() == id).cloned()
     }
@@ -38,13 +37,13 @@ impl Keyring {
         self.lock().insert(0, Arc::new(key));
     }
 
-    /// Forgets the keys that `keep` says nothing for, but never the newest.
+    /// Removes the keys for whose id `keep` returns false. Always keeps the newest key.
     pub fn retain(&self, keep: impl Fn(u64) -> bool) {
         let newest = self.newest().id();
         self.lock().retain(|key| key.id() == newest || keep(key.id()));
     }
 
-    /// Whether somebody in this process works with the key of this id.
+    /// Whether a reader or writer in this process holds the key with this id.
     pub fn is_held(&self, id: u64) -> bool {
         self.lock().iter().any(|key| key.id() == id && Arc::strong_count(key) > 1)
     }

@@ -21,8 +21,8 @@ pub struct PrivateKey {
 }
 
 impl PrivateKey {
-    /// Reads the first private key in PEM text: PKCS#8, SEC1 or PKCS#1; ed25519, P-256, P-384, or RSA of 2048, 3072 or 4096 bits.
-    /// `what` names the key in errors, such as "node key".
+    /// Reads the first private key in PEM text: PKCS#8, SEC1 or PKCS#1; ed25519, P-256, P-384, or RSA of 2048, 3072 or
+    /// 4096 bits. `what` names the key in errors, such as "node key".
     ///
     /// # Errors
     /// [`PkiError::Unreadable`] and [`PkiError::UnsupportedKey`].
@@ -30,7 +30,8 @@ impl PrivateKey {
         Self::from_pkcs8(read_pkcs8(text, what)?, what)
     }
 
-    /// As [`Self::from_pem`], for a key that should belong to one of `candidates`. An EC key may then lack its public half.
+    /// As [`Self::from_pem`], for a key that should belong to one of `candidates`. An EC key may then lack its public
+    /// half.
     pub(super) fn from_pem_among(text: &str, what: &'static str, candidates: &[PublicKey]) -> Result<Self, PkiError> {
         let key = read_pkcs8(text, what)?;
         let completed: Vec<_> =
@@ -45,7 +46,7 @@ impl PrivateKey {
             .ok_or(PkiError::KeyMismatch { what: "root" })
     }
 
-    /// From PKCS#8 (DER).
+    /// Reads a key from PKCS#8 (DER).
     pub(super) fn from_pkcs8(pkcs8: Zeroizing<Vec<u8>>, what: &'static str) -> Result<Self, PkiError> {
         for algorithm in [Algorithm::Ed25519, Algorithm::P256, Algorithm::P384, Algorithm::Rsa] {
             if Signer::new(algorithm, &pkcs8).is_some() {
@@ -55,7 +56,7 @@ impl PrivateKey {
         Err(PkiError::UnsupportedKey { what, found: UNSUPPORTED })
     }
 
-    /// PKCS#8 (DER).
+    /// The key as PKCS#8 (DER).
     pub(super) fn pkcs8(&self) -> &[u8] {
         &self.pkcs8
     }
@@ -71,12 +72,12 @@ impl PrivateKey {
         PublicKey { algorithm: self.algorithm, bytes: rcgen::PublicKeyData::der_bytes(&signer).to_vec() }
     }
 
-    /// For rcgen.
+    /// The key as a signer for rcgen.
     pub(super) fn signer(&self) -> Signer {
         Signer::new(self.algorithm, &self.pkcs8).expect("the key was read once when it was made")
     }
 
-    /// For rustls.
+    /// The key as a signer for rustls.
     pub(super) fn tls_signer(&self) -> Result<std::sync::Arc<dyn rustls::sign::SigningKey>, PkiError> {
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.pkcs8.as_slice()));
         rustls::crypto::ring::sign::any_supported_type(&key).map_err(PkiError::Tls)
@@ -189,7 +190,7 @@ pub fn generate_key(entropy: &mut dyn Entropy) -> PrivateKey {
     let mut pkcs8 = Zeroizing::new(vec![
         0x30, 0x2E, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2B, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
     ]);
-    // Grown once, before it holds a secret.
+    // Resize before writing the seed, so that reallocation leaves no copy of it.
     pkcs8.resize(16 + 32, 0);
     entropy.fill(&mut pkcs8[16..]);
     PrivateKey { algorithm: Algorithm::Ed25519, pkcs8 }
@@ -227,7 +228,7 @@ impl Algorithm {
     }
 }
 
-/// A key ready to sign. rcgen's own key pair would keep a copy of the key that nobody wipes.
+/// A key ready to sign. rcgen's own key pair would keep a copy of the key that is never wiped.
 pub(super) enum Signer {
     Ed25519(Ed25519KeyPair),
     P256(Box<EcdsaKeyPair>),

@@ -36,8 +36,8 @@
 //! # Inputs
 //!
 //! Everything is a function of bytes, time and entropy: the caller passes milliseconds since 1970 and an
-//! [`Entropy`](crate::base::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of `sys`, and
-//! ring draws the nonce of an ECDSA signature from the operating system (Ed25519 needs none).
+//! [`Entropy`](crate::base::sys::entropy::Entropy). There are two exceptions. A handshake reads the wall clock of
+//! `sys`, and ring draws the nonce of an ECDSA signature from the operating system (Ed25519 needs none).
 //!
 //! Not here: files, sockets, and revocation and authorisation, which need the store.
 
@@ -85,16 +85,16 @@ pub enum PkiError {
         /// The digest of what was sent.
         found: String,
     },
-    /// Nothing of this kind is in the PEM text, or it is damaged.
+    /// The PEM text lacks the expected item, or is damaged.
     #[error("no readable {what} in the PEM text")]
     Unreadable {
-        /// What was looked for.
+        /// The expected item, such as "root certificate".
         what: &'static str,
     },
-    /// More bytes than any honest input has.
+    /// The input is larger than any legitimate one.
     #[error("the {what} is larger than {limit} bytes")]
     TooLarge {
-        /// What is too large.
+        /// The kind of input, such as "signing request".
         what: &'static str,
         /// The largest size, in bytes.
         limit: usize,
@@ -102,9 +102,9 @@ pub enum PkiError {
     /// The key is of a kind that is not accepted.
     #[error("the {what} is of a kind that is not accepted: {found}")]
     UnsupportedKey {
-        /// Whose key.
+        /// The key's purpose, such as "root key".
         what: &'static str,
-        /// What it is.
+        /// Why the key is not accepted.
         found: &'static str,
     },
     /// A signing request is not signed with the key in it.
@@ -113,28 +113,28 @@ pub enum PkiError {
     /// A certificate and a private key do not belong together.
     #[error("the private key does not belong to the {what} certificate")]
     KeyMismatch {
-        /// Which certificate.
+        /// The kind of certificate: "root" or "node".
         what: &'static str,
     },
-    /// A certificate given as root may not sign others.
+    /// The certificate given as a root is not a CA certificate.
     #[error("the root certificate may not sign other certificates")]
     NotAnAuthority,
-    /// A root that may sign nodes only cannot sign its successor.
+    /// The root has path length 0, so it cannot sign its successor.
     #[error("the root certificate has path length 0, so it could not sign its successor")]
     NoSuccessor,
-    /// Certificates of a given root would be refused by nodes.
+    /// Nodes would refuse the certificates that a user-supplied root signs.
     #[error("nodes would not accept certificates that this root signs: {0}")]
     UnfitRoot(String),
     /// A certificate that none of the known authorities signed.
     #[error("the certificate was signed by none of the known root certificates")]
     UnknownIssuer,
-    /// The root may sign nothing any more.
+    /// The root has expired and cannot sign node certificates.
     #[error("the root certificate expired at {0}")]
     RootExpired(Timestamp),
     /// A certificate is well formed but is not a node's.
     #[error("the certificate does not name a node of a swarm: {0}")]
     NoIdentity(&'static str),
-    /// A certificate of another swarm, under a root that both use.
+    /// The certificate belongs to another swarm that shares this swarm's root.
     #[error("the certificate is of another swarm")]
     OtherSwarm,
     /// The other side speaks TLS, but not this protocol.
@@ -143,13 +143,13 @@ pub enum PkiError {
     /// The TLS library refuses a certificate or a setting.
     #[error("{}", explain(.0).0)]
     Tls(rustls::Error),
-    /// Something failed that cannot fail with input that was checked.
+    /// An internal error: signing failed although the input was valid.
     #[error("making a certificate failed: {0}")]
     Signing(String),
 }
 
 impl PkiError {
-    /// What to do about it, or empty.
+    /// Advice for the operator; may be empty.
     pub fn hint(&self) -> String {
         match self {
             Self::Token(error) => error.hint().to_owned(),

@@ -25,7 +25,7 @@ pub(super) fn without_bom(text: &str) -> &str {
 
 /// PEM text of `der`. Wiped when dropped, because `der` may be a private key.
 pub(super) fn encode(label: &str, der: &[u8]) -> Zeroizing<String> {
-    // Room for everything from the start: a string that grows leaves copies behind.
+    // Allocate once: a string that grows leaves copies of the key in memory.
     let mut text = Zeroizing::new(String::with_capacity(2 * der.len() + 2 * label.len() + 64));
     text.push_str("-----BEGIN ");
     text.push_str(label);

@@ -1,4 +1,5 @@
-//! Converts private keys to the one form that ring and every released version read: PKCS#8, for EC keys with the public key.
+//! Converts private keys to PKCS#8, the one form that ring and every released version read. An EC key must include its
+//! public key.
 
 use zeroize::Zeroizing;
 

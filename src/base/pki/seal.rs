@@ -1,8 +1,7 @@
 //! Sealing: what a manager writes to its disk is unreadable without its data key.
 //!
-//! Every sealed file has a random salt of its own; its AES-256-GCM key is HKDF-SHA-256 of the data key under that salt,
-//! so the same number may be used as a nonce in every file. Within one file a number must never be used twice: that
-//! duty is the caller's.
+//! Every sealed file has its own random salt. The file's AES-256-GCM key is HKDF-SHA-256 of the data key under that
+//! salt, so different files may use the same number as a nonce. The caller must never reuse a number within one file.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -36,8 +35,8 @@ impl DataKey {
         Self(bytes)
     }
 
-    /// The key that a passphrase stands for under this salt (PBKDF2-HMAC-SHA256, RFC 8018). Slow by intent: so many rounds
-    /// are what each guess costs. `rounds` must not be zero.
+    /// Derives a key from a passphrase (PBKDF2-HMAC-SHA256, RFC 8018). Deliberately slow: each guess costs `rounds`
+    /// iterations. `rounds` must not be zero.
     pub fn from_passphrase(passphrase: &[u8], salt: &[u8; SALT_BYTES], rounds: u32) -> Self {
         let rounds = NonZeroU32::new(rounds).expect("the caller's number is not zero");
         let mut key = Self([0; 32]);
@@ -50,7 +49,7 @@ impl DataKey {
         &self.0
     }
 
-    /// A public name of the key: it stands in sealed files, so that a wrong key is told from damage.
+    /// The key's public id. Sealed files store it, to distinguish a wrong key from damage.
     pub fn id(&self) -> u64 {
         let mut id = [0; 8];
         hkdf::Salt::new(hkdf::HKDF_SHA256, &[])
@@ -93,7 +92,7 @@ impl SegmentKey {
         plain.extend_from_slice(&tag);
     }
 
-    /// Seals a slice in place and gives back the tag that belongs behind it. `number` must be new for this key.
+    /// Seals a slice in place and returns the tag to append. `number` must be new for this key.
     pub fn seal_slice(&self, number: u64, aad: &[u8], plain: &mut [u8]) -> [u8; TAG_BYTES] {
         let tag = self
             .0
@@ -180,7 +179,7 @@ mod tests {
         let key = DataKey::from_bytes([7; 32]);
         let mut bytes = b"bee".to_vec();
         SegmentKey::derive(&key, &[1; 32]).seal_in_place(1, b"", &mut bytes);
-        // Sealed files outlive the program that wrote them.
+        // Files sealed by older versions must stay readable.
         let expected = [125, 187, 146, 5, 171, 93, 243, 213, 228, 171, 149, 135, 218, 32, 181, 14, 129, 14, 32];
         assert_eq!((key.id(), bytes), (0xbcda309ffebe3bde, expected.to_vec()));
     }

@@ -1,4 +1,4 @@
-//! What the tests of this folder share.
+//! Test helpers shared by this folder.
 
 #![allow(clippy::unwrap_used)]
 
@@ -17,7 +17,7 @@ pub const HOUR: Duration = Duration::from_secs(3600);
 pub const NODE: NodeId = NodeId(0x1234_5678_9ABC_DEF0_1234_5678_9ABC_DEF0);
 pub const CLUSTER: ClusterId = ClusterId(0xFEDC_BA98_7654_3210_FEDC_BA98_7654_3210);
 
-/// Fresh from the operating system: ring makes P-256 keys in no other way.
+/// A random P-256 key. ring generates these only from the operating system's entropy.
 pub fn p256_key() -> PrivateKey {
     let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new()).unwrap();
     PrivateKey::from_pem(&pem::encode("PRIVATE KEY", pkcs8.as_ref()), "test key").unwrap()
@@ -27,7 +27,7 @@ pub fn root(seed: u64) -> RootCa {
     RootCa::generate(NOW_MS, &mut SeededEntropy::new(seed)).unwrap()
 }
 
-/// A root as a person might give it: P-256, with a name of its own and in another string type than ours.
+/// A root as a user might supply it: P-256, with a custom name in another ASN.1 string type than skep's.
 pub fn given_root() -> RootCa {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();

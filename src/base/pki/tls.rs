@@ -24,20 +24,20 @@ use crate::base::types::{ClusterId, NodeId, Role};
 /// The protocol name that both sides must agree on (ALPN).
 pub const PROTOCOL: &[u8] = b"skep/1";
 
-/// Whom a client believes.
+/// Which servers a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
     /// Servers whose certificate one of these roots (PEM) signed.
     Roots(String),
-    /// Anybody who owns the key of the certificate shown. Only for fetching the root, which the caller then checks
-    /// against the digest in its join token; nothing secret may be sent over such a connection.
+    /// Any server that holds the key of its certificate. Only for fetching the root, which the caller then checks
+    /// against the digest in its join token. No secret may be sent over such a connection.
     Anything,
 }
 
-/// Settings for accepting connections. See the folder's essay for which clients get through.
+/// Settings for accepting connections. The `pki` module docs say which clients are accepted.
 ///
 /// # Errors
-/// When the roots are unreadable or no roots, or the node's key is refused.
+/// When the roots are unreadable or not CA certificates, or the node's key is refused.
 pub fn server_config(identity: &NodeIdentity, roots_pem: &str) -> Result<Arc<ServerConfig>, PkiError> {
     server_settings(identity, roots_pem).map(Arc::new)
 }
@@ -45,21 +45,20 @@ pub fn server_config(identity: &NodeIdentity, roots_pem: &str) -> Result<Arc<Ser
 /// Settings for making connections. Without an identity the client is anonymous.
 ///
 /// # Errors
-/// When the roots are unreadable or no roots, or the node's key is refused.
+/// When the roots are unreadable or not CA certificates, or the node's key is refused.
 pub fn client_config(identity: Option<&NodeIdentity>, trust: Trust) -> Result<Arc<ClientConfig>, PkiError> {
     client_settings(identity, trust).map(Arc::new)
 }
 
-/// What a manager takes and makes connections with, and whom it believes on those there are. A manager whose certificate
-/// has expired gets through the handshake, whoever dialled: whoever uses these must [`super::classify`] the other side, and
-/// decide.
+/// A manager's TLS settings for accepting, dialling and rechecking connections. An expired certificate passes the
+/// handshake in both directions, so the caller must [`super::classify`] the peer and decide what it may do.
 #[derive(Clone, Debug)]
 pub struct LinkSettings {
-    /// For accepting, as [`server_config`].
+    /// The settings for accepting connections, as from [`server_config`].
     pub server: Arc<ServerConfig>,
-    /// For dialling.
+    /// The settings for dialling.
     pub client: Arc<ClientConfig>,
-    /// Who signed the node's certificate, as [`super::issuer_of`] prints it; empty if that cannot be told.
+    /// The issuer of the node's certificate, from [`super::issuer_of`]; empty if unknown.
     pub issuer: String,
     trusted: Arc<RootCertStore>,
     verifier: Arc<ClientVerifier>,
@@ -69,7 +68,7 @@ impl LinkSettings {
     /// Settings for a node with this certificate that trusts these roots.
     ///
     /// # Errors
-    /// When the roots are unreadable or no roots, or the node's key is refused.
+    /// When the roots are unreadable or not CA certificates, or the node's key is refused.
     pub fn new(identity: &NodeIdentity, roots_pem: &str) -> Result<Self, PkiError> {
         let trusted = root_store(roots_pem, Some(identity))?;
         let verifier = Arc::new(ClientVerifier::new(identity, roots_pem)?);
@@ -80,7 +79,7 @@ impl LinkSettings {
         Ok(Self { server, client, issuer, trusted, verifier })
     }
 
-    /// Whether every authority is trusted still that `former` settings trusted: then nobody is to be checked again.
+    /// Whether these settings trust every CA that `former` trusted. If so, existing connections need no recheck.
     pub fn trust_all_of(&self, former: &Self) -> bool {
         former.trusted.roots.iter().all(|authority| self.trusted.roots.contains(authority))
     }
@@ -96,13 +95,13 @@ impl LinkSettings {
     }
 }
 
-/// The name to dial a node by: a handshake with any other node fails. Says nothing of the node's role, which
-/// [`super::classify`] tells.
+/// The server name for dialling `node`. A handshake with any other node fails. The name does not check the role; use
+/// [`super::classify`] for that.
 pub fn server_name(node: NodeId) -> ServerName<'static> {
     host_name(&dns_name(node))
 }
 
-/// The name to dial a manager by when it is not known which one answers.
+/// The server name for dialling any manager.
 pub fn manager_name() -> ServerName<'static> {
     host_name(Role::Manager.organizational_unit())
 }
@@ -123,7 +122,7 @@ pub(super) fn dns_name(node: NodeId) -> String {
     if numeric { format!("node-{id}") } else { id }
 }
 
-/// A verifier that takes valid client certificates of these roots, or none; for a node, see [`root_store`].
+/// A verifier that accepts anonymous clients, and valid certificates under the CAs of [`root_store`].
 pub(super) fn client_verifier(
     roots_pem: &str,
     node: Option<&NodeIdentity>,
@@ -189,7 +188,7 @@ fn settings_with(
     Ok(config)
 }
 
-/// The clock of `sys`, which knows better than the system's on a machine that has none.
+/// The wall clock of `sys`, which is more reliable than the system's on a machine without a real-time clock.
 #[derive(Debug)]
 struct Clock;
 
@@ -199,14 +198,14 @@ impl TimeProvider for Clock {
     }
 }
 
-/// ring, always by name: the process-wide default belongs to whoever embeds us.
+/// Selects ring explicitly, because the process-wide default provider belongs to the embedding program.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The roots, and for a node the successors of them that stand in its own chain. The old root vouches for those already,
-/// so that nothing more is trusted by it; but a node that was away when a rotation ended, and has only the old root's
-/// certificate on its disk, still knows the managers that were certified since, and learns of the new root from them.
+/// The trust anchors: the roots, plus any cross-signed successor in `node`'s own chain. This adds no trust, because a
+/// root signed the successor. It helps a node that missed the end of a rotation and has only the old root on disk. That
+/// node still accepts managers certified since, and learns the new root from them.
 fn root_store(roots_pem: &str, node: Option<&NodeIdentity>) -> Result<Arc<RootCertStore>, PkiError> {
     let roots = pem::certificates(roots_pem, "root certificate")?;
     let mut store = RootCertStore::empty();
@@ -233,8 +232,8 @@ fn host_name(name: &str) -> ServerName<'static> {
     ServerName::DnsName(name)
 }
 
-/// The identity in a certificate that a root of ours signed, if it is of our swarm: a root that was given to us may
-/// sign for others too.
+/// Returns the identity in a verified certificate, if it belongs to this swarm. A user-supplied root may also sign for
+/// other swarms.
 fn check_identity(leaf: &CertificateDer<'_>, cluster_id: Option<ClusterId>) -> Result<Identity, Error> {
     let identity = match identity_of(leaf) {
         Ok(identity) if cluster_id.is_none_or(|ours| ours == identity.cluster_id) => Ok(identity),
@@ -244,8 +243,8 @@ fn check_identity(leaf: &CertificateDer<'_>, cluster_id: Option<ClusterId>) -> R
     identity.map_err(|error| CertificateError::Other(OtherError(Arc::new(error))).into())
 }
 
-/// What both traits of rustls ask of a verifier beside the certificate: that the other side owns its key. All of ours
-/// leave that to the provider.
+/// Implements the handshake signature methods of both rustls verifier traits by delegating to the provider. They check
+/// that the peer holds its certificate's key.
 macro_rules! signatures_by_provider {
     () => {
         fn verify_tls12_signature(
@@ -274,7 +273,7 @@ macro_rules! signatures_by_provider {
     };
 }
 
-/// Lets expired certificates through, which is all that differs from rustls' own verifier beside [`check_identity`].
+/// Wraps rustls' client verifier: accepts expired certificates, and adds [`check_identity`].
 #[derive(Debug)]
 struct ClientVerifier {
     provider: Arc<CryptoProvider>,
@@ -320,8 +319,8 @@ impl ClientCertVerifier for ClientVerifier {
     signatures_by_provider!();
 }
 
-/// Whether a chain is no longer than those of this swarm, before anything in it is looked at: a search for the way to a root goes
-/// through all certificates at each step, so that a few dozen kilobytes from anybody would keep this thread for seconds.
+/// Rejects an oversized chain before it is parsed. Path building tries every certificate at each step, so a few dozen
+/// kilobytes from any peer could occupy this thread for seconds.
 fn check_length(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Error> {
     let bytes = leaf.len() + others.iter().map(|certificate| certificate.len()).sum::<usize>();
     match others.len() > MAX_OTHERS || bytes > MAX_CHAIN_BYTES {
@@ -330,18 +329,18 @@ fn check_length(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Res
     }
 }
 
-/// Behind a node's certificate comes at most one of a root that vouches for the next, and perhaps the root itself.
+/// The most certificates after the leaf. A real chain has at most a cross-signed root and the root itself.
 const MAX_OTHERS: usize = 3;
 const MAX_CHAIN_BYTES: usize = 16 << 10;
 
-/// The last second of an expired certificate's life. Expiry is found before the signature is looked at, so everything is
-/// checked again as of then. `None` when it is not the node's own certificate that has expired.
+/// The last valid second of an expired leaf; `None` if the leaf has not expired. rustls reports expiry before it checks
+/// signatures, so the caller must verify the chain again at this time.
 fn last_second(leaf: &CertificateDer<'_>, now: UnixTime) -> Option<UnixTime> {
     let identity = identity_of(leaf).ok().filter(|identity| identity.is_expired(now.as_secs().saturating_mul(1000)))?;
     Some(UnixTime::since_unix_epoch(std::time::Duration::from_millis(identity.not_after_ms)))
 }
 
-/// rustls' own verifier and [`check_identity`].
+/// Wraps rustls' server verifier and adds [`check_identity`].
 #[derive(Debug)]
 struct ServerVerifier {
     provider: Arc<CryptoProvider>,
@@ -377,7 +376,7 @@ impl ServerCertVerifier for ServerVerifier {
     signatures_by_provider!();
 }
 
-/// Takes any certificate whose key the server has.
+/// Accepts any certificate whose key the server holds.
 #[derive(Debug)]
 struct AnyServer {
     provider: Arc<CryptoProvider>,

@@ -1,8 +1,8 @@
 //! Join tokens: `SWMTKN-1-<digest>-<secret>`.
 //!
-//! The digest (SHA-256 of the PEM root bundle, 50 characters base36) tells a newcomer which root to trust; the secret
-//! (16 random bytes, 25 characters base36) tells the swarm to let it in, and in which role: the role is not in the
-//! token, the swarm keeps one token per role and compares.
+//! The digest (SHA-256 of the PEM root bundle, 50 characters base36) tells a joining node which root to trust. The
+//! secret (16 random bytes, 25 characters base36) authenticates the node to the swarm. The token does not contain a
+//! role: the swarm takes the role from its stored token that matches.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ use crate::base::types::ids::{base36, parse_base36};
 pub struct JoinToken {
     /// SHA-256 of the root bundle.
     digest: [u8; 32],
-    /// What the swarm compares.
+    /// Authenticates the joining node.
     secret: u128,
 }
 
@@ -40,7 +40,7 @@ impl JoinToken {
         base36_digest(&self.digest)
     }
 
-    /// SHA-256 of the secret as the token shows it: a swarm recognises the token by it, and cannot tell it.
+    /// SHA-256 of the secret's text. With this digest a swarm can recognise the token, but cannot reconstruct it.
     pub fn secret_digest(&self) -> [u8; 32] {
         let mut text = base36(self.secret);
         let digest = sha256(text.as_bytes());
@@ -48,8 +48,8 @@ impl JoinToken {
         digest
     }
 
-    /// The id under which a swarm keeps the token: derived from [`Self::secret_digest`], so that it is found by its secret
-    /// and made only once.
+    /// The token's id in the store. It derives from [`Self::secret_digest`], so a token can be looked up by its secret
+    /// and cannot be created twice.
     pub fn object_id(&self) -> ObjectId {
         ObjectId(digest128(&[b"join token", &self.secret_digest()]))
     }
@@ -108,32 +108,32 @@ impl Drop for JoinToken {
 /// What is wrong with the text of a join token. Never shows the text: most of it may be a real secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is something else.
+    /// The text does not begin with `SWMTKN`.
     #[error("invalid join token: it does not begin with SWMTKN")]
     Prefix,
-    /// Version 2 belongs to FIPS-only swarms of Docker.
+    /// The version is not 1. Docker uses version 2 for FIPS-only swarms.
     #[error("invalid join token: it is not of version 1 (SWMTKN-1-...)")]
     Version,
-    /// Cut off, or with something appended.
+    /// The text has fewer or more than four parts.
     #[error("invalid join token: it does not have four parts separated by `-`")]
     Parts,
-    /// The third part.
+    /// The third part is not a valid digest.
     #[error("invalid join token: its third part is not a digest of 50 characters 0-9 and a-z")]
     Digest,
-    /// The fourth part.
+    /// The fourth part is not a valid secret.
     #[error("invalid join token: its fourth part is not a secret of 25 characters 0-9 and a-z")]
     Secret,
 }
 
 impl TokenError {
-    /// What to do about it.
+    /// Advice for the operator.
     pub const fn hint(self) -> &'static str {
         "copy the whole token, as `skep token show --role worker` or `--role manager` prints it on any manager"
     }
 }
 
-/// Whether two tokens are the same, in a time that depends on their lengths only. An empty token equals nothing, not
-/// even another: it means that there is none.
+/// Compares two tokens in a time that depends only on their lengths. An empty token means "no token" and never matches,
+/// not even another empty one.
 pub fn same_secret(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
     let (a, b) = (a.as_ref(), b.as_ref());
     if a.len() != b.len() || a.is_empty() {
@@ -219,7 +219,7 @@ mod tests {
         let token = JoinToken::generate("root", &mut SeededEntropy::new(1));
         assert_eq!(token.to_string(), GOLDEN);
         assert_eq!(token.digest(), root_digest("root"));
-        // Objects are stored under it: it must not change between versions.
+        // Tokens are stored under this id, so it must not change between versions.
         assert_eq!(token.object_id().to_string(), "bedc46qap960hg01ka2oo1v1r");
         assert_eq!(token.secret_digest(), sha256(&GOLDEN.as_bytes()[60..]));
     }

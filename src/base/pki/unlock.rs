@@ -1,4 +1,4 @@
-//! The unlock key: what people keep apart from the machines, so that a stolen disk opens nothing.
+//! The unlock key. Operators store it away from the machines, so that a stolen disk cannot be decrypted.
 
 use std::fmt;
 use std::str::FromStr;
@@ -38,7 +38,7 @@ impl UnlockKey {
         &self.0
     }
 
-    /// The text that people keep. Wiped when dropped.
+    /// The key's text form, for operators to store. Wiped when dropped.
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(UNLOCK_KEY_PREFIX.len() + DIGITS + 1));
         text.push_str(UNLOCK_KEY_PREFIX);
@@ -49,7 +49,7 @@ impl UnlockKey {
         text
     }
 
-    /// A public name of the key: it stands in key files, so that a wrong key is told from damage.
+    /// The key's public id. Key files store it, to distinguish a wrong key from damage.
     pub fn id(&self) -> u64 {
         let mut id = [0; 8];
         hkdf::Salt::new(hkdf::HKDF_SHA256, &[])
@@ -67,10 +67,10 @@ impl fmt::Debug for UnlockKey {
     }
 }
 
-/// The text is not an unlock key. Nothing of the text is in the message: it may be one with a typing error.
+/// The text is not an unlock key. The message never quotes the text, which may be a mistyped real key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnlockKeyError {
-    /// It begins otherwise.
+    /// The text does not begin with [`UNLOCK_KEY_PREFIX`].
     #[error("it does not begin with {UNLOCK_KEY_PREFIX}")]
     Prefix,
     /// The rest is not 32 bytes of base64.
@@ -119,7 +119,7 @@ mod tests {
         check("SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh", UnlockKeyError::Digits);
         check("SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", UnlockKeyError::Digits);
         check("SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh-", UnlockKeyError::Digits);
-        // The last digit has two bits that are no part of the key: a key has one text.
+        // The last digit's two unused bits must be zero, so that each key has only one text form.
         check("SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh9", UnlockKeyError::Digits);
     }
 

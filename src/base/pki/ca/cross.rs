@@ -1,11 +1,11 @@
-//! How one root hands over to the next.
+//! Root rotation: cross-signing and checking a successor.
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyIdMethod};
 
 use super::super::{NodeIdentity, signing_request};
 use super::*;
 
-/// What a root certificate says of itself.
+/// The parsed fields of a root certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootFacts {
     /// The certificate alone, PEM without any text around it.
@@ -18,7 +18,7 @@ pub struct RootFacts {
     pub not_after_ms: u64,
     /// The digest of its public key: see [`RootCa::issuer`].
     pub issuer: String,
-    /// How many authorities may stand between it and a node; `None` is any number.
+    /// How many intermediate CAs may follow this root in a chain; `None` means no limit.
     pub path_length: Option<u32>,
 }
 
@@ -45,11 +45,11 @@ pub fn root_facts(roots_pem: &str) -> Result<Vec<RootFacts>, PkiError> {
 }
 
 impl RootCa {
-    /// The successor's certificate signed with this root's key, PEM: same subject, key and dates. It may sign nodes and
-    /// no further authorities.
+    /// Signs the successor's certificate with this root's key, and returns it as PEM. The result has the successor's
+    /// subject, key and dates, and may sign nodes but no further CAs.
     ///
-    /// It may outlive this root: verifiers look at the dates of everything in a chain but of the root they trust, and a
-    /// root that has expired must still be able to hand over.
+    /// The result may outlive this root, because an expired root must still be replaceable. Verifiers do not check the
+    /// dates of a trust anchor.
     ///
     /// # Errors
     /// [`PkiError::NoSuccessor`] when this root may sign nodes only.
@@ -63,7 +63,7 @@ impl RootCa {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = authority_usages();
         params.use_authority_key_identifier_extension = true;
-        // What the successor signs names its key by the identifier in its own certificate.
+        // Keep the successor's key identifier, because the certificates that it signs refer to that identifier.
         if let Some(identifier) = key_identifier(&given) {
             params.key_identifier_method = KeyIdMethod::PreSpecified(identifier);
         }
@@ -72,14 +72,14 @@ impl RootCa {
         self.sign(&params, &successor.key.public(), Some(&successor.subject))
     }
 
-    /// This root as the successor of another: `cross_signed` (PEM, from [`Self::cross_sign`]) ends every chain it signs.
+    /// Makes this root append `cross_signed` (PEM, from [`Self::cross_sign`]) to every chain that it signs.
     #[must_use]
     pub fn succeeding(self, cross_signed: String) -> Self {
         Self { cross_signed: Some(cross_signed), ..self }
     }
 
-    /// Signs certificates that nobody gets, and checks that nodes which trust `roots_pem` would take them, and nodes that
-    /// trust only this root. A root that a person gave may have limits that only a verifier finds.
+    /// Signs throwaway certificates and verifies them, both against `roots_pem` and against this root alone. A
+    /// user-supplied root may have constraints that only verification reveals.
     ///
     /// # Errors
     /// [`PkiError::UnfitRoot`] with the reason.

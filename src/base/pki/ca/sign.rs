@@ -1,7 +1,7 @@
 //! Signs certificates with their names copied byte for byte.
 //!
-//! Verifiers compare names as bytes. rcgen cannot write a name that repeats an attribute (`DC=example,DC=com`) or has several in
-//! one component. So rcgen lays the certificate out unsigned, the names are put in, and then it is signed.
+//! Verifiers compare names as bytes. rcgen cannot write a name that repeats an attribute (`DC=example,DC=com`) or has
+//! several in one component. So rcgen lays the certificate out unsigned, the names are put in, and then it is signed.
 
 use rcgen::{CertificateParams, Issuer, KeyIdMethod, PublicKeyData, SignatureAlgorithm, SigningKey};
 
@@ -32,7 +32,8 @@ impl RootCa {
         let body = der::element(der::SEQUENCE, &fields);
         let signature = der::bit_string(&self.signer.sign(&body).map_err(signing)?);
         let signed = der::element(der::SEQUENCE, &[&body, algorithm, &signature]);
-        // The parser reads only the well-formed beginning of a damaged name, and a copy of that is no name.
+        // The parser reads only the well-formed prefix of a damaged name, and a copy of that prefix is not a valid
+        // name.
         let has_names = identity::parse(&signed)
             .is_ok_and(|made| made.issuer().as_raw() == fields[ISSUER] && made.subject().as_raw() == fields[SUBJECT]);
         if !has_names {

@@ -32,7 +32,7 @@ fn names(certificate: &x509_parser::certificate::X509Certificate<'_>) -> Vec<Str
         .collect()
 }
 
-/// A request for another subject, the right to sign, every purpose, and extensions that nobody knows.
+/// A request that asks for another subject, CA rights, every key usage and an unknown extension.
 fn greedy_request(key: &impl SigningKey) -> String {
     let mut params = CertificateParams::default();
     params.distinguished_name = name(&[

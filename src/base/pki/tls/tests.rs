@@ -31,7 +31,7 @@ impl End {
         Self { connection: connection.into(), error: None }
     }
 
-    /// Takes what the other end wants to send; false when that is nothing.
+    /// Receives the other end's pending bytes. Returns false if there were none.
     fn take_from(&mut self, other: &mut Self) -> bool {
         let mut bytes = Vec::new();
         while other.connection.wants_write() {
@@ -49,7 +49,7 @@ impl End {
         }
     }
 
-    /// What this end thinks of the other at `now_ms`.
+    /// This end's classification of its peer at `now_ms`.
     fn peer(&self, now_ms: u64) -> Result<Class, Error> {
         match &self.error {
             Some(error) => Err(error.clone()),
@@ -58,7 +58,7 @@ impl End {
     }
 }
 
-/// Shakes hands at `now_ms`.
+/// Runs a handshake at `now_ms`.
 fn handshake(mut client: ClientConfig, mut server: ServerConfig, name: ServerName<'static>, now_ms: u64) -> [End; 2] {
     client.time_provider = Arc::new(ClockAt(now_ms));
     server.time_provider = Arc::new(ClockAt(now_ms));
@@ -69,7 +69,7 @@ fn handshake(mut client: ClientConfig, mut server: ServerConfig, name: ServerNam
     [client, server]
 }
 
-/// What a client and a server, both certified by `root`, think of each other: [the client's view, the server's].
+/// Connects a client and a server that both trust `root`. Returns the client's view of its peer, then the server's.
 fn meet(
     client: Option<&NodeIdentity>,
     server: &NodeIdentity,
@@ -252,7 +252,7 @@ fn ids_that_look_like_numbers_can_be_dialled() {
 fn any_server_will_do_for_fetching_the_root() {
     let foreign = root(2);
     let listener = manager(&foreign, NODE, NOW_MS);
-    // Long expired, and under another name: the digest in the token is what counts.
+    // The certificate is expired and has another name. Only the digest in the token matters here.
     let client = client_settings(None, Trust::Anything).unwrap();
     let server = server_settings(&listener, foreign.certificate_pem()).unwrap();
     let [client, server] = handshake(client, server, server_name(OTHER_NODE), NOW_MS + 86_400_000);
@@ -283,7 +283,7 @@ fn two_swarms_under_one_given_root_stay_apart() {
     let [seen_by_client, seen_by_server] = meet(Some(&theirs), &ours, &root, manager_name(), NOW_MS);
     check_refusal(&seen_by_client, "the certificate is of another swarm");
     check_refusal(&seen_by_server, "refuses our certificate");
-    // Somebody who belongs to no swarm yet may connect to either.
+    // An anonymous client may connect to either swarm.
     assert!(meet(None, &theirs, &root, manager_name(), NOW_MS).iter().all(Result::is_ok));
 }
 
@@ -418,14 +418,14 @@ fn bytes_off_the_wire_never_panic_a_server() {
         .unwrap();
 }
 
-/// Nodes of a rotation from `old` to `new`: one that has not moved and one that has.
+/// A rotation in progress: the old root, the new root, and one node certified by each.
 fn rotating() -> (RootCa, RootCa, NodeIdentity, NodeIdentity) {
     let (old, new) = (root(1), succeeding(&root(1), root(2)));
     let (stays, moved) = (manager(&old, NODE, NOW_MS), manager(&new, OTHER_NODE, NOW_MS));
     (old, new, stays, moved)
 }
 
-/// What two nodes, each with the root it was given, think of each other: (the client's view, the server's).
+/// Connects two nodes that each trust the given root. Returns the client's view of its peer, then the server's.
 fn meet_with(
     (client, client_roots): (&NodeIdentity, &RootCa),
     (server, server_roots): (&NodeIdentity, &RootCa),
@@ -441,7 +441,7 @@ fn meet_with(
 fn while_nodes_move_to_a_new_root_every_two_of_them_take_each_other() {
     let (old, new, stays, moved) = rotating();
     let another = manager(&new, NodeId(7), NOW_MS);
-    // A node that moved may have been given the new root already, one that has not moved cannot.
+    // Only a node with a new certificate can have received the new root.
     let nodes = [(&stays, &old), (&moved, &old), (&moved, &new), (&another, &old), (&another, &new)];
     let mut pairs = 0;
     for client in nodes {
@@ -463,7 +463,7 @@ fn while_nodes_move_to_a_new_root_every_two_of_them_take_each_other() {
 #[test]
 fn after_a_rotation_a_node_that_did_not_move_is_refused_on_either_side() {
     let (old, new, stays, moved) = rotating();
-    // It has the old root still, and does not refuse those who moved: they must refuse it.
+    // The node with the old root still accepts the rotated nodes, so they must be the ones to refuse.
     let (seen_by_client, seen_by_server) = meet_with((&stays, &old), (&moved, &new));
     check_refusal(&seen_by_server, "not signed by this swarm's root");
     check_refusal(&seen_by_client, "does not know the root that signed our certificate");
@@ -474,13 +474,13 @@ fn after_a_rotation_a_node_that_did_not_move_is_refused_on_either_side() {
 #[test]
 fn a_node_that_moved_and_missed_the_end_knows_those_that_were_certified_since() {
     let (old, new, stays, moved) = rotating();
-    // After the end the new root signs without the old one's help.
+    // After the rotation, chains no longer include the cross-signed certificate.
     let since = manager(&root(2), NodeId(9), NOW_MS);
     assert_eq!(since.chain().len(), 1);
     let valid = |node: &NodeIdentity| Ok(Class::Valid(*node.identity()));
     assert_eq!(meet_with((&moved, &old), (&since, &new)), (valid(&since), valid(&moved)));
     assert_eq!(meet_with((&since, &new), (&moved, &old)), (valid(&moved), valid(&since)));
-    // One that did not move knows nothing of it.
+    // A node with an old certificate does not know the new root.
     let (seen_by_client, _) = meet_with((&stays, &old), (&since, &new));
     check_refusal(&seen_by_client, "not signed by this swarm's root");
 }
@@ -490,7 +490,7 @@ fn only_what_a_trusted_root_signed_is_trusted_from_ones_own_chain() {
     let (ours, theirs) = (root(1), root(2));
     let node = manager(&ours, NODE, NOW_MS);
     let stranger = manager(&theirs, OTHER_NODE, NOW_MS);
-    // Another root, its successor's certificate, and a node's certificate, hung behind our own.
+    // Append to the node's chain a foreign root, that root's successor, or another node's certificate.
     for hung in [
         theirs.certificate_pem().to_owned(),
         theirs.cross_sign(&root(3), &mut SeededEntropy::new(1)).unwrap(),
@@ -515,7 +515,7 @@ fn a_swarm_that_turns_to_a_third_root_midway_stays_whole() {
             assert_eq!(seen, expected);
         }
     }
-    // At the end only the last one counts.
+    // After the rotation, only the third root is trusted.
     for left in &nodes[..2] {
         assert!(meet_with((&nodes[2], &third), (left, &old)).0.is_err());
     }

@@ -11,7 +11,7 @@ fn certificates(pem_text: &str) -> Vec<CertificateDer<'static>> {
     pem::certificates(pem_text, "test").unwrap()
 }
 
-/// A root that a person made, with these limits.
+/// A user-supplied root with the constraints that `limit` sets.
 fn limited(limit: impl FnOnce(&mut CertificateParams)) -> RootCa {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
@@ -89,7 +89,7 @@ fn a_root_whose_limits_shut_nodes_out_is_found_before_it_is_used() {
     let fit = root(2);
     let cross = old.cross_sign(&fit, entropy).unwrap();
     assert_eq!(fit.succeeding(cross).rehearse(old.certificate_pem(), CLUSTER, NOW_MS, entropy), Ok(()));
-    // Signed by somebody else than whom the nodes trust.
+    // Cross-signed by a root that the nodes do not trust.
     let cross = root(3).cross_sign(&root(2), entropy).unwrap();
     assert!(root(2).succeeding(cross).rehearse(old.certificate_pem(), CLUSTER, NOW_MS, entropy).is_err());
 }
@@ -105,7 +105,7 @@ fn facts_are_those_of_every_root_in_the_text() {
     assert_eq!(second.not_before_ms, NOW_MS - 86_400_000);
     assert_eq!(second.not_after_ms, NOW_MS + 630_720_000_000);
     assert_eq!((first.path_length, second.path_length), (None, Some(1)));
-    // What we write is what we would write of it again, so that its digest is the one in join tokens.
+    // Re-encoding a generated root gives the same PEM, so its digest still matches join tokens.
     assert_eq!(second.pem, ours.certificate_pem());
     assert!(matches!(root_facts("hello"), Err(PkiError::Unreadable { .. })));
     let node = manager(&ours, NODE, NOW_MS);
