@@ -1,9 +1,9 @@
-//! Replacing a key and its certificate, which are two files, so that a crash between them is no loss.
+//! Crash-safe replacement of a key and its certificate, which are two files.
 //!
-//! The new chain is written beside the old one and synced; then the key file is replaced; then the new chain takes the old
-//! one's name. Whoever reads looks for a new chain first: one that belongs to the key file's key is complete, and takes its
-//! name now; any other belongs to a key that was never written, and is removed. So at every moment the key file has a chain
-//! that belongs to it, in one of the two places.
+//! A replacement has three steps: write and sync the new chain under a temporary name, replace the key file, and rename
+//! the new chain into place. Recovery looks for the temporary chain. If that chain matches the key file, recovery
+//! finishes the rename. Otherwise the new key was never written, and recovery removes the chain. So one of the two
+//! chains always matches the key file.
 
 use std::io;
 use std::path::Path;
@@ -12,14 +12,14 @@ use crate::base::sys::files::{self, Disk};
 
 /// A node's certificate chain, PEM.
 pub const CHAIN: &str = "node.crt";
-/// A chain that is to take its place.
+/// The temporary name of a new chain.
 const NEXT_CHAIN: &str = "node.crt.next";
 
-/// Replaces the chain in the directory `pki`, and the key file by means of `write_key`, which must replace it as a whole
-/// and durably.
+/// Replaces the chain in the directory `pki`, and calls `write_key`, which must replace the key file atomically and
+/// durably.
 ///
 /// # Errors
-/// When the disk refuses. Both old files count then, or both new ones, as [`recover`] finds out.
+/// On an I/O error. [`recover`] then yields either both old files or both new ones.
 pub fn replace(
     disk: &dyn Disk,
     pki: &Path,
@@ -32,11 +32,11 @@ pub fn replace(
     disk.sync_dir(pki)
 }
 
-/// Finishes or undoes a replacement that was cut off. `belongs` tells whether a chain is of the key in the key file. True
-/// when it was finished.
+/// Finishes or undoes an interrupted replacement. `belongs` tells whether a chain matches the key in the key file.
+/// Returns true if a replacement was finished.
 ///
 /// # Errors
-/// When the disk refuses, or `belongs` cannot tell.
+/// On an I/O error, or if `belongs` fails.
 pub fn recover<E: From<io::Error>>(
     disk: &dyn Disk,
     pki: &Path,
@@ -70,7 +70,7 @@ mod tests {
 
     const PKI: &str = "/d/pki";
 
-    /// A disk with the pair 1.
+    /// A disk that holds `chain 1` and `key 1`.
     fn disk() -> TestDisk {
         let disk = TestDisk::new();
         disk.create_dir(Path::new(PKI)).unwrap();
@@ -78,7 +78,7 @@ mod tests {
         disk
     }
 
-    /// Replaces whatever is there by a pair of this number: the chain `chain N` belongs to the key `key N`.
+    /// Replaces the files with the matching pair `chain N` and `key N`, where N is `number`.
     fn renew(disk: &TestDisk, number: u32) -> io::Result<()> {
         let pki = Path::new(PKI);
         replace(disk, pki, &format!("chain {number}"), || {
@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    /// What a start finds: the number of the pair.
+    /// Runs recovery, checks that key and chain match, and returns their number.
     #[track_caller]
     fn check(disk: &TestDisk) -> u32 {
         let key = text(disk, "node.key").unwrap();
@@ -115,11 +115,11 @@ mod tests {
             disk.set_budget(budget);
             let done = renew(&disk, 2).is_ok();
             disk.set_budget(u64::MAX);
-            // The process was killed: everything that it did is there.
+            // The process was killed, so all its writes survive.
             let number = check(&disk.crash(usize::MAX, |_, _| true));
             found[number as usize] += 1;
             assert!(!done || number == 2);
-            // The power failed: of what was not synced, nothing, some of the names, all of the bytes.
+            // The power failed. Some unsynced name changes survive, with none or all of the unsynced bytes.
             for names in 0..4 {
                 for keep in [false, true] {
                     let number = check(&disk.crash(names, |_, _| keep));
@@ -166,7 +166,7 @@ mod tests {
             disk.set_budget(budget);
             let _ = renew(&disk, 2);
             disk.set_budget(u64::MAX);
-            // The process lived on and tries again, without a look at what is there.
+            // The process survived the error and retries without running recovery.
             renew(&disk, 3).unwrap();
             assert_eq!(check(&disk.crash(0, |_, _| false)), 3);
         }

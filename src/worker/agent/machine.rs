@@ -1,6 +1,6 @@
-//! When to ask for a new certificate, which roots to trust, when to report. Decides only: no clock, no files, no network.
+//! Decides when to renew the certificate, which roots to trust, and when to report. Reads no clock and does no I/O.
 //!
-//! Time comes in twice: the monotonic clock paces attempts, the wall clock says how old a certificate is.
+//! The caller passes two times: the monotonic clock paces retries, and the wall clock gives the certificate's age.
 
 use std::time::Duration;
 
@@ -9,124 +9,125 @@ use crate::base::sys::entropy::SeededEntropy;
 use crate::base::sys::time::Instant;
 use crate::base::types::Role;
 
-/// The pause after the first attempt that failed; each further one is twice as long (swarmkit's `ca/renewer.go`).
+/// The backoff after the first failure. It doubles with each further failure (swarmkit's `ca/renewer.go`).
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause between attempts.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
-/// The longest one while the certificate is over.
+/// The longest pause while the certificate is expired.
 const EXPIRED_PAUSE: Duration = Duration::from_secs(60);
-/// After a renewal the swarm may go on asking for one until word of it has come round: so long that is no news.
+/// How long renewal requests are ignored after a renewal. A manager repeats its request until it learns of the new
+/// certificate.
 const SETTLING: Duration = Duration::from_secs(10);
-/// A report that failed is made again after this, then after twice as long, up to [`REPORT_LONGEST`].
+/// The backoff after the first failed report. It doubles up to [`REPORT_LONGEST`].
 const REPORT_FIRST: Duration = Duration::from_secs(1);
 const REPORT_LONGEST: Duration = Duration::from_secs(60);
 
-/// What matters of a certificate here.
+/// The fields of a certificate that the machine uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// The role it names.
+    /// The role in the certificate.
     pub role: Role,
-    /// Its beginning, milliseconds since 1970.
+    /// The start of validity, milliseconds since 1970.
     pub not_before_ms: u64,
-    /// Its end, milliseconds since 1970.
+    /// The end of validity, milliseconds since 1970.
     pub not_after_ms: u64,
 }
 
-/// What happened.
+/// An input to the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Time passed.
     Tick,
-    /// The swarm says what it wants of this node.
+    /// The swarm sent this node's desired state.
     Told {
-        /// The role it has now.
+        /// The node's current role.
         role: Role,
-        /// It should have a new certificate.
+        /// Whether the node should renew its certificate.
         renew: bool,
         /// The roots to trust, PEM.
         roots: String,
     },
-    /// Somebody says that these are the roots, PEM: no more than an offer, as those of [`Event::Told`].
+    /// An unauthenticated peer offered these roots (PEM). They are verified before use, like those of [`Event::Told`].
     Offered(String),
-    /// The certificate that [`Effect::Renew`] asked for is here, on disk and in use.
+    /// [`Effect::Renew`] succeeded. The new certificate is on disk and in use.
     Renewed(Facts),
-    /// No certificate came of [`Effect::Renew`].
+    /// [`Effect::Renew`] failed.
     NotRenewed,
-    /// A manager takes the certificate for over, whatever our clock says.
+    /// A manager rejected the certificate as expired, regardless of this node's clock.
     Refused,
     /// The roots are on disk and in use.
     Trusted(String),
-    /// Our own certificate does not lead to these roots.
+    /// The offered roots did not sign this node's certificate.
     NotTrusted,
-    /// They cannot be written down now.
+    /// The offered roots could not be saved.
     NotWritten,
-    /// The swarm has the report.
+    /// The swarm received the report.
     Reported,
-    /// It has not.
+    /// The report failed.
     NotReported,
-    /// A manager can be reached again, or another one: what failed before may succeed now.
+    /// The node connected to a manager, so failed requests may now succeed.
     Connected,
 }
 
-/// What must be done; each is answered by an event before the same is asked for again.
+/// An action for the caller. The machine does not repeat an effect until an event has reported its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Ask for a new certificate. [`Event::Renewed`] or [`Event::NotRenewed`].
+    /// Request a new certificate. Answer with [`Event::Renewed`] or [`Event::NotRenewed`].
     Renew,
-    /// Check that our own certificate is valid under these roots; if it is, write them down and use them.
-    /// [`Event::Trusted`], [`Event::NotTrusted`] or [`Event::NotWritten`].
+    /// If this node's certificate is valid under these roots, save and use them. Answer with [`Event::Trusted`],
+    /// [`Event::NotTrusted`] or [`Event::NotWritten`].
     Trust(String),
-    /// Tell the swarm what this node is and which root its certificate leads to. [`Event::Reported`] or
+    /// Report the node's description and its certificate's issuer to the swarm. Answer with [`Event::Reported`] or
     /// [`Event::NotReported`].
     Report,
 }
 
-/// A pause that grows while something keeps failing.
+/// The state of an exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
 struct Retry {
     failures: u32,
-    /// Not before this.
+    /// The earliest time of the next attempt.
     at: Instant,
 }
 
-/// The machine.
+/// The agent's state machine.
 #[derive(Debug)]
 pub struct Machine {
     held: Facts,
     /// The roots in use.
     roots: String,
-    /// When the certificate is renewed by its age, milliseconds since 1970.
+    /// The time of the scheduled renewal, milliseconds since 1970.
     due_ms: u64,
     /// The role that the swarm says this node has; `None` until it has said so.
     role: Option<Role>,
-    /// The swarm wants a new certificate to be asked for.
+    /// Whether the swarm has requested a renewal.
     wanted: bool,
-    /// That is no news before this moment.
+    /// `wanted` is ignored until this time.
     settled: Instant,
     /// A manager has refused the certificate.
     refused: bool,
     renewing: bool,
     retry: Retry,
-    /// The last renewal brought a certificate that is to be renewed at once.
+    /// Whether the last renewal returned a certificate that already needs renewal.
     fruitless: bool,
     /// Roots that were offered and are not in use.
     offered: Option<String>,
-    /// Whether they are to be looked at: once, and once more after each new certificate.
+    /// Whether `offered` needs a check. Roots are checked when offered, and again after each renewal.
     unchecked: bool,
     trusting: bool,
     trust_retry: Retry,
-    /// There is something that was not reported yet.
+    /// Whether a report is pending.
     unreported: bool,
     reporting: bool,
     report_retry: Retry,
-    /// When it was asked last.
+    /// The time of the last step.
     asked: Instant,
     jitter: SeededEntropy,
 }
 
 impl Machine {
-    /// A machine for a node that holds this certificate and trusts these roots. `seed` spreads the renewals of nodes that
-    /// joined together.
+    /// A machine for a node that holds this certificate and trusts these roots. `seed` spreads the renewals of nodes
+    /// that joined together.
     pub fn new(held: Facts, roots: String, seed: u64) -> Self {
         let mut machine = Self {
             held,
@@ -174,7 +175,7 @@ impl Machine {
                 }
                 self.unreported = true;
             }
-            // Asked again the answer would be the same, until the roots or our certificate are others.
+            // Do not retry: the result stays the same until the roots or the certificate change.
             Event::NotTrusted => self.trusting = false,
             Event::NotWritten => {
                 (self.trusting, self.unchecked) = (false, self.offered.is_some());
@@ -187,7 +188,7 @@ impl Machine {
             }
             Event::Connected => {
                 self.report_retry = Retry::default();
-                // A session begins anew with each new certificate: that must not bring the next one.
+                // Each renewal restarts the session. That reconnect must not trigger the next renewal.
                 if !self.fruitless {
                     self.retry = Retry::default();
                 }
@@ -206,14 +207,15 @@ impl Machine {
             }
         }
         if self.is_expired(now_ms) && !self.fruitless {
-            // A machine that slept past the end took the pause of one that had time: our clock stood still meanwhile.
+            // The monotonic clock stops during a suspend, so a long backoff may still run after the certificate has
+            // expired. Shorten it.
             self.retry.at = self.retry.at.min(now + EXPIRED_PAUSE);
         }
         if !self.renewing && now >= self.retry.at && self.needs_renewal(now, now_ms) {
             self.renewing = true;
             effects.push(Effect::Renew);
         }
-        // A node whose certificate is over can only ask for a new one.
+        // A node with an expired certificate may only request a new one, so it cannot report.
         if self.unreported && !self.reporting && now >= self.report_retry.at && !self.is_expired(now_ms) {
             (self.reporting, self.unreported) = (true, false);
             effects.push(Effect::Report);
@@ -222,7 +224,7 @@ impl Machine {
     }
 
     fn on_told(&mut self, role: Role, renew: bool, roots: String) {
-        // News: what failed before is another matter.
+        // A new role or a new renewal request resets the backoff.
         if self.role != Some(role) || (renew && !self.wanted) {
             self.retry = Retry::default();
         }
@@ -245,8 +247,8 @@ impl Machine {
         self.settled = now + SETTLING;
         self.unreported = true;
         self.unchecked = self.offered.is_some();
-        // A certificate of the wrong role, or one that by our clock or a manager's is as good as over, would be asked for
-        // without end.
+        // Back off if the new certificate has the wrong role, or may already be due by this node's clock or a
+        // manager's. Otherwise renewals would loop without pause.
         let refused = std::mem::take(&mut self.refused);
         self.fruitless = self.needs_renewal(now, now_ms);
         if refused || self.fruitless {
@@ -256,12 +258,12 @@ impl Machine {
         }
     }
 
-    /// Until the next attempt. No pause outlasts the certificate by much: without one in force there is no session, and so no
-    /// news that managers are back.
+    /// Schedules the next renewal attempt, normally no later than shortly after expiry. With an expired certificate the
+    /// node has no session, so no event would tell it that the managers are back.
     fn pause_renewals(&mut self, now: Instant, now_ms: u64) {
         let left = Duration::from_millis(self.held.not_after_ms.saturating_sub(now_ms));
         let longest = match self.fruitless && left.is_zero() {
-            // They are there, and our clock is wrong: the next one would be over as well.
+            // The managers are reachable, but this node's clock is wrong: the next certificate would look expired too.
             true => LONGEST_PAUSE,
             false => left.clamp(EXPIRED_PAUSE, LONGEST_PAUSE),
         };
@@ -271,7 +273,7 @@ impl Machine {
     /// Whether there is a reason to ask for a certificate now.
     fn needs_renewal(&self, now: Instant, now_ms: u64) -> bool {
         let other_role = self.role.is_some_and(|role| role != self.held.role);
-        // Made by a clock that ran ahead and was set since: others refuse it as soon as they look at it again.
+        // The issuer's clock was ahead and has been corrected. Peers will refuse the certificate at their next check.
         let from_the_future = now_ms < self.held.not_before_ms;
         let ordered = self.refused || (self.wanted && now >= self.settled);
         other_role || ordered || now_ms >= self.due_ms || from_the_future
@@ -284,15 +286,15 @@ impl Machine {
     /// A random moment between half and four fifths of the certificate's life.
     fn choose_moment(&mut self) -> u64 {
         let Facts { not_before_ms, not_after_ms, .. } = self.held;
-        // Of a certificate that is not dated back, or not from an authority of ours, the whole life is meant.
+        // Exclude the backdating from the lifetime, unless the certificate is too short-lived to have been backdated.
         let begin_ms = Some(not_before_ms.saturating_add(BACKDATED_MS)).filter(|begin| *begin < not_after_ms);
         let begin_ms = begin_ms.unwrap_or(not_before_ms);
         let life_ms = not_after_ms.saturating_sub(begin_ms);
         begin_ms + life_ms / 2 + self.jitter.below(life_ms / 10 * 3 + 1)
     }
 
-    /// The pause before the next attempt: between half of it and all of it, so that nodes which failed together do not
-    /// return together.
+    /// Advances a backoff. The pause is jittered to 50-100 % of its length, so that nodes that failed together do not
+    /// retry together.
     fn later(&mut self, now: Instant, retry: Retry, first: Duration, longest: Duration) -> Retry {
         let pause = first.saturating_mul(1 << retry.failures.min(16)).min(longest);
         let half = pause / 2;
@@ -301,18 +303,18 @@ impl Machine {
         Retry { failures: retry.failures.saturating_add(1), at }
     }
 
-    /// When the certificate is renewed by its age, milliseconds since 1970.
+    /// The time of the scheduled renewal, milliseconds since 1970.
     pub const fn renews_at_ms(&self) -> u64 {
         self.due_ms
     }
 
-    /// When to send [`Event::Tick`] at the latest, as far as the monotonic clock says; the wall clock may make something
-    /// due before.
+    /// The latest time for the next [`Event::Tick`], by the monotonic clock. The wall clock may make a renewal due
+    /// earlier.
     pub fn next_deadline(&self) -> Option<Instant> {
         let renewal = (!self.renewing && self.retry.failures > 0).then_some(self.retry.at);
         let report = (self.unreported && !self.reporting).then_some(self.report_retry.at);
         let trust = (self.unchecked && !self.trusting).then_some(self.trust_retry.at);
-        // What was due and was not done waits for something else: for a certificate, or for the wall clock.
+        // Skip past deadlines: those actions are waiting for a certificate or for the wall clock.
         renewal.into_iter().chain(report).chain(trust).filter(|at| *at > self.asked).min()
     }
 }
@@ -323,14 +325,14 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
     const DAY_MS: u64 = 24 * HOUR_MS;
-    /// When the certificate of these scripts was signed.
+    /// When the test certificate was signed.
     const SIGNED_MS: u64 = 1_000 * DAY_MS;
 
     fn at(seconds: u64) -> Instant {
         Instant::from_nanos(seconds * 1_000_000_000)
     }
 
-    /// A certificate signed at this moment, for so long.
+    /// A certificate signed at `signed_ms` with a lifetime of `life_ms`.
     fn facts(role: Role, signed_ms: u64, life_ms: u64) -> Facts {
         Facts { role, not_before_ms: signed_ms - BACKDATED_MS, not_after_ms: signed_ms + life_ms }
     }
@@ -339,14 +341,14 @@ mod tests {
         Event::Told { role, renew, roots: roots.to_owned() }
     }
 
-    /// A machine, and its two clocks, which go together.
+    /// A machine whose monotonic and wall clocks advance together.
     struct Bench {
         machine: Machine,
         seconds: u64,
     }
 
     impl Bench {
-        /// A worker that has reported and been told what it is already.
+        /// A worker that has sent its first report and received its unchanged role.
         fn new(life_ms: u64) -> Self {
             let machine = Machine::new(facts(Role::Worker, SIGNED_MS, life_ms), "root".to_owned(), 7);
             let mut bench = Self { machine, seconds: 0 };
@@ -360,7 +362,7 @@ mod tests {
             SIGNED_MS + self.seconds * 1000
         }
 
-        /// Takes one step so many seconds later.
+        /// Advances the clocks by `seconds`, steps the machine and checks the effects.
         #[track_caller]
         fn check(&mut self, seconds: u64, event: Event, expected: &[Effect]) {
             self.seconds += seconds;
@@ -368,7 +370,7 @@ mod tests {
             assert_eq!(effects, expected, "after {} s", self.seconds);
         }
 
-        /// Lets time pass until something is asked for; how many seconds that took.
+        /// Ticks until the machine returns effects. Returns the elapsed seconds.
         #[track_caller]
         fn wait(&mut self, step: u64, expected: &[Effect]) -> u64 {
             for waited in (step..).step_by(usize::try_from(step).expect("small")).take(200_000) {
@@ -397,7 +399,7 @@ mod tests {
         moments.sort_unstable();
         moments.dedup();
         assert!(moments.len() > 15, "the moments are not spread: {moments:?}");
-        // Not dated back.
+        // A certificate that is not backdated.
         let facts = Facts { role: Role::Worker, not_before_ms: SIGNED_MS, not_after_ms: SIGNED_MS + HOUR_MS };
         let machine = Machine::new(facts, String::new(), 1);
         assert!((SIGNED_MS + HOUR_MS / 2..=SIGNED_MS + HOUR_MS / 5 * 4).contains(&machine.renews_at_ms()));
@@ -430,7 +432,7 @@ mod tests {
             assert!((full / 2..=full + 1).contains(pause), "{failure}: {pauses:?}");
         }
         assert!(pauses[12] >= 1800);
-        // A manager that can be reached again ends the pause, and the next failure counts from the beginning.
+        // A reconnect ends the pause and resets the backoff.
         bench.check(0, Event::NotRenewed, &[]);
         bench.check(1, Event::Connected, &[Effect::Renew]);
         bench.check(0, Event::NotRenewed, &[]);
@@ -460,7 +462,7 @@ mod tests {
             bench.check(0, Event::Reported, &[]);
         };
         bench.check(1, Event::Refused, &[Effect::Renew]);
-        // One whose clock is far ahead refuses the new ones as well.
+        // A manager whose clock is far ahead refuses the new certificates too.
         let mut pause = 0;
         for _ in 0..14 {
             renew(&mut bench);
@@ -468,7 +470,7 @@ mod tests {
             pause = bench.wait(1, &[Effect::Renew]);
         }
         assert!(pause >= 1800, "{pause}");
-        // One that takes it ends the pause.
+        // A manager that accepts the certificate resets the backoff.
         renew(&mut bench);
         bench.check(0, Event::Connected, &[]);
         bench.check(1, Event::Refused, &[Effect::Renew]);
@@ -499,7 +501,7 @@ mod tests {
         bench.check(1, told(Role::Worker, true, "other"), &[Effect::Trust("other".to_owned())]);
         bench.check(1, Event::Trusted("other".to_owned()), &[Effect::Report]);
         bench.check(0, Event::Reported, &[]);
-        // It still wants another one: that is an order of its own.
+        // A renewal request that outlasts the settling time counts as a new request.
         bench.check(8, Event::Tick, &[Effect::Renew]);
     }
 
@@ -518,13 +520,13 @@ mod tests {
         bench.check(0, Event::Renewed(manager), &[Effect::Report]);
         bench.check(0, Event::Reported, &[]);
         bench.check(100, told(Role::Manager, false, "root"), &[]);
-        // And back: at once, however often it failed before.
+        // A change back to worker renews at once, despite the earlier failures.
         bench.check(1, told(Role::Worker, false, "root"), &[Effect::Renew]);
     }
 
     #[test]
     fn a_new_certificate_that_our_clock_calls_over_or_due_is_not_replaced_without_pause() {
-        // The authority's clock is so far behind ours: what it signs is over, or will be in ten minutes.
+        // The CA's clock lags so far that new certificates look expired, or ten minutes from expiry.
         let over = (2 * HOUR_MS, Vec::new(), 3600);
         let due = (HOUR_MS / 6 * 5, vec![Effect::Report], 600);
         for (behind_ms, effects, longest) in [over, due] {
@@ -534,7 +536,7 @@ mod tests {
                 let renewed = facts(Role::Worker, bench.now_ms() - behind_ms, HOUR_MS);
                 bench.check(0, Event::Renewed(renewed), &effects);
                 bench.check(0, Event::Reported, &[]);
-                // The session begins anew with it.
+                // The new certificate restarts the session.
                 bench.check(0, Event::Connected, &[]);
                 let full = (5_u64 << renewal).min(longest);
                 let pause = bench.wait(1, &[Effect::Renew]);
@@ -555,7 +557,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_done_now_is_no_reason_to_look_again_at_once() {
-        // It starts with a certificate that is over, and gets no other one.
+        // The node starts with an expired certificate, and the renewal fails.
         let machine = Machine::new(facts(Role::Worker, SIGNED_MS - 9 * DAY_MS, DAY_MS), "root".to_owned(), 7);
         let mut bench = Bench { machine, seconds: 10 };
         bench.check(0, Event::Tick, &[Effect::Renew]);
@@ -587,7 +589,7 @@ mod tests {
         bench.check(1, Event::Trusted("new".to_owned()), &[Effect::Report]);
         bench.check(0, Event::Reported, &[]);
         bench.check(1, told(Role::Worker, false, "new"), &[]);
-        // A manager that knows of no roots says nothing about them.
+        // An empty root bundle is ignored.
         bench.check(1, told(Role::Worker, false, ""), &[]);
     }
 

@@ -1,4 +1,4 @@
-//! A worker's way to the swarm: a session with one manager, and calls to whichever answers.
+//! A worker's connection to the swarm: a session with one manager, and calls to any manager that answers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,53 +16,53 @@ use crate::base::types::session::{MISSED, VOUCH};
 use crate::base::types::{Code, Lineage, NodeId, Revision, Status};
 use crate::transport::client::{Client, ClientError, Session};
 
-/// Connecting, and one call, may take so long.
+/// The timeout for connecting, and for one call.
 const ATTEMPT: Duration = Duration::from_secs(3);
-/// A call goes to so many managers before it has failed.
+/// The most attempts for one call, each with a newly chosen manager.
 const ATTEMPTS: usize = 3;
-/// The thread looks so often whether it is to end.
+/// How often the thread checks for a stop request during a session.
 const TURN: Duration = Duration::from_millis(500);
-/// The pause before the next session, and what it grows by each time: to twice as much and this (swarmkit's
+/// The first pause between sessions. Each further pause is twice the previous one plus this (swarmkit's
 /// `agent/session.go`).
 const MORE_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause, at the default heartbeat period.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
-/// In a session the managers are written down so often at least, for the time that is written with them: a machine without a
-/// battery for its clock begins there, and takes no certificate that is newer by more than a day.
+/// During a session, the manager list is saved at least this often, to refresh the timestamp saved with it. A machine
+/// without a real-time clock starts from that timestamp, and refuses certificates issued more than a day later.
 const REMEMBER: Duration = Duration::from_secs(86_400);
 
-/// A manager of another history is not taken for so long after one of the own has answered.
+/// Managers of another lineage are rejected for this long after a manager of this node's lineage has answered.
 const LOYALTY: Duration = Duration::from_secs(60);
 
-/// A session whose manager has nothing to say to this node for so long is begun with another one.
+/// If a new session delivers no item for this long, the worker tries another manager.
 const FIRST_WORD: Duration = Duration::from_secs(15);
 
-/// When none of the own has served for so long, another history is as good, and believed that this node was removed.
+/// After this long without a session in its own lineage, the node trusts another lineage, even about its removal.
 const OUTLIVED: Duration = Duration::from_secs(600);
 
-/// Stands in the list of managers for one that a manager alone has left out.
+/// The placeholder id of a manager that stays in the list although a sole manager no longer names it.
 pub const LEFT_OUT: NodeId = NodeId(0);
 
-/// Writes down where the managers are, and to which history of the swarm they belong.
+/// A callback that saves the managers' addresses and their lineage.
 pub type Remember = Box<dyn FnMut(&[(NodeId, String)], Option<Lineage>) + Send>;
 
-/// The manager that a worker is in touch with, or why there is none. Clones share it.
+/// The status of a worker's connection to a manager. Clones share the status.
 #[derive(Clone, Debug, Default)]
 pub struct Link(Arc<Mutex<LinkState>>, Arc<Mutex<Option<Duration>>>);
 
 /// What `skep status` says of a worker's connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkState {
-    /// Who, and where it was dialled.
+    /// The connected manager's id and the address that was dialled.
     pub manager: Option<(NodeId, String)>,
-    /// Its clock minus ours, milliseconds.
+    /// The manager's clock minus this node's, in milliseconds.
     pub clock_offset_ms: Option<i64>,
     /// Why there is no session; empty while there is one.
     pub trouble: String,
 }
 
 impl Link {
-    /// As it is now.
+    /// The current status.
     pub fn state(&self) -> LinkState {
         self.0.lock().expect("no code panics while it holds this lock").clone()
     }
@@ -81,39 +81,39 @@ impl Link {
     }
 }
 
-/// What it is made of.
+/// The arguments of [`Outside::new`].
 pub struct Parts {
     /// The node's identity.
     pub own: Own,
-    /// This machine.
+    /// The description of this machine.
     pub description: NodeDescription,
     /// Managers that the node remembers.
     pub known: Vec<(NodeId, String)>,
-    /// Addresses that a person gave.
+    /// Manager addresses that the operator supplied.
     pub given: Vec<String>,
-    /// The hello of a node with a manager's certificate.
+    /// The hello to send while the node has a manager's certificate.
     pub hello: Hello,
-    /// The history of the swarm that the node belongs to, if it knows.
+    /// The node's lineage, if known.
     pub lineage: Option<Lineage>,
-    /// Dropping its other end stops the thread.
+    /// Dropping the sender stops the thread.
     pub stop: Receiver<()>,
-    /// What `skep status` shows.
+    /// The connection status that `skep status` shows.
     pub link: Link,
-    /// Writes the managers down when they are others, and now and then for the time's sake.
+    /// Saves the manager list when it changes, and daily to refresh the saved timestamp.
     pub remember: Remember,
 }
 
-/// The way.
+/// A worker's implementation of [`Swarm`], which reaches the managers over the network.
 pub struct Outside {
     own: Own,
     description: NodeDescription,
     remotes: Remotes,
     hello: Hello,
-    /// The history of the managers that it was with.
+    /// The node's lineage, taken from the last manager that served it.
     lineage: Option<Lineage>,
-    /// When one of them answered last, whatever it said.
+    /// When a manager of this lineage last answered, even with an error.
     own_seen: Option<Instant>,
-    /// When one of them served last, or this node began, and where that was.
+    /// When a manager of this lineage last served a session, and its address. Initially the node's start time.
     own_served: (Instant, String),
     stop: Receiver<()>,
     stopped: bool,
@@ -122,7 +122,7 @@ pub struct Outside {
     remember_at: Instant,
     managers: Vec<(NodeId, String)>,
     session: Option<Current>,
-    /// The session has just said its first word.
+    /// Whether the session has just delivered its first item, so that [`News::Connected`] is due.
     connected: bool,
     retry_at: Instant,
     /// The last moment to reconnect before the node is marked down. No pause goes past it.
@@ -135,10 +135,11 @@ pub struct Outside {
 struct Current {
     session: Session,
     addr: String,
-    /// The end of the certificate it was begun with: it begins anew with the next one, before its manager closes it.
+    /// The expiry of the certificate that the session began with. After a renewal the worker restarts the session,
+    /// before the manager would close it as expired.
     not_after_ms: u64,
     begun: Instant,
-    /// It has said something.
+    /// Whether the session has delivered an item.
     heard: bool,
 }
 
@@ -149,7 +150,7 @@ impl std::fmt::Debug for Outside {
 }
 
 impl Outside {
-    /// Begins without a session.
+    /// Creates the client without connecting.
     pub fn new(parts: Parts) -> Self {
         let Parts { own, description, known, given, hello, lineage, stop, link, remember } = parts;
         let seed = OsEntropy.next_u64();
@@ -178,7 +179,7 @@ impl Outside {
         }
     }
 
-    /// A connection to a manager, with the certificate as it is now.
+    /// Connects to a manager with the current certificate.
     fn connect(&mut self, addr: &str) -> Result<Client, Status> {
         let hello = self.hello.clone();
         let target = self.own.target(addr, wall_ms(), || hello)?;
@@ -188,8 +189,8 @@ impl Outside {
         Ok(client)
     }
 
-    /// After `skep recover` on the wrong side of a cut there are managers of two histories. A node stays with its own, unless none
-    /// of that can be reached any more.
+    /// Rejects a manager of another lineage, unless no manager of this node's lineage is reachable. Two lineages exist
+    /// after `skep recover` ran on the wrong side of a network partition.
     fn check_history(&mut self, now: Instant, addr: &str, lineage: Lineage) -> Result<(), Status> {
         if self.lineage == Some(lineage) {
             self.own_seen = Some(now);
@@ -204,13 +205,13 @@ impl Outside {
             .with_hint("it is tried again only if no other manager can be reached"))
     }
 
-    /// Whether a manager that says so belongs to another history.
+    /// Whether `lineage` and this node's lineage are both known, and differ.
     fn is_foreign(&self, lineage: Lineage) -> bool {
         lineage != Lineage(0) && self.lineage.is_some_and(|own| own != lineage)
     }
 
-    /// Whether the own managers have been there so lately that no other history is listened to. Those that answer without a
-    /// leader may have one again soon, but not for ever.
+    /// Whether this node's lineage was seen recently enough to reject other lineages. Managers that answer without a
+    /// leader may soon elect one, but the wait is limited by [`OUTLIVED`].
     fn is_loyal(&self, now: Instant) -> bool {
         self.own_seen.is_some_and(|at| now.since(at) < LOYALTY) && now.since(self.own_served.0) < OUTLIVED
     }
@@ -237,17 +238,17 @@ impl Outside {
         }
     }
 
-    /// A manager turned this node away, or could not be reached. `lineage`: the history that it belongs to, if it said so.
+    /// Handles a manager that refused this node or was unreachable. `lineage` is the manager's lineage, if known.
     fn refused(&mut self, now: Instant, addr: &str, status: Status, lineage: Option<Lineage>) -> News {
-        // Another history may have removed nodes that this one has. An older manager turns a node away before its hello, and does
-        // not say to which it belongs.
+        // Another lineage may have removed a node that still belongs to this one. A manager of an older version refuses
+        // a node before its hello, so its lineage is unknown.
         let counts = match lineage {
             Some(lineage) => !self.is_foreign(lineage) || now.since(self.own_served.0) >= OUTLIVED,
             None => self.remotes.is_disowned() || !self.is_loyal(now) || self.own_served.1 == addr,
         };
         if status.is_removal() && counts {
-            // Somebody who was removed itself, and whose certificate is not over yet, may say so of anybody: it counts when no
-            // other manager has anything better to say.
+            // A removed manager with an unexpired certificate could claim this about any node. Believe it only if no
+            // other manager serves this node.
             if self.remotes.disowned_by(addr) {
                 return News::Removed(status);
             }
@@ -255,7 +256,7 @@ impl Outside {
             return News::Nothing;
         }
         let strange = status.message.contains(pki::UNKNOWN_ROOT);
-        // Within a session the other side has proved to be a manager, and only a certificate that is over has it say this.
+        // In a session the peer is an authenticated manager, which sends this code only for an expired certificate.
         let expired = self.session.is_some() && status.code == Code::Unauthenticated;
         self.fail(now, Some(addr), status);
         if expired {
@@ -295,12 +296,12 @@ impl Outside {
         }
     }
 
-    /// Waits on the session there is.
+    /// Waits for the next item of the current session.
     fn listen(&mut self, deadline: Instant) -> News {
         let certificate_ms = self.own.identity().not_after_ms;
         let Some(current) = &mut self.session else { return News::Nothing };
         if current.not_after_ms != certificate_ms {
-            // The next session shows the new certificate.
+            // Reconnect, to present the new certificate.
             debug!("beginning the session anew with the new certificate");
             (self.session, self.retry_at) = (None, monotonic());
             return News::Nothing;
@@ -311,7 +312,7 @@ impl Outside {
         let clock_offset_ms = current.session.clock_offset_ms();
         let is_mute = !current.heard && monotonic().since(current.begun) > FIRST_WORD;
         match heard {
-            // It is there, and perhaps lags by days: others know this node.
+            // The manager is reachable but may lag by days. Another manager may know this node.
             Ok(None) if is_mute => {
                 let status =
                     Status::new(Code::Unavailable, format!("the manager at {addr} did not send this node's role"));
@@ -321,10 +322,10 @@ impl Outside {
                 if self.link.state().manager.is_none() && item.is_some() {
                     info!("connected to manager {manager} at {addr}");
                 }
-                // What it wants is heard before anything is tried again at once: a certificate for the role that it has no more
-                // would end this session too.
+                // Deliver the item before `Connected` triggers retries. A renewal for an outdated role would end this
+                // session too.
                 self.connected = item.is_some() && !std::mem::replace(&mut current.heard, true);
-                // One that has just joined did not know yet when it said hello.
+                // Zero means that the manager had just joined and did not know its lineage at the hello.
                 if item.is_some() && lineage != Lineage(0) && self.lineage != Some(lineage) {
                     (self.lineage, self.remember_at) = (Some(lineage), Instant::default());
                 }
@@ -352,8 +353,8 @@ impl Outside {
 
     fn told(&mut self, item: SessionItem) -> News {
         let mut managers = item.managers.clone();
-        // A manager that serves has a majority of those it names. Only one that names nobody else needs nobody's consent: it may
-        // have been recovered on the wrong side of a cut, and when it is gone the others must be found again.
+        // A serving manager is backed by a majority of the managers that it lists. If it lists only itself, it may have
+        // been recovered on the wrong side of a partition. Keep the other addresses in case it disappears.
         if let [(only, at)] = &item.managers[..] {
             let others = self.managers.iter().filter(|(node, addr)| node != only && addr != at);
             managers.extend(others.map(|(_, addr)| (LEFT_OUT, addr.clone())));
@@ -366,7 +367,7 @@ impl Outside {
         News::Told(Box::new(item))
     }
 
-    /// Writes the managers down if it is time.
+    /// Saves the manager list if a save is due.
     fn write_down(&mut self, now: Instant) {
         if now >= self.remember_at {
             (self.remember)(&self.managers, self.lineage);
@@ -374,7 +375,7 @@ impl Outside {
         }
     }
 
-    /// One call, to the manager of the session if there is one, else to those that failed least.
+    /// Makes a call. Tries the session's manager first, if any, then the managers with the fewest failures.
     fn call<B: serde::Serialize>(&mut self, call: Call, body: &B) -> Result<Answer, Status> {
         let mut failure = Status::new(Code::Unavailable, "no manager's address is known");
         let mut first = self.session.as_ref().map(|current| current.addr.clone());
@@ -413,7 +414,7 @@ impl Swarm for Outside {
         if self.session.is_some() {
             return self.listen(deadline);
         }
-        // With a certificate that is over there is nothing to be had but a new one.
+        // With an expired certificate the node cannot begin a session. It can only renew.
         let expired = self.own.identity().is_expired(wall_ms());
         if !expired && now >= self.retry_at {
             return self.begin(now);
@@ -449,7 +450,8 @@ impl Swarm for Outside {
     }
 }
 
-/// Whether a manager's refusal is every manager's. One that is silent, or takes a certificate for over, speaks for itself.
+/// Whether every other manager would refuse the call too. A timeout, or a certificate rejected as expired, may be
+/// specific to one manager.
 pub const fn is_final(status: &Status) -> bool {
     !status.code.is_transient() && !matches!(status.code, Code::Unauthenticated | Code::DeadlineExceeded)
 }
@@ -462,7 +464,7 @@ pub fn roots_in(answer: Answer) -> Result<String, Status> {
     }
 }
 
-/// The swarm's roots by somebody's word: believed only if our own certificate leads to them.
+/// Fetches the roots from an unauthenticated peer. The caller must verify that they signed this node's certificate.
 fn fetch_roots(addr: &str) -> Option<String> {
     let connect = |trust| {
         let config = pki::client_config(None, trust).ok()?;
@@ -478,7 +480,8 @@ fn fetch_roots(addr: &str) -> Option<String> {
     };
     let answer = connect(pki::Trust::Anything)?.call(Call::GetRoot, &(), ATTEMPT);
     let roots = answer.map_err(ClientError::into_status).and_then(roots_in).ok()?;
-    // A root with the right key may forbid the managers' names, and nothing that says so needs a signature.
+    // Test the roots in a handshake. A root's own signature is not verified, so a forged root could have the right key
+    // and name constraints that exclude the managers.
     connect(pki::Trust::Roots(roots.clone()))?;
     Some(roots)
 }
@@ -502,12 +505,12 @@ mod tests {
 
     const ADDR: &str = "10.0.0.1:4242";
 
-    /// A worker in a session with a manager that tells it what it knows already, and then refuses it.
+    /// A worker in a session with a mock manager, which sends one item without changes and then refuses the worker.
     struct Bench {
         outside: Outside,
-        /// Something for each time that it wrote the managers down.
+        /// Receives one message each time the worker saves the manager list.
         written: mpsc::Receiver<()>,
-        /// The other ends of its order to stop and of its session.
+        /// Keeps the stop channel and the session's socket open.
         _ends: (Sender<()>, UnixStream),
     }
 
@@ -591,10 +594,10 @@ mod tests {
         assert!(check(&mut bench.outside, 0, 1) && check(&mut bench.outside, 0, 0), "its own, and one that joins");
         assert!(!check(&mut bench.outside, 1, 2));
         bench.outside.remotes.failed(ADDR);
-        // Who answered a moment ago may have a leader again soon.
+        // A manager that answered recently may soon have a leader again.
         assert!(!check(&mut bench.outside, 2, 2));
         assert!(check(&mut bench.outside, 61, 2));
-        // Those that answer and never serve are waited for some minutes.
+        // The worker waits ten minutes for managers that answer but never serve.
         assert!(check(&mut bench.outside, 580, 1) && !check(&mut bench.outside, 590, 2));
         assert!(check(&mut bench.outside, 610, 2));
     }
@@ -662,7 +665,7 @@ mod tests {
         }
         check(&[(3, "d:1")], &["d:1", "a:1", "b:1"]);
         check(&[(1, "a:1")], &["a:1", "d:1", "b:1"]);
-        // Two that agree are believed.
+        // A list of two managers replaces the known addresses.
         check(&[(1, "a:1"), (2, "b:1")], &["a:1", "b:1"]);
     }
 
@@ -683,7 +686,7 @@ mod tests {
         let mut bench = Bench::new();
         assert!(matches!(bench.listen(), News::Told(_)));
         assert_eq!(bench.listen(), News::Refused);
-        // Without a session it is our own word for a handshake that failed.
+        // Without a session, this status comes from a local handshake failure, not from a manager.
         let status = Status::new(Code::Unauthenticated, "the other side's certificate is expired");
         assert_eq!(bench.outside.refused(monotonic(), ADDR, status, None), News::Nothing);
     }

@@ -1,4 +1,4 @@
-//! The certificate, key and roots that a node uses now, for everybody in the process who makes or takes connections.
+//! A node's current certificate, key and roots, shared by all code that dials or accepts connections.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,26 +9,26 @@ use crate::base::types::{Role, Timestamp};
 use crate::transport::client::TlsTarget;
 use crate::transport::net::Credentials;
 
-/// What a node proves its identity with, and whom it believes. Clones share it.
+/// A node's current certificate, key and trusted roots. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Own(Arc<Mutex<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
     identity: NodeIdentity,
-    /// The last few before it, oldest first. They are not on disk.
+    /// The last few previous identities, oldest first. They are not on disk.
     former: VecDeque<NodeIdentity>,
     roots: String,
     roots_end_ms: u64,
-    /// What the socket loop uses; kept in step.
+    /// The socket loop's TLS settings, updated whenever the identity or the roots change.
     credentials: Option<Credentials>,
     renews_at_ms: u64,
     trouble: String,
 }
 
 impl Inner {
-    /// A certificate that was issued while the clocks were ahead is refused once they are corrected, also for its own renewal. The
-    /// node then shows a former one that is in force.
+    /// The identity to present. A certificate issued while the clocks were ahead is refused after they are corrected,
+    /// even for its own renewal. The node then presents a previous certificate that is valid.
     fn to_show(&self, now_ms: u64) -> &NodeIdentity {
         let current = self.identity.identity();
         let stands_in = |former: &&NodeIdentity| {
@@ -39,16 +39,16 @@ impl Inner {
     }
 }
 
-/// A clock that is ahead causes one renewal for each of its steps.
+/// How many previous identities are kept. Each forward jump of the clock can cause one renewal.
 const MAX_FORMER: usize = 3;
 
 fn end_of(roots: &str) -> u64 {
-    // Roots that cannot be read are no use to anybody, which is told elsewhere.
+    // Unreadable roots are reported elsewhere.
     pki::root_facts(roots).ok().and_then(|roots| roots.iter().map(|root| root.not_after_ms).max()).unwrap_or(u64::MAX)
 }
 
 impl Own {
-    /// What was read from the disk.
+    /// Wraps the identity and roots that were read from disk.
     pub fn new(identity: NodeIdentity, roots: String) -> Self {
         let roots_end_ms = end_of(&roots);
         let inner = Inner {
@@ -63,12 +63,12 @@ impl Own {
         Self(Arc::new(Mutex::new(inner)))
     }
 
-    /// What the certificate says.
+    /// The identity in the current certificate.
     pub fn identity(&self) -> Identity {
         *self.lock().identity.identity()
     }
 
-    /// Certificate and key.
+    /// The current certificate chain and key.
     pub fn node(&self) -> NodeIdentity {
         self.lock().identity.clone()
     }
@@ -78,12 +78,12 @@ impl Own {
         self.lock().roots.clone()
     }
 
-    /// When the last of the roots ends, milliseconds since 1970.
+    /// The latest expiry among the roots, milliseconds since 1970.
     pub fn roots_end_ms(&self) -> u64 {
         self.lock().roots_end_ms
     }
 
-    /// Who signed the certificate, as `pki::issuer_of` prints it; empty if that cannot be told.
+    /// The certificate's issuer, from `pki::issuer_of`; empty if unknown.
     pub fn issuer(&self) -> String {
         let inner = self.lock();
         pki::issuer_of(inner.identity.chain_pem(), &inner.roots).unwrap_or_default()
@@ -100,8 +100,8 @@ impl Own {
         Ok(credentials)
     }
 
-    /// A manager at `addr`, whichever it is. `hello` is sent by a node with a manager's certificate in force: managers
-    /// expect it of each other.
+    /// The TLS target for any manager at `addr`. It includes `hello` if this node has an unexpired manager certificate,
+    /// because managers expect a hello from each other.
     ///
     /// # Errors
     /// When the certificate or the roots cannot be used.
@@ -119,7 +119,7 @@ impl Own {
     /// Uses another certificate and key from now on.
     ///
     /// # Errors
-    /// When they cannot be used: then nothing has changed.
+    /// When the certificate or key cannot be used. Nothing changes then.
     pub fn renew(&self, identity: NodeIdentity) -> Result<(), PkiError> {
         let mut inner = self.lock();
         let settings = LinkSettings::new(&identity, &inner.roots)?;
@@ -137,7 +137,7 @@ impl Own {
     /// Trusts other roots from now on.
     ///
     /// # Errors
-    /// When they cannot be used: then nothing has changed.
+    /// When the roots cannot be used. Nothing changes then.
     pub fn trust(&self, roots: String) -> Result<(), PkiError> {
         let mut inner = self.lock();
         let settings = LinkSettings::new(&inner.identity, &roots)?;
@@ -148,7 +148,7 @@ impl Own {
         Ok(())
     }
 
-    /// What `skep status` shows of it.
+    /// The certificate status that `skep status` shows.
     pub fn report(&self) -> CertificateReport {
         let inner = self.lock();
         let identity = inner.identity.identity();
@@ -160,7 +160,7 @@ impl Own {
         }
     }
 
-    /// When the certificate is to be renewed, and why the last attempt failed.
+    /// Records the time of the scheduled renewal and, if given, why the last attempt failed.
     pub(super) fn note(&self, renews_at_ms: u64, trouble: Option<String>) {
         let mut inner = self.lock();
         inner.renews_at_ms = renews_at_ms;
@@ -200,7 +200,7 @@ mod tests {
         let issued = [issue(0), issue(70), issue(400)];
         let own = Own::new(issued[0].clone(), root.certificate_pem().to_owned());
         issued[1..].iter().for_each(|next| own.renew(next.clone()).unwrap());
-        // On day 200 none is in force.
+        // On day 200 none of the certificates is valid.
         for (day, expected) in [(400, 2), (200, 2), (80, 1), (1, 0)] {
             assert_eq!(own.lock().to_show(NOW_MS + day * DAY_MS).identity(), issued[expected].identity(), "{day}");
         }

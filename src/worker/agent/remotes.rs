@@ -1,31 +1,31 @@
-//! Which manager a worker asks next: at random among those with the best record.
+//! Chooses the manager that a worker tries next: a random one among those with the fewest failures.
 //!
-//! swarmkit weighs its managers with smoothed observations (`remotes/remotes.go`); what matters of it is that a manager
-//! which failed is asked after those which did not, and that workers spread over the rest.
+//! swarmkit weights its managers with smoothed observations (`remotes/remotes.go`). Counting failures keeps the two
+//! properties that matter: a failed manager is tried last, and workers spread over the others.
 
 use std::collections::BTreeMap;
 
 use crate::base::sys::entropy::SeededEntropy;
 
-/// A manager that failed so often is no worse than one that failed oftener: it gets its chance again.
+/// The cap on a failure count, so that a manager that failed often is eventually tried again.
 const MOST_FAILURES: u32 = 8;
 
-/// Addresses of managers, and how they have served lately.
+/// The managers' addresses and their recent failures.
 #[derive(Debug)]
 pub struct Remotes {
     /// Failures since the last success.
     failures: BTreeMap<String, u32>,
-    /// Addresses that a person gave: kept whatever the swarm says, since they may be names that it does not know.
+    /// Addresses that the operator supplied. They are always kept, because the swarm may not know these names.
     given: Vec<String>,
-    /// Since a manager last served, one has said that this node was removed.
+    /// Whether a manager has reported this node as removed since the last success.
     disowned: bool,
-    /// Since then, one would have been taken only for want of another.
+    /// Whether [`Self::is_last_resort`] was called since the last success.
     doubted: bool,
     random: SeededEntropy,
 }
 
 impl Remotes {
-    /// Begins with these; `given` stay when the swarm names others.
+    /// Starts with the addresses `known` and `given`. [`Self::replace`] never removes `given`.
     pub fn new(known: impl IntoIterator<Item = String>, given: Vec<String>, seed: u64) -> Self {
         let mut remotes = Self {
             failures: BTreeMap::new(),
@@ -38,7 +38,7 @@ impl Remotes {
         remotes
     }
 
-    /// These are the managers now. What is known of those that stay is kept.
+    /// Replaces the managers' addresses. Addresses that remain keep their failure counts.
     pub fn replace(&mut self, addrs: impl IntoIterator<Item = String>) {
         let given = self.given.clone();
         let addrs = addrs.into_iter().chain(given).filter(|addr| !addr.is_empty());
@@ -47,7 +47,7 @@ impl Remotes {
         self.failures = addrs.map(|addr| (failures(&addr), addr)).map(|(failures, addr)| (addr, failures)).collect();
     }
 
-    /// One of those that failed least; `None` when none is known.
+    /// Picks a random address among those with the fewest failures; `None` if no address is known.
     pub fn choose(&mut self) -> Option<String> {
         let least = self.failures.values().min()?;
         let best: Vec<&String> =
@@ -56,8 +56,8 @@ impl Remotes {
         best.get(place).map(|addr| (*addr).clone())
     }
 
-    /// It answered. What the others failed at in an outage of all of them says little of the day when this one is gone: each is worth
-    /// a try then.
+    /// Records a success of `addr`. Caps the other failure counts at 1, so that an old outage does not delay failover
+    /// when `addr` fails later.
     pub fn served(&mut self, addr: &str) {
         (self.disowned, self.doubted) = (false, false);
         self.failures.values_mut().for_each(|failures| *failures = (*failures).min(1));
@@ -66,15 +66,15 @@ impl Remotes {
         }
     }
 
-    /// It did not, or ended what it had begun.
+    /// Records that `addr` did not answer or ended a session.
     pub fn failed(&mut self, addr: &str) {
         if let Some(failures) = self.failures.get_mut(addr) {
             *failures = (*failures + 1).min(MOST_FAILURES);
         }
     }
 
-    /// It says that this node was removed. True when that is to be believed: when each of the others has said so too, or has
-    /// failed, since the first who did. One that failed before may be back, and know better.
+    /// Records that `addr` reported this node as removed. Returns true once every other manager has agreed or failed
+    /// since the first such report. Earlier failures do not count: that manager may be back and still know the node.
     pub fn disowned_by(&mut self, addr: &str) -> bool {
         if !std::mem::replace(&mut self.disowned, true) {
             self.failures.values_mut().for_each(|failures| *failures = 0);
@@ -83,13 +83,13 @@ impl Remotes {
         self.failures.values().all(|failures| *failures > 0)
     }
 
-    /// Whether a manager has said so since one last served.
+    /// Whether a manager has reported this node as removed since the last success.
     pub const fn is_disowned(&self) -> bool {
         self.disowned
     }
 
-    /// It would do if there were no other. True when that is so: when each of the others has failed since the first time that
-    /// this was asked after a manager had served.
+    /// Whether every manager except `addr` has failed. The first call after a success resets the failure counts, so
+    /// only later failures count.
     pub fn is_last_resort(&mut self, addr: &str) -> bool {
         if !std::mem::replace(&mut self.doubted, true) {
             self.failures.values_mut().for_each(|failures| *failures = 0);
@@ -97,12 +97,12 @@ impl Remotes {
         self.failures.iter().all(|(other, failures)| other == addr || *failures > 0)
     }
 
-    /// How many there are.
+    /// The number of known addresses.
     pub fn len(&self) -> usize {
         self.failures.len()
     }
 
-    /// Whether nobody is known.
+    /// Whether no address is known.
     pub fn is_empty(&self) -> bool {
         self.failures.is_empty()
     }
@@ -116,7 +116,7 @@ mod tests {
         Remotes::new(addrs.iter().map(|addr| (*addr).to_owned()), vec!["given:1".to_owned()], 3)
     }
 
-    /// How often each was chosen.
+    /// Counts how often each address is chosen.
     fn chosen(remotes: &mut Remotes) -> BTreeMap<String, u32> {
         let mut counts = BTreeMap::new();
         for _ in 0..300 {
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn who_is_left_when_the_others_have_failed_is_the_last_resort() {
         let mut remotes = remotes(&["a:1", "b:1"]);
-        // What failed long ago may be back.
+        // A manager that failed long ago may be back.
         remotes.failed("b:1");
         remotes.failed("given:1");
         assert!(!remotes.is_last_resort("a:1"));
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(chosen(&mut remotes).len(), 3);
         remotes.served("b:1");
         assert_eq!(chosen(&mut remotes).into_keys().collect::<Vec<_>>(), ["b:1"]);
-        // Weeks later it is gone: the others are not asked only when it has failed as often as they had.
+        // When `b` fails later, the others are tried soon, despite their many old failures.
         remotes.failed("b:1");
         remotes.failed("b:1");
         assert_eq!(chosen(&mut remotes).into_keys().collect::<Vec<_>>(), ["a:1", "given:1"]);
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(chosen(&mut remotes).into_keys().collect::<Vec<_>>(), ["b:1", "given:1"]);
         remotes.failed("b:1");
         assert!(!remotes.disowned_by("a:1"));
-        // One knows the node: what was said until then counts no more.
+        // A manager serves the node, which cancels the earlier removal reports.
         remotes.served("given:1");
         remotes.failed("given:1");
         assert!(!remotes.disowned_by("a:1"));

@@ -11,16 +11,16 @@ pub fn fill(disk: &dyn Disk, pki: &Path) {
     if disk.open(&path).and_then(|file| file.len()).is_ok_and(|len| len >= BYTES) {
         return;
     }
-    // Usually there is none.
+    // Remove an incomplete reserve. Usually there is none.
     let _ = disk.remove(&path);
-    // Random, so that a file system that compresses keeps the space too.
+    // Write random bytes, so that a compressing file system allocates the space too.
     let bytes: Vec<u8> = (0..BYTES / 16).flat_map(|_| OsEntropy.next_u128().to_le_bytes()).collect();
     if let Err(error) = disk.create(&path).and_then(|file| file.write_at(0, &bytes).and_then(|()| file.sync_data())) {
         debug!("cannot reserve space for the next certificate: {error}");
     }
 }
 
-/// Calls `write`, and after a failure once more with the space of the reserve.
+/// Calls `write`. If it fails, frees the reserve and retries once.
 pub fn use_if_needed<E>(disk: &dyn Disk, pki: &Path, write: impl Fn() -> Result<(), E>) -> Result<(), E> {
     let mut written = write();
     // Some file systems free the space only at the sync.

@@ -13,42 +13,42 @@ use crate::base::types::api::{Answer, IssueRequest, ReportRequest, SessionItem};
 use crate::base::types::object::{Availability, NodeDescription, Sensitive};
 use crate::base::types::{ChangeId, Code, NodeId, Revision, Status, session};
 
-/// How the agent hears of the swarm's wishes, and reaches who can fulfil its own.
+/// The agent's interface to the swarm: receives updates and sends requests.
 pub trait Swarm: Send {
-    /// Waits until there is news, until `deadline` at the latest.
+    /// Waits for the next event, until `deadline` at the latest.
     fn wait(&mut self, deadline: Instant) -> News;
-    /// A revision that is not far in the past.
+    /// A recent revision of the store.
     fn revision(&mut self) -> Revision;
     /// Asks for a certificate, and waits for the answer for a few seconds at most.
     fn issue(&mut self, request: &IssueRequest) -> Result<Answer, Status>;
-    /// Hands in a report, as [`Self::issue`].
+    /// Sends a report, and waits as [`Self::issue`] does.
     fn report(&mut self, request: &ReportRequest) -> Result<Answer, Status>;
-    /// Asks for the swarm's roots, PEM, as [`Self::issue`].
+    /// Requests the swarm's roots (PEM), and waits as [`Self::issue`] does.
     fn roots(&mut self) -> Result<String, Status>;
-    /// Whether the node stops: what takes long is broken off.
+    /// Whether the node is stopping. The agent then abandons long operations.
     fn is_stopping(&self) -> bool;
 }
 
-/// What a wait ended with.
+/// The result of [`Swarm::wait`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
     /// The deadline passed.
     Nothing,
     /// A manager can be reached.
     Connected,
-    /// The swarm says what it wants of this node.
+    /// The swarm sent this node's desired state.
     Told(Box<SessionItem>),
-    /// Somebody says that these are the swarm's roots.
+    /// An unauthenticated peer offered these roots (PEM).
     Roots(String),
-    /// A manager takes this node's certificate for over.
+    /// A manager rejected this node's certificate as expired.
     Refused,
-    /// A manager that could not be mistaken says that this node is no longer part of the swarm.
+    /// This node's removal from the swarm is confirmed.
     Removed(Status),
-    /// The node stops.
+    /// The node is stopping.
     Stop,
 }
 
-/// Writes down what must outlive the process.
+/// Durable storage for the node's certificate, key and roots.
 pub trait Keep: Send {
     /// Replaces certificate and key, so that a crash leaves either both old ones or both new ones.
     fn renew(&self, identity: &NodeIdentity) -> Result<(), String>;
@@ -56,11 +56,11 @@ pub trait Keep: Send {
     fn trust(&self, roots: &str) -> Result<(), String>;
 }
 
-/// What else the node hears of: called on the agent's thread, must not block.
+/// Callbacks that inform the rest of the node. They run on the agent's thread and must not block.
 pub trait Follow: Send {
-    /// The node has this certificate: at the beginning, and after each renewal.
+    /// Called with the node's identity at startup and after each renewal.
     fn holds(&mut self, _identity: &Identity) {}
-    /// The swarm wants this, or the certificate is another: `identity` is what it says now.
+    /// Called after each update from the swarm and each later renewal, with the current identity and the latest update.
     fn told(&mut self, identity: &Identity, item: &SessionItem);
     /// The node was removed from the swarm.
     fn removed(&mut self, why: &Status);
@@ -72,19 +72,19 @@ pub trait Follow: Send {
     fn described(&mut self, _description: &NodeDescription) {}
 }
 
-/// What an agent is made of.
+/// The components of an agent, passed to [`spawn`].
 pub struct Agent<S> {
-    /// The identity it keeps alive.
+    /// The identity that the agent keeps current.
     pub own: Own,
-    /// The way to the swarm.
+    /// The connection to the swarm.
     pub swarm: S,
-    /// The way to the disk.
+    /// The storage for the certificate, key and roots.
     pub keep: Box<dyn Keep>,
-    /// Who else wants to know.
+    /// The callbacks that inform the rest of the node.
     pub follow: Box<dyn Follow>,
-    /// This machine.
+    /// The description of this machine.
     pub description: NodeDescription,
-    /// Where others reach this node; empty for one that listens nowhere.
+    /// The node's advertised address; empty if the node does not listen.
     pub advertise: String,
 }
 
@@ -94,13 +94,13 @@ impl<S> std::fmt::Debug for Agent<S> {
     }
 }
 
-/// The wall clock is looked at so often: it may jump, and goes on while the machine sleeps.
+/// How often the wall clock is checked. It may jump, and it keeps running while the machine is suspended.
 const LOOK: Duration = Duration::from_secs(5);
-/// A certificate that the swarm cannot sign at the moment is waited for so long within one attempt.
+/// How long one renewal attempt waits for a certificate that the swarm cannot sign yet.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Before a new description is reported again.
+/// The pause before a failed report of a new description is retried.
 const DESCRIBE_PAUSE: Duration = Duration::from_secs(2);
-/// Between two questions for it.
+/// The pause between certificate requests within one renewal attempt.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Starts the thread. It ends when its [`Swarm`] says [`News::Stop`], or after the node was removed.
@@ -111,7 +111,7 @@ pub fn spawn<S: Swarm + 'static>(agent: Agent<S>) -> std::io::Result<Thread> {
 struct Runner<S> {
     agent: Agent<S>,
     machine: Machine,
-    /// What the swarm wanted last.
+    /// The latest update from the swarm.
     item: Option<Box<SessionItem>>,
     /// When to report a description that has changed.
     describe_at: Option<Instant>,
@@ -153,7 +153,8 @@ impl<S: Swarm> Runner<S> {
             self.agent.description = description;
             self.describe_at.get_or_insert_default();
         }
-        // Until the swarm has spoken there is nobody to tell, and the machine's own first report follows then.
+        // Wait for the swarm's first update. No manager is connected before it, and the machine's first report follows
+        // it.
         if self.item.is_some() && self.describe_at.is_some_and(|at| at <= monotonic()) {
             self.describe_at = self.report().err().map(|_| monotonic() + DESCRIBE_PAUSE);
         }
@@ -174,7 +175,7 @@ impl<S: Swarm> Runner<S> {
 
     fn carry_out(&mut self, effect: Effect) -> Event {
         match effect {
-            // With the revision that the refusal came with, a new request is not too old.
+            // If the request's revision was too old, retry once with the revision learned from the refusal.
             Effect::Renew => {
                 match self
                     .renew()
@@ -224,7 +225,7 @@ impl<S: Swarm> Runner<S> {
         }
     }
 
-    /// Gets a certificate for a key of its own, and uses it.
+    /// Generates a key, obtains a certificate for it, and saves and uses both.
     fn renew(&mut self) -> Result<Identity, Status> {
         let own = self.agent.own.clone();
         let key = pki::generate_key(&mut OsEntropy);
@@ -245,7 +246,7 @@ impl<S: Swarm> Runner<S> {
                         self.learn_roots(&identity);
                         break check(identity, node_id, &own)?;
                     }
-                    // The one before it: the new one is not signed yet.
+                    // The manager returned the previous certificate, because the new one is not signed yet.
                     Err(pki::PkiError::KeyMismatch { .. }) if monotonic() < until => {}
                     Err(error) => return Err(error.into()),
                 },
@@ -267,8 +268,8 @@ impl<S: Swarm> Runner<S> {
         Ok(certificate)
     }
 
-    /// A node that was off when a rotation ended, and whose certificate is over since, gets its next one of a root that it has
-    /// not heard of: it has no session in which it would have.
+    /// Fetches the roots if `next` is signed by an unknown one. This happens if a node missed the end of a rotation and
+    /// its certificate has expired since: it then has no session that would deliver the new root.
     fn learn_roots(&mut self, next: &NodeIdentity) {
         if next.verify_at_its_time(&self.agent.own.roots(), wall_ms()).is_ok() {
             return;
@@ -282,7 +283,7 @@ impl<S: Swarm> Runner<S> {
         }
     }
 
-    /// Takes roots that signed our own certificate.
+    /// Saves and uses `roots` if they signed this node's certificate.
     fn trust(&self, roots: &str) -> Result<(), Untrusted> {
         let own = &self.agent.own;
         own.node().verify_signed_by(roots, wall_ms()).map_err(|error| Untrusted::Foreign(error.to_string()))?;
@@ -305,11 +306,11 @@ impl<S: Swarm> Runner<S> {
     }
 }
 
-/// Why roots are not in use.
+/// Why offered roots were not adopted.
 enum Untrusted {
-    /// They did not sign our own certificate.
+    /// The roots did not sign this node's certificate.
     Foreign(String),
-    /// They cannot be written down.
+    /// The roots could not be saved or used.
     Unwritten(String),
 }
 
@@ -318,7 +319,7 @@ fn facts(identity: &Identity) -> Facts {
     Facts { role, not_before_ms, not_after_ms }
 }
 
-/// A certificate is taken for what it is only if it is ours, and a root that we trust signed it.
+/// Checks that a new certificate names this node and this swarm, and chains to a trusted root.
 fn check(identity: NodeIdentity, node_id: NodeId, own: &Own) -> Result<NodeIdentity, Status> {
     let (before, after) = (own.identity(), *identity.identity());
     if (after.node_id, after.cluster_id) != (before.node_id, before.cluster_id) || node_id != before.node_id {
