@@ -22,19 +22,19 @@ use crate::transport::client::{Client, ClientError, TlsTarget};
 use crate::transport::net::requests::is_unreachable_joiner;
 use crate::worker::agent::Own;
 
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for all attempts together. While the node waits for an operator, each answer that says so restarts
 /// it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first pause between attempts, and the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// How long to poll at the normal rate while waiting for an operator, who is most likely to act soon after the request.
-const ATTENDED: Duration = Duration::from_secs(600);
-/// The longest pause while waiting for an operator, after [`ATTENDED`].
-const LONG_PAUSE: Duration = Duration::from_secs(5);
+const FAST_POLL_PERIOD: Duration = Duration::from_secs(600);
+/// The longest pause while waiting for an operator, after [`FAST_POLL_PERIOD`].
+const SLOW_POLL_PAUSE: Duration = Duration::from_secs(5);
 /// How often a pause checks whether the node is stopping.
-const TURN: Duration = Duration::from_millis(100);
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn what(addr: &str) -> String {
     format!("cannot join {addr}")
@@ -58,18 +58,23 @@ fn refused(addr: &str, error: &pki::PkiError) -> StartError {
 }
 
 /// Decides when to retry and when to give up.
-struct Patience {
+struct Backoff {
     /// Whether to wait indefinitely for an operator's action, such as an approval.
-    for_people: bool,
-    /// When a wait for an operator switches to [`LONG_PAUSE`].
-    seldom_from: Instant,
+    waits_for_operator: bool,
+    /// When a wait for an operator switches to [`SLOW_POLL_PAUSE`].
+    slow_poll_from: Instant,
     until: Instant,
     pause: Duration,
 }
 
-impl Patience {
-    fn new(now: Instant, for_people: bool) -> Self {
-        Self { for_people, seldom_from: now + ATTENDED, until: now + PATIENCE, pause: FIRST_PAUSE }
+impl Backoff {
+    fn new(now: Instant, waits_for_operator: bool) -> Self {
+        Self {
+            waits_for_operator,
+            slow_poll_from: now + FAST_POLL_PERIOD,
+            until: now + RETRY_TIMEOUT,
+            pause: FIRST_PAUSE,
+        }
     }
 
     /// Returns the pause after an attempt that failed with `status`, or `None` to give up.
@@ -79,21 +84,21 @@ impl Patience {
             return None;
         }
         let mut longest = LONGEST_PAUSE;
-        if ca::is_waiting(status) && self.for_people {
-            self.until = now + PATIENCE;
-            if now >= self.seldom_from {
-                longest = LONG_PAUSE;
+        if ca::is_waiting(status) && self.waits_for_operator {
+            self.until = now + RETRY_TIMEOUT;
+            if now >= self.slow_poll_from {
+                longest = SLOW_POLL_PAUSE;
             }
         }
         let pause = self.pause.min(longest);
-        self.pause = (pause * 2).min(LONG_PAUSE);
+        self.pause = (pause * 2).min(SLOW_POLL_PAUSE);
         (now + pause <= self.until).then_some(pause)
     }
 }
 
 /// Retries a call while its errors are transient, and reports them to `progress`. With `while_waiting`, a request that
 /// needs an operator's action is retried indefinitely.
-fn patiently<T>(
+fn with_retries<T>(
     addr: &str,
     what_for: &str,
     progress: &Progress,
@@ -101,38 +106,38 @@ fn patiently<T>(
     mut attempt: impl FnMut(Instant) -> Result<T, ClientError>,
 ) -> Result<T, StartError> {
     let asking = format!("asking {addr} for {what_for}");
-    progress.say(asking.clone());
-    let mut patience = Patience::new(monotonic(), while_waiting.is_some());
-    let mut told = None;
+    progress.set_status_text(asking.clone());
+    let mut backoff = Backoff::new(monotonic(), while_waiting.is_some());
+    let mut logged = None;
     loop {
-        let status = match attempt(monotonic() + ATTEMPT) {
+        let status = match attempt(monotonic() + ATTEMPT_TIMEOUT) {
             Ok(value) => return Ok(value),
             Err(error) => error.into_status(),
         };
-        let Some(pause) = patience.after(monotonic(), &status).filter(|_| !progress.is_cancelled()) else {
+        let Some(pause) = backoff.after(monotonic(), &status).filter(|_| !progress.is_cancelled()) else {
             return Err(failed(addr, status));
         };
         if ca::is_waiting(&status) {
-            if told.as_ref() != Some(&status.message) {
+            if logged.as_ref() != Some(&status.message) {
                 info!("joining {addr}: {} ({})", status.message, status.hint);
-                told = Some(status.message.clone());
+                logged = Some(status.message.clone());
             }
-            progress.say(format!("{asking}: {} ({})", status.message, status.hint));
+            progress.set_status_text(format!("{asking}: {} ({})", status.message, status.hint));
             if let Some(tell) = &mut while_waiting {
                 tell("joining: waiting for approval");
             }
         } else {
-            let level = if told.as_ref() == Some(&status.message) { log::Level::Debug } else { log::Level::Info };
+            let level = if logged.as_ref() == Some(&status.message) { log::Level::Debug } else { log::Level::Info };
             log!(level, "joining {addr}: {status}; trying again");
-            told = Some(status.message.clone());
-            progress.say(format!("{asking}, without success so far: {}", status.message));
+            logged = Some(status.message.clone());
+            progress.set_status_text(format!("{asking}, without success so far: {}", status.message));
         }
         let until = monotonic() + pause;
         while monotonic() < until {
             if progress.is_cancelled() {
                 return Err(failed(addr, status));
             }
-            std::thread::sleep(TURN.min(until.since(monotonic())));
+            std::thread::sleep(CANCEL_POLL_INTERVAL.min(until.since(monotonic())));
         }
     }
 }
@@ -169,16 +174,16 @@ pub fn certificate(
     })?;
 
     // The server is untrusted until its root certificate matches the digest in the token.
-    let root_pem = patiently(addr, "the swarm's root certificate", progress, None, |deadline| {
+    let root_pem = with_retries(addr, "the swarm's root certificate", progress, None, |deadline| {
         let target = target(addr, None, Trust::Anything, None)
             .map_err(|error| ClientError::Refused(Status::new(Code::Internal, error.to_string())))?;
         let mut client = Client::tls(target, deadline.since(monotonic()))?;
         match client.call(Call::GetRoot, &(), deadline.since(monotonic())) {
             Ok(Answer::Root { root }) => Ok(root),
             // Fetching the root needs no approval. An untrusted server must not be able to keep the node waiting.
-            Err(ClientError::Refused(status)) if ca::is_waiting(&status) => Err(odd_answer()),
+            Err(ClientError::Refused(status)) if ca::is_waiting(&status) => Err(unexpected_answer()),
             Err(error) => Err(error),
-            Ok(_) => Err(odd_answer()),
+            Ok(_) => Err(unexpected_answer()),
         }
     })?;
     parsed.verify_root(&root_pem).map_err(|error| refused(addr, &error))?;
@@ -196,7 +201,7 @@ pub fn certificate(
     // `was_taken`: the swarm has accepted the request. `may_be_taken`: it may have done so before this start.
     let (mut was_taken, mut may_be_taken) = (false, file.request.is_some());
     let mut is_old = may_be_taken;
-    let (node_id, chain) = patiently(addr, "a certificate", progress, while_waiting, |deadline| {
+    let (node_id, chain) = with_retries(addr, "a certificate", progress, while_waiting, |deadline| {
         let mut client = Client::tls(connect.clone(), deadline.since(monotonic()))?;
         // Poll by node id, because a busy swarm soon forgets the ids of old requests.
         if let (Some((change, _)), true) = (file.request, was_taken || may_be_taken) {
@@ -217,7 +222,7 @@ pub fn certificate(
                     was_taken |= matches!(&error, ClientError::Refused(status) if ca::is_waiting(status));
                     return Err(error);
                 }
-                Ok(_) => return Err(odd_answer()),
+                Ok(_) => return Err(unexpected_answer()),
             }
         }
         let (change, after) = match file.request {
@@ -256,7 +261,7 @@ pub fn certificate(
         was_taken |= matches!(&answer, Err(ClientError::Refused(status)) if ca::is_waiting(status));
         match answer? {
             Answer::Certificate { node_id, chain, .. } => Ok((node_id, chain)),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_answer()),
         }
     })?;
     let identity = NodeIdentity::new(&chain, key).map_err(|error| refused(addr, &error))?;
@@ -278,7 +283,7 @@ fn refusal(status: Status) -> ClientError {
     ClientError::Refused(status)
 }
 
-fn odd_answer() -> ClientError {
+fn unexpected_answer() -> ClientError {
     refusal(Status::new(Code::Internal, "the manager sent an unexpected answer"))
 }
 
@@ -288,7 +293,7 @@ fn odd_answer() -> ClientError {
 /// `is_first` is true at a first start and false for a promotion; only a first start retries a failed dial-back.
 /// `history` is the lineage that promoted the node, if any. Managers of other lineages are skipped, because they would
 /// accept the node too.
-pub fn place(
+pub fn membership(
     addrs: &[String],
     keys: &Keys,
     hello: &Hello,
@@ -306,7 +311,7 @@ pub fn place(
     let addr = addrs.first().map_or("a manager", String::as_str);
     // Start at a random manager, so that repeated joins do not always fail on the same one.
     let mut turn = OsEntropy.next_u64() as usize % connects.len().max(1);
-    patiently(addr, "a place among the managers", progress, Some(&mut |_| ()), |deadline| {
+    with_retries(addr, "a place among the managers", progress, Some(&mut |_| ()), |deadline| {
         let Some(connect) = connects.get(turn % connects.len().max(1)) else {
             let status = Status::new(Code::FailedPrecondition, "no manager's address is known");
             return Err(ClientError::Unreachable(status));
@@ -323,7 +328,7 @@ pub fn place(
             Answer::Joined(answer) => Ok(*answer),
             // The node was already a member under another address, which the leader has now updated. Ask again.
             Answer::Done => Err(refusal(Status::new(Code::Unavailable, "its address was another one"))),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_answer()),
         }
     })
     .map_err(|error| match is_unreachable_joiner(&error.why) {
@@ -350,7 +355,9 @@ pub fn lock(addrs: &[String], keys: &Keys, hello: &Hello) -> Option<Lock> {
     for addr in addrs {
         let trust = Trust::Roots(keys.root_pem.clone());
         let connect = target(addr, Some(&keys.identity), trust, Some(hello.clone())).ok()?;
-        match Client::tls(connect, ATTEMPT).and_then(|mut client| client.call(Call::GetUnlockKey, &(), ATTEMPT)) {
+        match Client::tls(connect, ATTEMPT_TIMEOUT)
+            .and_then(|mut client| client.call(Call::GetUnlockKey, &(), ATTEMPT_TIMEOUT))
+        {
             Ok(Answer::UnlockKey { key: Some(key), version }) => {
                 let key = UnlockKey::from_bytes(&key.0)?;
                 return Some(Lock { key: Some(key), version });
@@ -406,21 +413,21 @@ mod tests {
         let approval = Status::new(Code::Unavailable, "node x waits until a person approves it");
         let signature = Status::new(Code::Unavailable, "the certificate of node x is not issued yet: no key");
         let silence = Status::new(Code::Unavailable, "no answer");
-        let mut patience = Patience::new(at(0), true);
-        assert_eq!(patience.after(at(0), &silence), Some(FIRST_PAUSE));
-        assert_eq!(patience.after(at(29), &silence), Some(FIRST_PAUSE * 2));
-        assert_eq!(patience.after(at(30), &silence), None);
-        let mut patience = Patience::new(at(0), true);
+        let mut backoff = Backoff::new(at(0), true);
+        assert_eq!(backoff.after(at(0), &silence), Some(FIRST_PAUSE));
+        assert_eq!(backoff.after(at(29), &silence), Some(FIRST_PAUSE * 2));
+        assert_eq!(backoff.after(at(30), &silence), None);
+        let mut backoff = Backoff::new(at(0), true);
         for seconds in (0..100_000).step_by(10) {
             let status = if seconds % 20 == 0 { &approval } else { &signature };
-            assert!(patience.after(at(seconds), status).is_some(), "after {seconds} s");
+            assert!(backoff.after(at(seconds), status).is_some(), "after {seconds} s");
         }
-        assert_eq!(patience.after(at(100_000), &approval), Some(LONG_PAUSE));
+        assert_eq!(backoff.after(at(100_000), &approval), Some(SLOW_POLL_PAUSE));
         // A manager that goes away meanwhile may come back.
-        assert_eq!(patience.after(at(100_028), &silence), Some(LONGEST_PAUSE));
-        assert_eq!(patience.after(at(100_031), &silence), None);
-        assert_eq!(patience.after(at(0), &Status::new(Code::InvalidArgument, "no")), None);
-        assert_eq!(patience.after(at(0), &Status { hopeless: true, ..silence }), None);
+        assert_eq!(backoff.after(at(100_028), &silence), Some(LONGEST_PAUSE));
+        assert_eq!(backoff.after(at(100_031), &silence), None);
+        assert_eq!(backoff.after(at(0), &Status::new(Code::InvalidArgument, "no")), None);
+        assert_eq!(backoff.after(at(0), &Status { hopeless: true, ..silence }), None);
     }
 
     #[test]
@@ -428,7 +435,7 @@ mod tests {
         let check = |message: &str, pause| {
             let refused = Status::new(Code::FailedPrecondition, message);
             let status = not_reached_yet(refusal(refused)).into_status();
-            assert_eq!(Patience::new(Instant::default(), true).after(Instant::default(), &status), pause);
+            assert_eq!(Backoff::new(Instant::default(), true).after(Instant::default(), &status), pause);
         };
         check("the managers cannot reach the new manager at a:1: nothing answers there", Some(FIRST_PAUSE));
         check("the swarm's data has format 9", None);

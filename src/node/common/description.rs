@@ -38,7 +38,7 @@ pub fn describe_machine(name: Option<&str>) -> NodeDescription {
 }
 
 /// The hello of a node that is not a member of the Raft group.
-pub fn hello_without_place(identity: &pki::Identity, boot: u64, nonce: u64, advertise: &str) -> Hello {
+pub fn non_member_hello(identity: &pki::Identity, boot: u64, nonce: u64, advertise: &str) -> Hello {
     Hello {
         protocol: PROTOCOL,
         cluster_id: identity.cluster_id,

@@ -44,7 +44,7 @@ fn indexed_addresses() -> io::Result<Vec<(u32, IpNet)>> {
 /// Asks for all objects of a kind, and reads the body of each message with `read`.
 fn dump<T>(kind: u16, body_bytes: usize, read: fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
     let mut socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::DGRAM, None)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let mut request = vec![0; HEADER_BYTES + body_bytes];
     request[..4].copy_from_slice(&((HEADER_BYTES + body_bytes) as u32).to_ne_bytes());
     request[4..6].copy_from_slice(&kind.to_ne_bytes());
@@ -111,7 +111,7 @@ const HEADER_BYTES: usize = 16;
 const ADDRESS_HEADER_BYTES: usize = 8;
 /// The largest datagram that the kernel sends in a dump.
 const DATAGRAM_BYTES: usize = 32 << 10;
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

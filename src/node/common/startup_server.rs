@@ -26,17 +26,17 @@ use crate::transport::net::{self, NetHandle, routes};
 /// A message that says what a join is waiting for, shared with the handler of status requests.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    words: Arc<Mutex<String>>,
+    status_text: Arc<Mutex<String>>,
     cancelled: Arc<AtomicBool>,
 }
 
 impl Progress {
-    pub fn say(&self, waiting_for: String) {
-        *self.words.lock().expect("no code panics while it holds this lock") = waiting_for;
+    pub fn set_status_text(&self, waiting_for: String) {
+        *self.status_text.lock().expect("no code panics while it holds this lock") = waiting_for;
     }
 
-    pub fn words(&self) -> String {
-        self.words.lock().expect("no code panics while it holds this lock").clone()
+    pub fn status_text(&self) -> String {
+        self.status_text.lock().expect("no code panics while it holds this lock").clone()
     }
 
     /// Cancels the join because the node is stopping.
@@ -89,8 +89,8 @@ impl StartupHandler for Joiner {
         }
         match envelope::decode::<Query>(&request.body, request.body.len()) {
             Ok(Query { what: QueryKind::Status, .. }) => {
-                let words = self.progress.words();
-                let status = control::joining_status(self.node_id, self.cluster_id, &self.hostname, &words);
+                let status_text = self.progress.status_text();
+                let status = control::joining_status(self.node_id, self.cluster_id, &self.hostname, &status_text);
                 Ok(control::encode(&Answer::Status(Box::new(status))))
             }
             Ok(_) => Err(self.refusal()),
@@ -103,7 +103,8 @@ impl StartupHandler for Joiner {
     }
 
     fn refusal(&self) -> Status {
-        let message = format!("this manager is joining a swarm and has no state yet: it is {}", self.progress.words());
+        let message =
+            format!("this manager is joining a swarm and has no state yet: it is {}", self.progress.status_text());
         Status::new(Code::Unavailable, message).with_hint("`skep status` shows how far it is")
     }
 
@@ -112,7 +113,7 @@ impl StartupHandler for Joiner {
         if path == "/healthz" {
             return (200, "text/plain", "ok\n".to_owned());
         }
-        (503, "text/plain", format!("joining a swarm: {}\n", self.progress.words()))
+        (503, "text/plain", format!("joining a swarm: {}\n", self.progress.status_text()))
     }
 }
 
@@ -124,7 +125,7 @@ pub struct StartupServer {
 }
 
 /// How long shutdown waits for callers to read their pending answers.
-const PARTING: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl StartupServer {
     /// Starts serving on clones of the listeners, so that the node can use the originals afterwards.
@@ -150,7 +151,7 @@ impl StartupServer {
             seed: 0,
             metrics,
         };
-        let thread = net::spawn(config, Doorkeeper(Box::new(handler)), inbox)?;
+        let thread = net::spawn(config, StartupAdapter(Box::new(handler)), inbox)?;
         Ok(Self { net: Some(handle), thread: Some(thread) })
     }
 }
@@ -160,7 +161,7 @@ impl Drop for StartupServer {
         // The net loop ends when its last handle is dropped.
         self.net = None;
         if let Some(thread) = self.thread.take()
-            && !thread.join(PARTING)
+            && !thread.join(STOP_TIMEOUT)
         {
             warn!("the control socket of the waiting node was not closed in time");
         }
@@ -169,9 +170,9 @@ impl Drop for StartupServer {
 
 /// Adapts a [`StartupHandler`] to the net thread. Only local callers can connect, and no peer is dialled. The handler
 /// is boxed so that the net loop is compiled once for all startup handlers.
-struct Doorkeeper(Box<dyn StartupHandler>);
+struct StartupAdapter(Box<dyn StartupHandler>);
 
-impl Handler for Doorkeeper {
+impl Handler for StartupAdapter {
     type Completion = ();
 
     fn hello(&mut self) -> Hello {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::description::{describe_machine, hello_without_place, with_links};
+use super::description::{describe_machine, non_member_hello, with_links};
 use super::exposure::Addresses;
 use super::{Config, Options};
 use crate::base::sys::metrics::Metrics;
@@ -172,7 +172,7 @@ impl Connector for Uplink {
         let source = self.lock().clone().ok_or_else(none)?;
         let ((manager, addr), hello) = match source {
             Source::Local(socket) => match self.next_fallback() {
-                Some(peer) => (peer, hello_without_place(&self.own.identity(), 0, 0, "")),
+                Some(peer) => (peer, non_member_hello(&self.own.identity(), 0, 0, "")),
                 None => return Client::local(&socket, CONNECT_TIMEOUT).map_err(ClientError::into_status),
             },
             Source::Session { link, hello } => (link.state().manager.ok_or_else(none)?, *hello),

@@ -198,7 +198,7 @@ pub fn unseal(keys: &KeyStore, dir: &DataDir, forget: bool) -> Result<(), StartE
 }
 
 /// The autolock setting of the cluster object. `None` if its unlock key is malformed.
-pub fn word(cluster: &Cluster) -> Option<Lock> {
+pub fn autolock_setting(cluster: &Cluster) -> Option<Lock> {
     let key = match cluster.unlock_key() {
         Some(key) => Some(UnlockKey::from_bytes(&key.0)?),
         None => None,

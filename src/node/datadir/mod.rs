@@ -179,9 +179,9 @@ const HARMLESS: [&str; 12] = [
 const PLACEHOLDERS: [&str; 8] =
     [".keep", ".gitkeep", ".gitignore", ".placeholder", ".DS_Store", ".snapshot", ".snapshots", ".zfs"];
 /// The hint for a file that cannot be read or written.
-const MEND: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
+const IO_HINT: &str = "check the disk (`df`, `dmesg`) and the permissions, then run the same command again";
 /// The hint for a missing or unreadable `node.json`.
-const LOST: &str = "restore node.json as it was at the last start (a manager with an older copy is rejected), or \
+const NODE_FILE_HINT: &str = "restore node.json as it was at the last start (a manager with an older copy is rejected), or \
      stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole directory aside and join again; if \
      this was the last manager, use `skep recover`";
 const OURS: [&str; 5] = [NODE_FILE, "peers.json", "managers.json", "pki", "raft"];
@@ -205,7 +205,7 @@ impl DataDir {
     /// As [`Self::open`], through `disk`, which must be backed by the real file system.
     pub fn open_on(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, StartError> {
         let dir = Self::lock(disk, path)?;
-        dir.settle()?;
+        dir.check_and_finish()?;
         Ok(dir)
     }
 
@@ -214,13 +214,13 @@ impl DataDir {
     /// suffice to start a new lineage.
     pub fn rescue(disk: Arc<dyn Disk>, path: &Path) -> Result<(Self, Option<NodeFile>), StartError> {
         let dir = Self::lock(disk, path)?;
-        match dir.settle().and_then(|()| dir.read()) {
+        match dir.check_and_finish().and_then(|()| dir.read()) {
             Ok(file) => Ok((dir, file)),
             Err(error) if error.failure == StartFailure::Damaged => {
                 let hint = "restore the file from a copy of the directory, or restore the swarm with `skep backup \
                      restore FILE`";
                 let file =
-                    dir.member_by_its_log().ok_or_else(|| StartError { hint: hint.to_owned(), ..error.clone() })?;
+                    dir.rebuild_node_file().ok_or_else(|| StartError { hint: hint.to_owned(), ..error.clone() })?;
                 warn!("{}: {}; taking this manager's identity from its certificate and log", error.what, error.why);
                 Ok((dir, Some(file)))
             }
@@ -228,7 +228,7 @@ impl DataDir {
         }
     }
 
-    fn member_by_its_log(&self) -> Option<NodeFile> {
+    fn rebuild_node_file(&self) -> Option<NodeFile> {
         let lineage = wal::lineage_of(self.disk.as_ref(), &self.raft())?;
         let identity = pki::identity_of_pem(&self.read_text("pki/node.crt").ok()??).ok()?;
         Some(NodeFile {
@@ -285,15 +285,15 @@ impl DataDir {
     }
 
     /// Refuses a directory that is not skep's, and finishes operations that a crash interrupted.
-    fn settle(&self) -> Result<(), StartError> {
+    fn check_and_finish(&self) -> Result<(), StartError> {
         self.refuse_foreign(&cannot_use(&self.path))?;
         self.finish_replacement()?;
         self.finish_all_retiring()
-            .map_err(|error| StartError::new(StartFailure::Internal, cannot_use(&self.path), error, MEND))
+            .map_err(|error| StartError::new(StartFailure::Internal, cannot_use(&self.path), error, IO_HINT))
     }
 
     fn refuse_foreign(&self, what: &str) -> Result<(), StartError> {
-        let internal = |error: io::Error| StartError::new(StartFailure::Internal, what, error, MEND);
+        let internal = |error: io::Error| StartError::new(StartFailure::Internal, what, error, IO_HINT);
         if self.path.join(NODE_FILE).exists() {
             return Ok(());
         }
@@ -305,7 +305,7 @@ impl DataDir {
         let is_ours = |name: &str| OURS.contains(&name) && (name != "pki" || self.path.join(KEY_FILE).exists());
         if let Some(name) = names.iter().find(|name| is_ours(name)) {
             let why = format!("it holds {name} but no node.json: some of its files were removed");
-            return Err(StartError::new(StartFailure::Damaged, what, why, LOST));
+            return Err(StartError::new(StartFailure::Damaged, what, why, NODE_FILE_HINT));
         }
         match names.iter().find(|name| !is_harmless(&self.path, name)) {
             Some(name) => {
@@ -321,7 +321,7 @@ impl DataDir {
         let Some(file) = self.read()? else { return Ok(()) };
         let finished = replace::finish(self.disk.as_ref(), &self.path, &file).map_err(|error| {
             let what = format!("cannot finish the recovery of {}", self.path.display());
-            StartError::new(StartFailure::Internal, what, error, MEND)
+            StartError::new(StartFailure::Internal, what, error, IO_HINT)
         })?;
         if finished.is_some() {
             warn!("finished an interrupted recovery of {}", self.path.display());
@@ -352,14 +352,14 @@ impl DataDir {
     pub fn read(&self) -> Result<Option<NodeFile>, StartError> {
         let path = self.path.join(NODE_FILE);
         let what = || format!("cannot read {}", path.display());
-        let damaged = |why: String| StartError::new(StartFailure::Damaged, what(), why, LOST);
+        let damaged = |why: String| StartError::new(StartFailure::Damaged, what(), why, NODE_FILE_HINT);
         let bytes = match files::read(self.disk.as_ref(), &path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
                 return Err(damaged(format!("the disk cannot read it: {error}")));
             }
-            Err(error) => return Err(StartError::new(StartFailure::Internal, what(), error, MEND)),
+            Err(error) => return Err(StartError::new(StartFailure::Internal, what(), error, IO_HINT)),
         };
         let value: serde_json::Value =
             serde_json::from_slice(&bytes).map_err(|error| damaged(format!("it is not JSON ({error})")))?;
@@ -393,7 +393,7 @@ impl DataDir {
         // A manager on a full disk must be able to start again, to make room.
         let replace = || files::replace(self.disk.as_ref(), &path, bytes);
         wal::with_reserve(self.disk.as_ref(), &self.raft(), replace).map_err(|error| {
-            StartError::new(StartFailure::Internal, format!("cannot write {}", path.display()), error, MEND)
+            StartError::new(StartFailure::Internal, format!("cannot write {}", path.display()), error, IO_HINT)
         })
     }
 
@@ -402,7 +402,7 @@ impl DataDir {
         for name in ["raft", "pki"] {
             crate::base::sys::tree::remove(&self.path.join(name)).map_err(|error| {
                 let what = format!("cannot remove {}/{name} of a start that did not finish", self.path.display());
-                StartError::new(StartFailure::Internal, what, error, MEND)
+                StartError::new(StartFailure::Internal, what, error, IO_HINT)
             })?;
         }
         Ok(())
@@ -412,7 +412,7 @@ impl DataDir {
     pub fn create_keys(&self, file: KeyFile) -> Result<KeyStore, StartError> {
         KeyStore::create(self.disk.clone(), &self.path, file).map_err(|error| {
             let what = format!("cannot write {}", self.path.join(KEY_FILE).display());
-            StartError::new(StartFailure::Internal, what, error, MEND)
+            StartError::new(StartFailure::Internal, what, error, IO_HINT)
         })
     }
 
@@ -437,16 +437,16 @@ impl DataDir {
     pub fn renew_identity(&self, identity: &NodeIdentity, keys: &KeyStore) -> Result<(), StartError> {
         let pki = self.path.join("pki");
         let what = || format!("cannot write {}", pki.join("node.crt").display());
-        let internal = |error: io::Error| StartError::new(StartFailure::Internal, what(), error, MEND);
+        let internal = |error: io::Error| StartError::new(StartFailure::Internal, what(), error, IO_HINT);
         let write_key = || keys.replace_node_key(identity.key().clone());
-        self.settle_identity(keys).map_err(internal)?;
+        self.finish_renewal(keys).map_err(internal)?;
         let replace = || agent::files::replace(self.disk.as_ref(), &pki, identity.chain_pem(), write_key);
         wal::with_reserve(self.disk.as_ref(), &self.raft(), replace).map_err(internal)
     }
 
     /// Finishes or rolls back a failed renewal, depending on which chain matches the key in `keys`. Otherwise the next
     /// renewal could overwrite the only chain for that key.
-    fn settle_identity(&self, keys: &KeyStore) -> io::Result<()> {
+    fn finish_renewal(&self, keys: &KeyStore) -> io::Result<()> {
         let belongs = |chain: &str| {
             keys.change(|_| {})?;
             Ok::<_, io::Error>(NodeIdentity::new(chain, keys.file().node_key).is_ok())
@@ -456,8 +456,8 @@ impl DataDir {
 
     /// Finishes or rolls back a renewal of key and chain that a crash interrupted. `unlock` opens a locked key file.
     pub fn recover_identity(&self, unlock: Option<&UnlockKey>) -> Result<(), StartError> {
-        let belongs = |chain: &str| -> Result<bool, Unfinished> {
-            let file = keys::open(&self.path, unlock).map_err(Unfinished::Key)?;
+        let belongs = |chain: &str| -> Result<bool, RenewalError> {
+            let file = keys::open(&self.path, unlock).map_err(RenewalError::Key)?;
             Ok(file.is_some_and(|file| NodeIdentity::new(chain, file.node_key).is_ok()))
         };
         match agent::files::recover(self.disk.as_ref(), &self.path.join("pki"), belongs) {
@@ -465,10 +465,10 @@ impl DataDir {
                 info!("finished installing a new certificate, which the last stop had interrupted")
             }
             Ok(false) => {}
-            Err(Unfinished::Key(error)) => return Err(error),
-            Err(Unfinished::Io(error)) => {
+            Err(RenewalError::Key(error)) => return Err(error),
+            Err(RenewalError::Io(error)) => {
                 let what = format!("cannot look for a new certificate in {}", self.path.join("pki").display());
-                return Err(StartError::new(StartFailure::Internal, what, error, MEND));
+                return Err(StartError::new(StartFailure::Internal, what, error, IO_HINT));
             }
         }
         Ok(())
@@ -481,19 +481,19 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => {
                 let what = format!("cannot read {}", self.path.join(name).display());
-                Err(StartError::new(StartFailure::Internal, what, error, MEND))
+                Err(StartError::new(StartFailure::Internal, what, error, IO_HINT))
             }
         }
     }
 }
 
 /// Why an interrupted renewal could be neither finished nor rolled back.
-enum Unfinished {
+enum RenewalError {
     Key(StartError),
     Io(io::Error),
 }
 
-impl From<io::Error> for Unfinished {
+impl From<io::Error> for RenewalError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
@@ -637,7 +637,7 @@ mod tests {
             let keys = dir.open_keys(None).unwrap().unwrap();
             let _ = dir.renew_identity(&second, &keys);
             // Interrupt the next renewal after it writes its chain and before it writes its key.
-            if dir.settle_identity(&keys).is_ok() {
+            if dir.finish_renewal(&keys).is_ok() {
                 std::fs::write(root.path().join("pki/node.crt.next"), third.chain_pem()).unwrap();
             }
             drop(dir);

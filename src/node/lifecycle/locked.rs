@@ -25,7 +25,7 @@ use crate::node::datadir::{DataDir, NodeFile};
 use crate::transport::net::handler::Incoming;
 
 /// The interval between calls of `while_waiting`.
-const TELL: Duration = Duration::from_secs(1);
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether the key file in the data directory `dir` is sealed. Also false if the file cannot be read; starting the node
 /// reports that error.
@@ -34,7 +34,7 @@ pub fn is_locked(dir: &Path) -> bool {
 }
 
 /// Gets the unlock key from the configuration, or waits for it on the control socket. The key is `None` if the key file
-/// is not locked. `while_waiting` is called when the wait begins, and then about every [`TELL`].
+/// is not locked. `while_waiting` is called when the wait begins, and then about every [`NOTIFY_INTERVAL`].
 pub(super) fn unlock(
     config: &Config,
     dir: &DataDir,
@@ -64,7 +64,7 @@ pub(super) fn unlock(
     let Sockets { listen, unix, of_group, path, http, advertise } = sockets;
     let addr = listen.as_ref().map(TcpListener::local_addr);
     drop(listen);
-    let waiting = Arc::new(Waiting {
+    let waiting = Arc::new(UnlockHandler {
         node_id: file.node_id.unwrap_or(NodeId(0)),
         cluster_id: file.cluster_id.unwrap_or(ClusterId(0)),
         hostname: describe(config.name.as_deref()).hostname,
@@ -90,7 +90,7 @@ pub(super) fn unlock(
 
 /// The startup handler of a manager that waits for its unlock key.
 #[derive(Debug)]
-struct Waiting {
+struct UnlockHandler {
     node_id: NodeId,
     cluster_id: ClusterId,
     hostname: String,
@@ -99,14 +99,14 @@ struct Waiting {
     changed: Condvar,
 }
 
-impl Waiting {
+impl UnlockHandler {
     fn wait(&self, while_waiting: &mut dyn FnMut(&str)) -> UnlockKey {
         loop {
             while_waiting("locked: waiting for `skep unlock`");
             let given = self.given.lock().expect("no code panics while it holds this lock");
             let (mut given, _) = self
                 .changed
-                .wait_timeout_while(given, TELL, |given| given.is_none())
+                .wait_timeout_while(given, NOTIFY_INTERVAL, |given| given.is_none())
                 .expect("no code panics while it holds this lock");
             if let Some(key) = given.take() {
                 return key;
@@ -132,7 +132,7 @@ impl Waiting {
     }
 }
 
-impl StartupHandler for Arc<Waiting> {
+impl StartupHandler for Arc<UnlockHandler> {
     fn identity(&self) -> (NodeId, ClusterId) {
         (self.node_id, self.cluster_id)
     }
@@ -189,15 +189,15 @@ mod tests {
     use crate::node::Node;
     use crate::transport::client::Client;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(found) = look() {
                 return found;
             }
-            assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+            assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -220,7 +220,7 @@ mod tests {
             if_version: None,
             autolock: Some(autolock),
         };
-        node.client().unwrap().write(write, PATIENCE).unwrap();
+        node.client().unwrap().write(write, TIMEOUT).unwrap();
     }
 
     fn data_keys(dir: &Path, unlock: Option<&UnlockKey>) -> Vec<crate::base::pki::seal::DataKey> {
@@ -234,7 +234,7 @@ mod tests {
         let node = Node::start(Config::local(dir)).unwrap();
         let plain = data_keys(dir, None);
         let motd = Write::CreateConfig { name: "motd".into(), labels: Default::default(), data: b"x".to_vec() };
-        node.client().unwrap().write(motd, PATIENCE).unwrap();
+        node.client().unwrap().write(motd, TIMEOUT).unwrap();
         autolock(&node, Autolock::On { key: sensitive(&key(1)) });
         eventually("the key file is sealed", || is_locked(dir).then_some(()));
         let sealed = eventually("the data key that was never sealed is gone", || {
@@ -242,7 +242,7 @@ mod tests {
             (keys.len() == 1 && keys != plain).then_some(keys)
         });
         // The running manager is not locked, so it refuses an unlock request.
-        let refused = node.client().unwrap().call(Call::Unlock, &UnlockRequest { key: sensitive(&key(1)) }, PATIENCE);
+        let refused = node.client().unwrap().call(Call::Unlock, &UnlockRequest { key: sensitive(&key(1)) }, TIMEOUT);
         assert_eq!(refused.unwrap_err().into_status().code, Code::FailedPrecondition);
         node.stop(Duration::from_secs(5));
         drop(node);
@@ -265,19 +265,19 @@ mod tests {
         });
         let socket = dir.join("skep.sock");
         let mut client = eventually("it answers", || Client::local(&socket, Duration::from_secs(5)).ok());
-        let Ok(Answer::Status(status)) = client.query(QueryKind::Status, false, PATIENCE) else { panic!() };
+        let Ok(Answer::Status(status)) = client.query(QueryKind::Status, false, TIMEOUT) else { panic!() };
         assert_eq!((status.state.as_str(), status.node_id == NodeId(0)), ("locked", false));
         assert!(status.warnings[0].contains("skep unlock"));
-        let mut ask = |what: QueryKind| client.query(what, true, PATIENCE).unwrap_err().into_status();
+        let mut ask = |what: QueryKind| client.query(what, true, TIMEOUT).unwrap_err().into_status();
         assert_eq!(ask(QueryKind::Members).code, Code::Unavailable);
         assert!(ask(QueryKind::UnlockKey).hint.contains("skep unlock"));
-        let mut give = |key: Sensitive| client.call(Call::Unlock, &UnlockRequest { key }, PATIENCE);
+        let mut give = |key: Sensitive| client.call(Call::Unlock, &UnlockRequest { key }, TIMEOUT);
         assert_eq!(give(sensitive(&key(2))).unwrap_err().into_status().code, Code::PermissionDenied);
         assert_eq!(give(Sensitive(vec![1; 31])).unwrap_err().into_status().code, Code::InvalidArgument);
         assert_eq!(give(sensitive(&key(1))).unwrap(), Answer::Done);
         let node = waiting.join().unwrap();
         let configs =
-            node.client().unwrap().list(crate::base::types::Kind::Config, &Default::default(), false, PATIENCE);
+            node.client().unwrap().list(crate::base::types::Kind::Config, &Default::default(), false, TIMEOUT);
         assert_eq!(configs.unwrap().len(), 1);
 
         // Turning autolock off unseals the key file and keeps the data key.

@@ -32,7 +32,7 @@ impl AttachmentRelay {
 
     pub fn answer(&self, request: AttachmentRequest) -> Result<AttachmentProgress, Status> {
         let (mut requests, now, id) = (self.lock(), monotonic(), request.change);
-        requests.retain(|_, relayed| relayed.answer.is_none() || now.since(relayed.began) < UNCLAIMED);
+        requests.retain(|_, relayed| relayed.answer.is_none() || now.since(relayed.began) < ANSWER_TTL);
         if let Some(relayed) = requests.get_mut(&id) {
             let Some(answer) = relayed.answer.take() else { return Ok(AttachmentProgress::Relaying) };
             requests.remove(&id);
@@ -61,4 +61,4 @@ impl AttachmentRelay {
 const MAX_REQUESTS: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// An answer that its caller has not fetched after this time is dropped.
-const UNCLAIMED: Duration = Duration::from_secs(30);
+const ANSWER_TTL: Duration = Duration::from_secs(30);

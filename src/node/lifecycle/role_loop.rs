@@ -94,7 +94,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// persist for months.
 const PROMOTION_PAUSE: Duration = Duration::from_secs(120);
 /// How long to wait for a role's threads to stop.
-const PARTING: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts the `node` thread for a node that runs as `active_role`.
 pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> io::Result<(Arc<Shared>, Thread)> {
@@ -111,8 +111,8 @@ pub fn begin(context: NodeContext, file: NodeFile, active_role: ActiveRole) -> i
         tasks: context.tasks.clone(),
         active_role: Mutex::new(active_role),
     });
-    let (pause, rested) = (Duration::ZERO, Instant::default());
-    let role_loop = RoleLoop { context, file, shared: shared.clone(), pause, rested, unretired: false };
+    let (pause, retry_at) = (Duration::ZERO, Instant::default());
+    let role_loop = RoleLoop { context, file, shared: shared.clone(), pause, retry_at, unretired: false };
     let thread = thread::spawn("node", move || role_loop.run())?;
     Ok((shared, thread))
 }
@@ -124,7 +124,7 @@ struct RoleLoop {
     /// The last pause before a change of role was tried again.
     pause: Duration,
     /// When the current pause ends.
-    rested: Instant,
+    retry_at: Instant,
     /// Retiring the log failed at the last demotion, and must be retried before the next join.
     unretired: bool,
 }
@@ -153,16 +153,16 @@ impl RoleLoop {
                 ActiveRole::Worker(worker) => match worker.wait() {
                     WorkerEnd::Asked => return Stopped::Asked,
                     WorkerEnd::Removed => {
-                        worker.stop(PARTING);
+                        worker.stop(STOP_TIMEOUT);
                         return Stopped::Removed;
                     }
                     WorkerEnd::Promoted => {
                         // After a failed promotion, stay a worker until the pause ends. Then restart as a worker,
                         // because the desired role may have changed meanwhile.
-                        let is_early = monotonic() < self.rested;
-                        self.rest();
+                        let is_early = monotonic() < self.retry_at;
+                        self.wait_for_retry();
                         *self.shared.lock() = ActiveRole::Changing;
-                        worker.stop(PARTING);
+                        worker.stop(STOP_TIMEOUT);
                         if is_early { Ok(ActiveRole::Changing) } else { self.become_manager() }
                     }
                 },
@@ -172,8 +172,8 @@ impl RoleLoop {
                 Ok(active_role) => {
                     if let Err(active_role) = self.shared.enter_role(active_role) {
                         match active_role {
-                            ActiveRole::Manager(manager) => manager.halt(PARTING, &Stopped::Asked),
-                            ActiveRole::Worker(worker) => worker.stop(PARTING),
+                            ActiveRole::Manager(manager) => manager.halt(STOP_TIMEOUT, &Stopped::Asked),
+                            ActiveRole::Worker(worker) => worker.stop(STOP_TIMEOUT),
                             ActiveRole::Changing => {}
                         }
                         return Stopped::Asked;
@@ -181,8 +181,8 @@ impl RoleLoop {
                 }
                 Err(error) => {
                     error!("{}: {}", error.what, error.why);
-                    self.put_off(LONGEST_PAUSE);
-                    self.rest();
+                    self.back_off(LONGEST_PAUSE);
+                    self.wait_for_retry();
                 }
             }
             if self.shared.is_asked() && matches!(self.shared.active_role(), ActiveRole::Changing) {
@@ -225,7 +225,7 @@ impl RoleLoop {
         if departed && !left {
             *self.shared.lock() = ActiveRole::Changing;
         }
-        manager.halt(PARTING, &reason);
+        manager.halt(STOP_TIMEOUT, &reason);
         if !departed {
             return Some(reason);
         }
@@ -269,7 +269,7 @@ impl RoleLoop {
             self.file.phase = Phase::Worker;
             self.context.dir.write(&self.file)?;
             // Run as a worker until the next attempt: the cause, such as a closed port, may persist.
-            self.put_off(PROMOTION_PAUSE);
+            self.back_off(PROMOTION_PAUSE);
             return Ok(ActiveRole::Changing);
         }
         self.pause = Duration::ZERO;
@@ -303,14 +303,14 @@ impl RoleLoop {
     }
 
     /// Schedules the next attempt, with exponential backoff.
-    fn put_off(&mut self, longest: Duration) {
+    fn back_off(&mut self, longest: Duration) {
         self.pause = (self.pause * 2).clamp(FIRST_PAUSE, longest);
-        self.rested = monotonic() + self.pause;
+        self.retry_at = monotonic() + self.pause;
     }
 
     /// Sleeps until the pause ends or a stop is requested.
-    fn rest(&self) {
-        while monotonic() < self.rested && !self.shared.is_asked() {
+    fn wait_for_retry(&self) {
+        while monotonic() < self.retry_at && !self.shared.is_asked() {
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -324,14 +324,14 @@ mod tests {
     use crate::base::types::api::{Answer, QueryKind, Write};
     use crate::node::{Config, Node};
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
     #[test]
     fn a_worker_whose_promotion_cannot_finish_works_on_between_the_attempts() {
         let dir = tempfile::tempdir().unwrap();
         let manager = Node::start(Config::local(dir.path().join("m"))).unwrap();
         let mut client = manager.client().unwrap();
-        let Answer::Token(token) = client.query(QueryKind::Token(Role::Worker), false, PATIENCE).unwrap() else {
+        let Answer::Token(token) = client.query(QueryKind::Token(Role::Worker), false, TIMEOUT).unwrap() else {
             panic!("a token is asked for");
         };
         let worker = Node::start(Config {
@@ -350,9 +350,9 @@ mod tests {
             remove: Vec::new(),
             if_version: None,
         };
-        client.write(promote, PATIENCE).unwrap();
+        client.write(promote, TIMEOUT).unwrap();
         // A worker learns of its promotion in well under a second, so a full second as a worker proves the backoff.
-        let until = monotonic() + PATIENCE;
+        let until = monotonic() + TIMEOUT;
         let (mut has_tried, mut since) = (false, monotonic());
         while !has_tried || monotonic().since(since) < Duration::from_secs(1) {
             assert!(monotonic() < until, "it is a worker for moments only, or was never promoted");

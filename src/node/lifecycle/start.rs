@@ -141,7 +141,7 @@ pub fn start(
         info!("joined the swarm as a worker");
     }
     let own = Own::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
-    let clock_unset = mind_the_clock(&own, managers::remembered_ms(&dir));
+    let clock_unset = correct_unset_clock(&own, managers::remembered_ms(&dir));
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
     let pages = options.pages.clone();
@@ -174,7 +174,7 @@ pub fn start(
             ActiveRole::Manager(Arc::new(manager))
         }
         _ => {
-            sweep(&context.dir, &file);
+            retire_leftover_log(&context.dir, &file);
             ActiveRole::Worker(Arc::new(Worker::start(&context, &file, file.phase == Phase::Member)?))
         }
     };
@@ -205,9 +205,9 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
 ///
 /// Shortly after boot, a time before the node's certificate counts as unset. Later, the clock may be right and the
 /// issuer's clock may have been ahead, so only a time before the swarm's root certificate counts.
-fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
+fn correct_unset_clock(own: &Own, known_ms: u64) -> bool {
     let identity = own.identity();
-    let is_young = rustix::system::sysinfo().uptime < UNSET_S;
+    let is_young = rustix::system::sysinfo().uptime < CLOCK_SET_UPTIME_S;
     let possible_ms = match is_young {
         true => identity.not_before_ms,
         false => {
@@ -237,10 +237,10 @@ fn mind_the_clock(own: &Own, known_ms: u64) -> bool {
 }
 
 /// The uptime by which a machine with a time source has set its clock.
-const UNSET_S: std::ffi::c_long = 600;
+const CLOCK_SET_UPTIME_S: std::ffi::c_long = 600;
 
 /// Retires a log that a crash during demotion left on a worker.
-fn sweep(dir: &DataDir, file: &NodeFile) {
+fn retire_leftover_log(dir: &DataDir, file: &NodeFile) {
     if file.phase == Phase::Worker && has_log(dir) {
         match dir.retire(wall_ms()) {
             Ok(aside) => info!("the log was moved to {}", aside.display()),
@@ -288,7 +288,7 @@ fn join_begin(
         None => {
             let addr = file.join.clone().unwrap_or_default();
             let description = describe(config.name.as_deref());
-            progress.say(format!("starting to join {addr}"));
+            progress.set_status_text(format!("starting to join {addr}"));
             let joiner = Joiner {
                 node_id: NodeId(0),
                 cluster_id: ClusterId(0),

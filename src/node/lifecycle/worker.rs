@@ -23,7 +23,7 @@ use crate::base::types::workload::wire::{NodeCall, NodeReport};
 use crate::base::types::{ClusterId, Code, NodeId, Role, Status};
 use crate::manager::control;
 use crate::node::common::StartError;
-use crate::node::common::description::hello_without_place;
+use crate::node::common::description::non_member_hello;
 use crate::node::common::error::internal;
 use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::stop::StopCell;
@@ -93,7 +93,7 @@ impl Worker {
             dir: context.dir.clone(),
             end: end.clone(),
         };
-        let follower = Follower {
+        let role_watcher = RoleWatcher {
             end: end.clone(),
             in_doubt: handler.in_doubt.clone(),
             dir: context.dir.clone(),
@@ -107,7 +107,7 @@ impl Worker {
         let (stop, stopped) = bounded(1, Gauge::default());
         let remembering = context.dir.clone();
         let given = context.config.peers.iter().cloned().chain(file.join.clone()).collect();
-        let hello = hello_without_place(&identity, file.boot, OsEntropy.next_u64(), "");
+        let hello = non_member_hello(&identity, file.boot, OsEntropy.next_u64(), "");
         context.tasks.follow(Source::Session { link: link.clone(), hello: Box::new(hello.clone()) });
         let outside = Outside::new(Parts {
             own: context.own.clone(),
@@ -124,7 +124,7 @@ impl Worker {
             own: context.own.clone(),
             swarm: outside,
             keep: Box::new(CredentialStore::new(context.dir.clone(), context.keys.store.clone()).with_reserve()),
-            follow: Box::new(follower),
+            follow: Box::new(role_watcher),
             description,
             advertise: context.worker_host.clone(),
         })
@@ -151,7 +151,7 @@ impl Worker {
 }
 
 /// Reacts to the role changes and the removal that the worker's session reports.
-struct Follower {
+struct RoleWatcher {
     end: Arc<StopCell<WorkerEnd>>,
     in_doubt: Arc<Mutex<bool>>,
     dir: Arc<DataDir>,
@@ -160,7 +160,7 @@ struct Follower {
     tasks: TaskHost,
 }
 
-impl Follow for Follower {
+impl Follow for RoleWatcher {
     fn told(&mut self, identity: &Identity, item: &SessionItem) {
         let is_to_manage = item.role == Role::Manager && item.desired_role == Role::Manager;
         // Release the lock before writing to disk, so that status requests do not block.
@@ -171,7 +171,7 @@ impl Follow for Follower {
                 return;
             }
             // Complete the demotion even if the node was promoted again meanwhile. It then joins as a new member.
-            if self.settle() {
+            if self.confirm_demotion() {
                 *self.in_doubt.lock().expect("no code panics while it holds this lock") = false;
                 info!("this node is a worker now");
             }
@@ -195,11 +195,11 @@ impl Follow for Follower {
     }
 }
 
-impl Follower {
+impl RoleWatcher {
     /// Records that the node is a worker, and returns whether that succeeded. Deletes the retired logs, which would
     /// otherwise lie on a worker's disk beside their key. They are kept if the managers belong to another lineage, and
     /// so may lack that state.
-    fn settle(&mut self) -> bool {
+    fn confirm_demotion(&mut self) -> bool {
         let has_state = self.file.lineage.is_some() && self.file.lineage == remembered_lineage(&self.dir);
         let mut file = self.file.clone();
         file.phase = Phase::Worker;

@@ -11,9 +11,9 @@ use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
 
 /// The delay before the first lookup, long enough for a member to restart.
-const FIRST: Duration = Duration::from_secs(3);
+const FIRST_PAUSE: Duration = Duration::from_secs(3);
 /// The pause doubles up to this limit, so that a member that is switched off causes few lookups.
-const LONGEST: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 struct Lost {
@@ -32,7 +32,7 @@ pub struct Addresses {
 impl Addresses {
     /// Records that there is no connection to `node`.
     pub fn lost(&mut self, now: Instant, node: NodeId) {
-        self.lost.entry(node).or_insert(Lost { at: now + FIRST, pause: FIRST, turn: 0 });
+        self.lost.entry(node).or_insert(Lost { at: now + FIRST_PAUSE, pause: FIRST_PAUSE, turn: 0 });
     }
 
     /// Stops tracking `node`, because it is connected or no longer a member.
@@ -51,7 +51,7 @@ impl Addresses {
         for (node, lost) in self.lost.iter_mut().filter(|(_, lost)| lost.at <= now) {
             let asked = connected.get(lost.turn % connected.len().max(1)).copied();
             lost.turn += 1;
-            lost.pause = (lost.pause * 2).min(LONGEST);
+            lost.pause = (lost.pause * 2).min(LONGEST_PAUSE);
             lost.at = now + lost.pause;
             due.push((*node, asked));
         }

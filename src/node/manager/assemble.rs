@@ -11,7 +11,7 @@ use super::handler::{Active, Identity, NodeHandler, Parts};
 use super::key_manager::Needed;
 use super::local_swarm::{LocalSwarm, newest_ms};
 use super::monitor::Monitor;
-use super::pace::{Pace, Writing};
+use super::pace::{Pace, WritePacer};
 use super::workloads::Workloads;
 use super::{Manager, Running};
 use super::{controllers, key_manager, leader, queries, snapshots, space};
@@ -40,7 +40,7 @@ use crate::manager::dispatcher::status::StatusInbox;
 use crate::manager::roles::Roles;
 use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
 use crate::manager::term::Service;
-use crate::node::common::description::{describe, hello_without_place};
+use crate::node::common::description::{describe, non_member_hello};
 use crate::node::common::error::internal;
 use crate::node::common::sockets::{SocketAnchor, Sockets};
 use crate::node::common::stop::{StopCell, Stopped};
@@ -60,7 +60,7 @@ const WORK_QUEUE: usize = 1024;
 /// The capacity of the net thread's completion queue.
 const NET_QUEUE: usize = 1 << 13;
 /// How long a new manager without state waits for a leader before it dials the other managers itself.
-const UNCALLED_MS: u64 = 5000;
+const DIAL_PEERS_AFTER_MS: u64 = 5000;
 
 /// Puts the threads of a manager together.
 pub struct Starter<'a> {
@@ -204,7 +204,7 @@ impl<'a> Starter<'a> {
             self.raft.clone(),
             &self.metrics,
             dir.path().join("peers.json"),
-            Writing::of(self.file.profile),
+            WritePacer::of(self.file.profile),
         )
         .map_err(internal)?;
         let (transfer, transfer_thread) = snapshots::spawn_transfer(
@@ -234,7 +234,7 @@ impl<'a> Starter<'a> {
         });
         let (leader, leader_thread) =
             leader::spawn(here, store.clone(), self.raft.clone(), services, &self.metrics).map_err(internal)?;
-        let held_up = leader.notices();
+        let leader_notices = leader.notices();
         let statuses = StatusInbox::new(self.metrics.queue("statuses"));
         let (controllers, controllers_thread) =
             controllers::spawn(here, store.clone(), self.raft.clone(), statuses.clone(), &self.metrics)
@@ -298,7 +298,7 @@ impl<'a> Starter<'a> {
         )
         .map_err(|error| internal(format!("raft does not accept the log: {error}")))?;
         let active = Active {
-            held_up,
+            leader_notices,
             raft_id,
             lineage,
             store,
@@ -417,7 +417,7 @@ impl<'a> Starter<'a> {
             own: self.context.own.clone(),
             swarm: local_swarm,
             keep: Box::new(CredentialStore::new(self.context.dir.clone(), self.context.keys.store.clone())),
-            follow: Box::new(Demotion { stop: self.stop.clone(), tasks: self.context.tasks.clone() }),
+            follow: Box::new(DemotionWatcher { stop: self.stop.clone(), tasks: self.context.tasks.clone() }),
             description: self.context.tasks.describe(),
             advertise: self.identity.advertise.clone(),
         })
@@ -459,7 +459,7 @@ impl<'a> Starter<'a> {
     }
 
     /// Dials addresses whose node ids are unknown, such as those of `--peer`, on a separate thread. With `uncalled`,
-    /// dials only if that store is still empty after [`UNCALLED_MS`] without a leader.
+    /// dials only if that store is still empty after [`DIAL_PEERS_AFTER_MS`] without a leader.
     fn look_for_peers(
         &mut self,
         addrs: Vec<String>,
@@ -487,7 +487,7 @@ impl<'a> Starter<'a> {
         };
         thread::spawn("peers", move || {
             if let Some(store) = uncalled {
-                while raft.report().leaderless_ms < UNCALLED_MS {
+                while raft.report().leaderless_ms < DIAL_PEERS_AFTER_MS {
                     if stop.is_stopped() || !store.view(|state| state.members().is_empty()) {
                         return;
                     }
@@ -505,7 +505,7 @@ impl<'a> Starter<'a> {
     /// This node's hello before it has joined the Raft group.
     fn hello(&self) -> Hello {
         let Identity { boot, nonce, advertise, .. } = &self.identity;
-        hello_without_place(&self.context.own.identity(), *boot, *nonce, advertise)
+        non_member_hello(&self.context.own.identity(), *boot, *nonce, advertise)
     }
 
     /// Joins the Raft group. Starts the net thread first, because the leader dials back with a health check.
@@ -519,7 +519,7 @@ impl<'a> Starter<'a> {
         let is_first = managers::remembered(&self.context.dir).is_empty();
         let history = managers::remembered_lineage(&self.context.dir);
         let (keys, progress) = (&self.opened.keys, &self.context.progress);
-        let answer = join::place(managers, keys, &hello, advertise, is_first, history, progress)?;
+        let answer = join::membership(managers, keys, &hello, advertise, is_first, history, progress)?;
         let JoinAnswer { raft_id, advertise, lineage, profile, .. } = answer;
         info!("joined the swarm as member {raft_id} at {advertise}");
         self.identity.advertise = advertise;
@@ -538,12 +538,12 @@ impl<'a> Starter<'a> {
 /// Stops the manager role when the agent holds a worker certificate. A role changes only after the node has left the
 /// Raft group, and a manager that was offline then may have no other way to learn of it. Session updates are ignored,
 /// because they come from the manager's own store.
-struct Demotion {
+struct DemotionWatcher {
     tasks: TaskHost,
     stop: Arc<StopCell<Stopped>>,
 }
 
-impl Follow for Demotion {
+impl Follow for DemotionWatcher {
     fn holds(&mut self, identity: &pki::Identity) {
         if identity.role == Role::Worker {
             self.stop.stop(Stopped::Demoted);

@@ -24,7 +24,7 @@ use crate::manager::orchestrator::{self, EventLog};
 
 /// After two idle steps within this time, store changes do not wake the thread for the same time. Writes unrelated to
 /// tasks then cost an occasional step instead of one step each.
-const REST: Duration = Duration::from_millis(5);
+const IDLE_PAUSE: Duration = Duration::from_millis(5);
 /// Caps the wait for a controller's deadline, because the wall clock may be stepped meanwhile.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const FOR_EVER: Duration = Duration::from_secs(86_400);
@@ -77,9 +77,9 @@ impl Runner {
             let left_ms = self.current.as_ref().and_then(|(_, machine)| machine.next_step_in_ms(clocks()));
             let left = left_ms.map(|left_ms| Duration::from_millis(left_ms).min(LONGEST_WAIT));
             deadline = now + left.unwrap_or(FOR_EVER);
-            if !has_worked && self.current.is_some() && now.since(std::mem::replace(&mut idle_at, now)) < REST {
+            if !has_worked && self.current.is_some() && now.since(std::mem::replace(&mut idle_at, now)) < IDLE_PAUSE {
                 self.mailbox.armed.store(false, SeqCst);
-                deadline = deadline.min(now + REST);
+                deadline = deadline.min(now + IDLE_PAUSE);
             }
         }
     }

@@ -90,11 +90,11 @@ pub struct Greetings {
     seen: BTreeMap<NodeId, Seen>,
     /// Processes (node, boot, nonce) whose hello was below their floor, with that floor and the time. One such hello
     /// proves nothing, because the floor may have risen during the handshake. A rollback is certain only if a hello at
-    /// least [`UNDER_WAY`] later is still below the same floor.
+    /// least [`MAX_HELLO_DELAY`] later is still below the same floor.
     suspects: BTreeMap<(NodeId, u64, u64), (Index, Instant)>,
     /// Processes that connected while an earlier process of the same node still answered, with the time of their first
     /// hello.
-    doubles: BTreeMap<(NodeId, u64, u64), Instant>,
+    duplicates: BTreeMap<(NodeId, u64, u64), Instant>,
 }
 
 /// A peer's hello, and whether the receiver already has a live link to that peer.
@@ -121,10 +121,10 @@ const ROLLED_BACK: &str = "was rolled back";
 const TWICE: &str = "runs twice";
 const OUTLIVED: &str = "belongs to a former history of this swarm";
 const FOREIGN: &str = "belongs to another history of this swarm";
-/// The size limit of `suspects` and `doubles`. Each entry is a process of a member, so there are few.
+/// The size limit of `suspects` and `duplicates`. Each entry is a process of a member, so there are few.
 const MAX_SUSPECTS: usize = 64;
 /// The longest that a hello can be in flight, because handshakes time out by then.
-const UNDER_WAY: Duration = Duration::from_secs(5);
+const MAX_HELLO_DELAY: Duration = Duration::from_secs(5);
 
 impl Greetings {
     /// Loads `peers.json`. A missing or damaged file counts as empty; the floors in the log still apply.
@@ -209,7 +209,7 @@ impl Greetings {
         let process = (node, hello.boot, hello.nonce);
         let last = hello.last.index;
         match self.suspects.get(&process) {
-            Some((first, since)) if last < *first && now.since(*since) >= UNDER_WAY => {
+            Some((first, since)) if last < *first && now.since(*since) >= MAX_HELLO_DELAY => {
                 let message =
                     format!("node {node} {ROLLED_BACK}: its log ends at {last}, and it had acknowledged {first}");
                 refused(Code::FailedPrecondition, message, ROLLED_BACK_HINT)
@@ -246,7 +246,7 @@ impl Greetings {
             Some(seen) if *seen == new => Verdict::Welcome,
             Some(seen) if is_heard => {
                 let earlier = seen.boot;
-                self.double(now, node, hello, earlier)
+                self.judge_duplicate(now, node, hello, earlier)
             }
             _ => {
                 // Drop removed nodes, so that the file stays bounded. A node that rejoins gets a new id.
@@ -260,14 +260,14 @@ impl Greetings {
 
     /// Handles a new process of a node whose previous process still seems to answer. Either the directory was copied,
     /// or the node restarted and the old process's last answer was still in flight.
-    fn double(&mut self, now: Instant, node: NodeId, hello: &Hello, earlier: u64) -> Verdict {
+    fn judge_duplicate(&mut self, now: Instant, node: NodeId, hello: &Hello, earlier: u64) -> Verdict {
         let process = (node, hello.boot, hello.nonce);
-        if self.doubles.len() >= MAX_SUSPECTS && !self.doubles.contains_key(&process) {
-            self.doubles.pop_first();
+        if self.duplicates.len() >= MAX_SUSPECTS && !self.duplicates.contains_key(&process) {
+            self.duplicates.pop_first();
         }
-        let since = *self.doubles.entry(process).or_insert(now);
+        let since = *self.duplicates.entry(process).or_insert(now);
         let both = format!("its start {earlier} still answers, and this is its start {}", hello.boot);
-        if now.since(since) < UNDER_WAY {
+        if now.since(since) < MAX_HELLO_DELAY {
             return refused(
                 Code::Unavailable,
                 format!("node {node} is already running: {both}"),

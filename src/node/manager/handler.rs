@@ -62,15 +62,15 @@ use snapshots::Fetching;
 
 /// The time that a manager gets to reach its peers after it starts, or renews an expired certificate. A missing
 /// majority is not reported during this time.
-const SETTLING: Duration = Duration::from_millis(1500);
+const CONNECT_GRACE: Duration = Duration::from_millis(1500);
 /// The first token for the handler's own calls. The requests machine uses lower tokens.
-const OWN: u64 = 1 << 63;
+const FIRST_OWN_TOKEN: u64 = 1 << 63;
 /// How long the reports of raft and the links are cached. A query for those reports bypasses the cache.
-const FRESH: Duration = Duration::from_millis(20);
+const REPORT_TTL: Duration = Duration::from_millis(20);
 /// How long a peer's rejection stays in the status unless it is repeated.
-const REFUSAL_LASTS: Duration = Duration::from_secs(60);
+const REFUSAL_TTL: Duration = Duration::from_secs(60);
 /// The connection id of in-process requests. No socket has this id.
-const INSIDE: ConnectionId = ConnectionId(u64::MAX);
+const IN_PROCESS: ConnectionId = ConnectionId(u64::MAX);
 /// The timeout of the handler's own small calls to other managers.
 const OWN_DEADLINE_MS: u32 = 5000;
 
@@ -105,7 +105,7 @@ pub struct Active {
     /// The address that this manager advertises to the swarm.
     pub advertise: String,
     /// Warnings about blocked work of the leader's services.
-    pub held_up: Notices,
+    pub leader_notices: Notices,
     /// The nodes that have a session with this manager.
     pub attendance: Attendance,
     /// This machine's clock skew, shared with the leader's services.
@@ -117,7 +117,7 @@ pub struct Active {
 }
 
 struct Membership {
-    held_up: Notices,
+    leader_notices: Notices,
     skew: Skew,
     raft_id: RaftId,
     lineage: Lineage,
@@ -163,9 +163,9 @@ pub struct NodeHandler {
     /// Callers that asked this node to leave.
     leaving: BTreeSet<StreamId>,
     /// Former members, and when to close their connections.
-    parting: Vec<(Instant, Member)>,
-    /// The end of [`SETTLING`], until it has passed. Meanwhile, callers wait for a leader even without a majority.
-    settling: Option<Instant>,
+    removed_members: Vec<(Instant, Member)>,
+    /// The end of [`CONNECT_GRACE`], until it has passed. Meanwhile, callers wait for a leader even without a majority.
+    connect_grace_until: Option<Instant>,
     /// This node's certificate was expired at the last check.
     was_expired: bool,
     /// The store's revision at the end of the last turn, if another manager on this machine led then.
@@ -239,7 +239,7 @@ impl NodeHandler {
             stop,
             watched,
             progress,
-            next_token: OWN,
+            next_token: FIRST_OWN_TOKEN,
             fetching: None,
             addresses: Addresses::default(),
             resolving: BTreeMap::new(),
@@ -247,8 +247,8 @@ impl NodeHandler {
             serving: BTreeMap::new(),
             answered: BTreeMap::new(),
             leaving: BTreeSet::new(),
-            parting: Vec::new(),
-            settling: None,
+            removed_members: Vec::new(),
+            connect_grace_until: None,
             nearby_revision: None,
             was_expired: false,
             unreachable: BTreeSet::new(),
@@ -275,7 +275,7 @@ impl NodeHandler {
             jobs,
             key_manager,
             advertise,
-            held_up,
+            leader_notices,
             attendance,
             skew,
             workloads,
@@ -287,7 +287,7 @@ impl NodeHandler {
         let services = Router::new(control, attendance).with_workloads(workloads);
         let requests = Requests::new(self.identity.node_id, services, Limits::default());
         self.member = Some(Box::new(Membership {
-            held_up,
+            leader_notices,
             skew,
             raft_id,
             lineage,
@@ -298,7 +298,7 @@ impl NodeHandler {
             queries,
             requests,
         }));
-        self.settling = Some(monotonic() + SETTLING);
+        self.connect_grace_until = Some(monotonic() + CONNECT_GRACE);
     }
 
     fn joiner(&self) -> Joiner {
@@ -315,9 +315,9 @@ impl NodeHandler {
         let of_certificate = control::certificate_warnings(&certificate, raft.leader.is_some(), wall_ms());
         let of_root = control::root_warning(self.own.roots_end_ms(), wall_ms());
         let now = monotonic();
-        let lately = self.refusals.values().filter(|(at, _)| now.since(*at) < REFUSAL_LASTS);
+        let lately = self.refusals.values().filter(|(at, _)| now.since(*at) < REFUSAL_TTL);
         let refused = lately.map(|(_, told)| told.clone());
-        let held_up = self.member.as_ref().map(|member| member.held_up.get()).unwrap_or_default();
+        let leader_notices = self.member.as_ref().map(|member| member.leader_notices.get()).unwrap_or_default();
         Context {
             node_id: self.identity.node_id,
             cluster_id: self.identity.cluster_id,
@@ -333,7 +333,7 @@ impl NodeHandler {
                 .notice(monotonic())
                 .into_iter()
                 .chain(refused)
-                .chain(held_up)
+                .chain(leader_notices)
                 .chain(of_certificate)
                 .chain(of_root)
                 .collect(),
@@ -350,7 +350,7 @@ impl NodeHandler {
     }
 
     fn refresh(&mut self, now: Instant) {
-        if self.refreshed.is_some_and(|at| now.since(at) < FRESH) {
+        if self.refreshed.is_some_and(|at| now.since(at) < REPORT_TTL) {
             return;
         }
         self.refreshed = Some(now);
@@ -431,7 +431,7 @@ impl Handler for NodeHandler {
     }
 
     fn replied(&mut self, now: Instant, token: u64, reply: Reply, out: &mut Outbox) {
-        if token < OWN {
+        if token < FIRST_OWN_TOKEN {
             self.drive(now, Event::Replied { token, reply }, out);
         } else if self.fetching.as_ref().is_some_and(|fetching| fetching.token == token) {
             self.fetch_replied(reply);
@@ -510,12 +510,12 @@ impl Handler for NodeHandler {
         for node in std::mem::take(&mut self.unreachable) {
             self.raft.link(raft::Event::Unreachable { node });
         }
-        if self.settling.is_some_and(|until| until <= now) {
-            self.settling = None;
+        if self.connect_grace_until.is_some_and(|until| until <= now) {
+            self.connect_grace_until = None;
             self.announce(now, out);
         }
-        self.look_at_certificate(now, out);
-        self.part(now, out);
+        self.redial_after_renewal(now, out);
+        self.close_removed_links(now, out);
         self.ask_for_addresses(now, out);
         if self.fetching.as_ref().and_then(|fetching| fetching.retry_at).is_some_and(|at| at <= now) {
             self.call_for_snapshot(out);
@@ -544,14 +544,14 @@ impl Handler for NodeHandler {
             // Appends were dropped after the turn ended. Run another turn at once to report that.
             return Some(Instant::default());
         }
-        let parting = self.parting.iter().map(|(due, _)| *due).min();
+        let removed_members = self.removed_members.iter().map(|(due, _)| *due).min();
         let requests = self.member.as_ref().and_then(|member| member.requests.next_deadline());
         let fetch = self.fetching.as_ref().and_then(|fetching| fetching.retry_at);
         let lost = self.addresses.next_deadline();
-        parting
+        removed_members
             .into_iter()
             .chain(requests)
-            .chain(self.settling)
+            .chain(self.connect_grace_until)
             .chain(fetch)
             .chain(lost)
             .chain(self.logs.next_deadline())

@@ -40,12 +40,12 @@ use crate::consensus::raft::run::{Handle, Input};
 use crate::consensus::store::Store;
 use crate::consensus::wal::{self, LogReader};
 use crate::node::datadir::RETIRED_WITHIN;
-use crate::node::datadir::keys::{KeyStore, word};
+use crate::node::datadir::keys::{KeyStore, autolock_setting};
 
 /// How often the store is checked, and during a rotation also the files.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the files are checked when only logs that were moved aside need an old key.
-const LOOK_ASIDE: Duration = Duration::from_secs(60);
+const ASIDE_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause before raft is asked again to compact files with old keys. Doubles up to [`ASK_AGAIN_MAX`].
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 const ASK_AGAIN_MAX: Duration = Duration::from_secs(600);
@@ -71,7 +71,7 @@ pub struct Needed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Nothing to do.
-    Rest,
+    Idle,
     /// Adopt the swarm's autolock setting.
     Follow(Lock),
     /// Log that this version of the cluster object has appeared with two different unlock keys.
@@ -92,7 +92,7 @@ pub struct KeyManager {
     /// When raft was last asked to compact, and the pause before the next request.
     asked: Option<(Instant, Duration)>,
     /// No file scan is needed until this time, because only logs that were moved aside use old keys.
-    rests_until: Option<Instant>,
+    next_scan_at: Option<Instant>,
     /// The version for which a contradiction was last logged.
     contradiction: Option<Revision>,
 }
@@ -100,27 +100,27 @@ pub struct KeyManager {
 impl KeyManager {
     /// Whether the caller should scan for keys in use before it calls [`Self::step`].
     pub fn wants_needed(&self, now: Instant, file: &KeyFile) -> bool {
-        file.data_keys.len() > 1 && self.rests_until.is_none_or(|until| now >= until || file.rotate)
+        file.data_keys.len() > 1 && self.next_scan_at.is_none_or(|until| now >= until || file.rotate)
     }
 
     /// Chooses the next action from the key file, the swarm's autolock setting, and the keys in use, if known.
-    pub fn step(&mut self, now: Instant, file: &KeyFile, word: Option<&Lock>, needed: Option<&Needed>) -> Step {
-        match word.map(|word| (word, file.lock.judge(word))) {
-            Some((word, Word::New)) => return Step::Follow(word.clone()),
-            Some((word, Word::Contradiction)) if self.contradiction != Some(word.version) => {
-                self.contradiction = Some(word.version);
-                return Step::Contradiction(word.version);
+    pub fn step(&mut self, now: Instant, file: &KeyFile, setting: Option<&Lock>, needed: Option<&Needed>) -> Step {
+        match setting.map(|setting| (setting, file.lock.judge(setting))) {
+            Some((setting, Word::New)) => return Step::Follow(setting.clone()),
+            Some((setting, Word::Contradiction)) if self.contradiction != Some(setting.version) => {
+                self.contradiction = Some(setting.version);
+                return Step::Contradiction(setting.version);
             }
             _ => {}
         }
         let old: BTreeSet<u64> = file.data_keys.iter().skip(1).map(DataKey::id).collect();
         if old.is_empty() {
             self.asked = None;
-            return if file.rotate { Step::NewDataKey } else { Step::Rest };
+            return if file.rotate { Step::NewDataKey } else { Step::Idle };
         }
-        let Some(needed) = needed else { return Step::Rest };
+        let Some(needed) = needed else { return Step::Idle };
         if !old.is_disjoint(&needed.live) {
-            self.rests_until = None;
+            self.next_scan_at = None;
             let (at, pause) = self.asked.unwrap_or((now, Duration::ZERO));
             if now < at + pause {
                 return Step::Tidy;
@@ -129,14 +129,14 @@ impl KeyManager {
             return Step::Retire;
         }
         if needed.unknown {
-            return Step::Rest;
+            return Step::Idle;
         }
         self.asked = None;
         if !old.is_subset(&needed.aside) {
             return Step::Forget(old.intersection(&needed.aside).copied().collect());
         }
-        self.rests_until = Some(now + LOOK_ASIDE);
-        if file.rotate { Step::NewDataKey } else { Step::Rest }
+        self.next_scan_at = Some(now + ASIDE_SCAN_INTERVAL);
+        if file.rotate { Step::NewDataKey } else { Step::Idle }
     }
 }
 
@@ -164,7 +164,7 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
         let mut key_manager = KeyManager::default();
         let mut told = None;
         loop {
-            match environment.look(&mut key_manager) {
+            match environment.poll(&mut key_manager) {
                 Ok(()) => told = None,
                 Err(error) => {
                     // Log each distinct error once, because retries are frequent.
@@ -175,7 +175,7 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
                     }
                 }
             }
-            match inbox.recv_until(monotonic() + LOOK) {
+            match inbox.recv_until(monotonic() + POLL_INTERVAL) {
                 Received::Item(Order::RotateDataKey) => {
                     if let Err(error) = environment.keys.change(|file| file.rotate = true) {
                         error!("the data key cannot be replaced: the key file cannot be written: {error}");
@@ -191,8 +191,8 @@ pub fn spawn(environment: Environment, metrics: &Metrics) -> io::Result<(Sender<
 
 impl Environment {
     /// Carries out the key manager's steps until it has to wait.
-    fn look(&self, key_manager: &mut KeyManager) -> Result<(), Failed> {
-        let word = self.store.view(|state| state.cluster().and_then(word));
+    fn poll(&self, key_manager: &mut KeyManager) -> Result<(), UpdateError> {
+        let setting = self.store.view(|state| state.cluster().and_then(autolock_setting));
         loop {
             let (now, file) = (monotonic(), self.keys.file());
             // If the scan fails, keep the old keys, but still apply the autolock setting.
@@ -200,11 +200,11 @@ impl Environment {
                 Ok(needed) => (needed, None),
                 Err(error) => (None, Some(error)),
             };
-            match key_manager.step(now, &file, word.as_ref(), needed.as_ref()) {
-                Step::Rest => return unseen.map_or(Ok(()), Err),
-                Step::Follow(word) => {
-                    self.keys.change(|file| file.follow(word.clone()))?;
-                    match word.key {
+            match key_manager.step(now, &file, setting.as_ref(), needed.as_ref()) {
+                Step::Idle => return unseen.map_or(Ok(()), Err),
+                Step::Follow(setting) => {
+                    self.keys.change(|file| file.follow(setting.clone()))?;
+                    match setting.key {
                         Some(_) => {
                             info!("the keys of this manager are locked from its next start")
                         }
@@ -248,13 +248,13 @@ impl Environment {
         }
     }
 
-    fn needed(&self, file: &KeyFile) -> Result<Needed, Failed> {
+    fn needed(&self, file: &KeyFile) -> Result<Needed, UpdateError> {
         needed(self.disk.as_ref(), Some(&self.dir.join("raft")), &asides(&self.dir)?, &self.keys, file)
     }
 }
 
 /// [`needed`] for a node that is about to join, and so has no key manager and perhaps no log.
-pub fn needed_in(disk: &dyn Disk, dir: &Path, keys: &KeyStore) -> Result<Needed, Failed> {
+pub fn needed_in(disk: &dyn Disk, dir: &Path, keys: &KeyStore) -> Result<Needed, UpdateError> {
     let raft = Some(dir.join("raft")).filter(|raft| raft.is_dir());
     needed(disk, raft.as_deref(), &asides(dir)?, keys, &keys.file())
 }
@@ -266,7 +266,7 @@ pub fn needed(
     asides: &[PathBuf],
     keys: &KeyStore,
     file: &KeyFile,
-) -> Result<Needed, Failed> {
+) -> Result<Needed, UpdateError> {
     let keyring = keys.keyring();
     // Check threads before files. No thread starts using an old key, so any file written with a released key already
     // exists when the scan begins.
@@ -310,7 +310,7 @@ fn asides(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Why the key file could not be updated.
 #[derive(Debug, thiserror::Error)]
-pub enum Failed {
+pub enum UpdateError {
     /// A file could not be written.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -350,7 +350,7 @@ mod tests {
         Instant::from_nanos(1) + Duration::from_millis(ms)
     }
 
-    fn word(byte: Option<u8>, version: u64) -> Lock {
+    fn setting(byte: Option<u8>, version: u64) -> Lock {
         Lock { key: byte.map(|byte| UnlockKey::from_bytes(&[byte; 32]).unwrap()), version: Revision(version) }
     }
 
@@ -358,16 +358,16 @@ mod tests {
     fn the_swarms_word_is_followed_first_and_a_contradiction_told_once() {
         let mut key_manager = KeyManager::default();
         let mut now = file(&[1], false);
-        assert_eq!(key_manager.step(at(0), &now, None, None), Step::Rest);
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(None, 9)), None), Step::Rest);
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(5), 9)), None), Step::Follow(word(Some(5), 9)));
-        now.follow(word(Some(5), 9));
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(5), 11)), None), Step::NewDataKey);
+        assert_eq!(key_manager.step(at(0), &now, None, None), Step::Idle);
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(None, 9)), None), Step::Idle);
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(5), 9)), None), Step::Follow(setting(Some(5), 9)));
+        now.follow(setting(Some(5), 9));
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(5), 11)), None), Step::NewDataKey);
         now.rotate = false;
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(6), 9)), None), Step::Contradiction(Revision(9)));
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(6), 9)), None), Step::Rest);
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(Some(6), 8)), None), Step::Rest);
-        assert_eq!(key_manager.step(at(0), &now, Some(&word(None, 10)), None), Step::Follow(word(None, 10)));
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(6), 9)), None), Step::Contradiction(Revision(9)));
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(6), 9)), None), Step::Idle);
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(6), 8)), None), Step::Idle);
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(None, 10)), None), Step::Follow(setting(None, 10)));
     }
 
     #[test]
@@ -383,7 +383,7 @@ mod tests {
         assert_eq!(step(&mut key_manager, 20_000, &needed(&[1], &[])), Step::Tidy);
         assert_eq!(step(&mut key_manager, 30_000, &needed(&[1], &[])), Step::Retire);
         let unknown = Needed { unknown: true, ..needed(&[2], &[]) };
-        assert_eq!(step(&mut key_manager, 31_000, &unknown), Step::Rest);
+        assert_eq!(step(&mut key_manager, 31_000, &unknown), Step::Idle);
         assert_eq!(step(&mut key_manager, 31_000, &needed(&[2], &[])), Step::Forget(BTreeSet::new()));
         let mut file = now.clone();
         forget(&mut file, &BTreeSet::new());
@@ -405,7 +405,7 @@ mod tests {
         let mut left = third;
         forget(&mut left, &kept);
         assert_eq!(left.data_keys, [key(3), key(1)]);
-        assert_eq!(step(4, &left, &needed(&[3], &[1])), Step::Rest);
+        assert_eq!(step(4, &left, &needed(&[3], &[1])), Step::Idle);
         assert!(!key_manager.wants_needed(at(5), &left) && key_manager.wants_needed(at(70_000), &left));
         let mut step = |ms, file: &KeyFile, needed: &Needed| key_manager.step(at(ms), file, None, Some(needed));
         assert_eq!(step(70_000, &left, &needed(&[3], &[])), Step::Forget(BTreeSet::new()));
@@ -429,7 +429,7 @@ mod tests {
 
     /// Simulates one run of a manager that appends entries, adopts an autolock setting and rotates its data key, until
     /// it is done or the power fails. Returns the number of acknowledged entries.
-    fn live(disk: &TestDisk, word: &Lock, seed: u64) -> (u64, Result<(), Failed>) {
+    fn run_manager(disk: &TestDisk, setting: &Lock, seed: u64) -> (u64, Result<(), UpdateError>) {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let unlock = UnlockKey::from_bytes(&[5; 32]).unwrap();
         let keys = KeyStore::new(shared.clone(), dir(), stored(disk, &unlock));
@@ -437,7 +437,7 @@ mod tests {
         let options = Options { segment_bytes: 4096, lineage: LINEAGE };
         let entropy = Box::new(SeededEntropy::new(seed));
         let mut acknowledged = 0;
-        let run = || -> Result<(), Failed> {
+        let run = || -> Result<(), UpdateError> {
             let (mut wal, recovered) = Wal::open_with(shared.clone(), &raft, keys.keyring(), options, entropy, false)?;
             let mut last = recovered.last.index.0;
             acknowledged = last;
@@ -460,10 +460,10 @@ mod tests {
                 let needed = key_manager
                     .wants_needed(at(turn * 500), &file)
                     .then(|| super::needed(shared.as_ref(), Some(&raft), &[], &keys, &file));
-                match key_manager.step(at(turn * 500), &file, Some(word), needed.transpose()?.as_ref()) {
-                    Step::Rest if file.data_keys.len() == 1 && !file.rotate => return Ok(()),
-                    Step::Rest | Step::Contradiction(_) => {}
-                    Step::Follow(word) => keys.change(|file| file.follow(word))?,
+                match key_manager.step(at(turn * 500), &file, Some(setting), needed.transpose()?.as_ref()) {
+                    Step::Idle if file.data_keys.len() == 1 && !file.rotate => return Ok(()),
+                    Step::Idle | Step::Contradiction(_) => {}
+                    Step::Follow(setting) => keys.change(|file| file.follow(setting))?,
                     Step::NewDataKey => keys.change(|file| {
                         file.data_keys.insert(0, key(100 + (seed % 100) as u8));
                         file.rotate = false;
@@ -505,11 +505,11 @@ mod tests {
             shared.create_dir(dir()).unwrap();
             KeyStore::create(shared, dir(), file(&[1], false)).unwrap();
             // A first run without autolock, so that there is data to lose.
-            let (before, ended) = live(&disk, &word(None, 0), 1);
+            let (before, ended) = run_manager(&disk, &setting(None, 0), 1);
             ended.unwrap();
             assert!(before > 0);
             disk.set_budget(budget);
-            let (mut acknowledged, ended) = live(&disk, &word(Some(5), 9), 2);
+            let (mut acknowledged, ended) = run_manager(&disk, &setting(Some(5), 9), 2);
             acknowledged = acknowledged.max(before);
             let done = ended.is_ok();
             interrupted += u64::from(!done);
@@ -517,15 +517,15 @@ mod tests {
             // Cut the power again during the next run.
             if !done {
                 disk.set_budget(random.below(40));
-                let (again, _) = live(&disk, &word(Some(5), 9), 3);
+                let (again, _) = run_manager(&disk, &setting(Some(5), 9), 3);
                 acknowledged = acknowledged.max(again);
                 disk = disk.crash_at_random(&mut random);
             }
-            let (found, ended) = live(&disk, &word(Some(5), 9), 4);
+            let (found, ended) = run_manager(&disk, &setting(Some(5), 9), 4);
             ended.unwrap_or_else(|error| panic!("after {budget} operations: {error}"));
             assert!(found > acknowledged, "{budget}: {found} of {acknowledged}");
             let last = stored(&disk, &unlock);
-            assert_eq!((last.data_keys.len(), last.rotate, &last.lock), (1, false, &word(Some(5), 9)), "{budget}");
+            assert_eq!((last.data_keys.len(), last.rotate, &last.lock), (1, false, &setting(Some(5), 9)), "{budget}");
             assert!(last.renew && last.data_keys[0] != key(1), "{budget}");
             let named = wal::named_keys(&disk, &dir().join("raft")).unwrap();
             assert_eq!(named.ids, [last.data_keys[0].id()].into(), "{budget}");

@@ -5,7 +5,7 @@
 //! follower, the thread sleeps.
 //!
 //! Leadership changes, outcomes, deadlines and store changes wake the thread. The apply thread wakes it at most once
-//! between two polls of the store, so a busy store costs apply one atomic load per batch. Polls are at least [`PAUSE`]
+//! between two polls of the store, so a busy store costs apply one atomic load per batch. Polls are at least [`POLL_INTERVAL`]
 //! apart. Each reads the new events, and takes a snapshot of the state only if a service has work to do.
 
 use std::collections::VecDeque;
@@ -34,7 +34,7 @@ const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;
 /// The tokens of the `controllers` thread. The net thread's own calls use higher tokens.
 pub const CONTROLLER_TOKENS: Range<u64> = 3 << 61..4 << 61;
 /// The minimum interval between two polls of the store.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest sleep before a wall-clock deadline, so that a clock step is noticed.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// The wall clock counts as stepped if it deviates from the monotonic clock by more than this.
@@ -246,7 +246,7 @@ struct LeaderTerm {
     cursor: Cursor,
     members: Vec<Member>,
     /// When the store was last polled.
-    looked: Option<Instant>,
+    polled_at: Option<Instant>,
     /// The last clock readings: monotonic time, wall time, and the offset that tests have added to the wall clock.
     clocks: (Instant, u64, i64),
     /// The wall clock was stepped since the last poll.
@@ -282,13 +282,13 @@ impl Leader {
             if let Some(leadership) = self.leadership.take() {
                 self.follow(leadership);
             }
-            self.hear();
-            self.look();
-            self.tell();
+            self.deliver_outcomes();
+            self.poll();
+            self.publish_notices();
         }
     }
 
-    fn tell(&self) {
+    fn publish_notices(&self) {
         let notices = match &self.current {
             Some(current) => self.store.view(|state| current.machine.notices(state)),
             None => Vec::new(),
@@ -301,11 +301,11 @@ impl Leader {
         let Some(current) = &self.current else { return now + Duration::from_secs(86_400) };
         let by_wall = current.machine.next_deadline().map(|at| {
             let left = Duration::from_millis(at.saturating_sub(wall_ms()));
-            (now + left.min(LONGEST_WAIT)).max(current.looked.map_or(now, |looked| looked + PAUSE))
+            (now + left.min(LONGEST_WAIT)).max(current.polled_at.map_or(now, |polled_at| polled_at + POLL_INTERVAL))
         });
         // A store change or clock step came too soon after the last poll, so a poll is pending.
         let is_wanted = !self.armed.load(SeqCst) || current.was_set;
-        let waiting = is_wanted.then(|| current.looked.map_or(now, |looked| looked + PAUSE));
+        let waiting = is_wanted.then(|| current.polled_at.map_or(now, |polled_at| polled_at + POLL_INTERVAL));
         by_wall.into_iter().chain(waiting).min().unwrap_or(now + Duration::from_secs(86_400))
     }
 
@@ -325,12 +325,12 @@ impl Leader {
             debug!("term {} begins: {machine:?}", leadership.term);
             let (_, cursor) = self.store.view_and_watch();
             let (term, members, clocks) = (leadership.term, Vec::new(), clocks());
-            self.current = Some(LeaderTerm { term, machine, cursor, members, looked: None, clocks, was_set: false });
+            self.current = Some(LeaderTerm { term, machine, cursor, members, polled_at: None, clocks, was_set: false });
         }
     }
 
     /// Delivers the outcomes of requests to the services.
-    fn hear(&mut self) {
+    fn deliver_outcomes(&mut self) {
         while let Some((token, ended)) = self.outcomes.try_recv() {
             let Some(current) = &mut self.current else { continue };
             let now_ms = current.wall_ms();
@@ -339,10 +339,10 @@ impl Leader {
         }
     }
 
-    fn look(&mut self) {
+    fn poll(&mut self) {
         let Some(current) = &mut self.current else { return };
         let (now, now_ms) = (monotonic(), current.wall_ms());
-        if current.looked.is_some_and(|looked| now < looked + PAUSE) {
+        if current.polled_at.is_some_and(|polled_at| now < polled_at + POLL_INTERVAL) {
             return;
         }
         let was_set = std::mem::take(&mut current.was_set);
@@ -352,8 +352,8 @@ impl Leader {
         }
         // Arm before reading the events, so that any later event wakes the thread.
         self.armed.store(true, SeqCst);
-        let mut news = News { everything: current.looked.is_none() || was_set, ..News::default() };
-        current.looked = Some(now);
+        let mut news = News { everything: current.polled_at.is_none() || was_set, ..News::default() };
+        current.polled_at = Some(now);
         loop {
             match self.store.poll(&mut current.cursor, EVENTS) {
                 Ok(batches) if batches.is_empty() => break,

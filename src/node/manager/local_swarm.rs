@@ -33,8 +33,8 @@ use crate::worker::agent::remotes::Remotes;
 use crate::worker::agent::run::{News, Swarm};
 
 /// How often the store is polled.
-const LOOK: Duration = Duration::from_secs(1);
-const ATTEMPT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many other managers are tried for one request.
 const ATTEMPTS: usize = 3;
 /// The feature level from which managers vouch for their peers. An older leader would mistake a manager that two peers
@@ -78,11 +78,11 @@ pub struct LocalSwarm {
 }
 
 /// The longest interval between two writes of `managers.json`, which also records the time.
-pub const REMEMBER: Duration = Duration::from_secs(86_400);
+pub const SAVE_INTERVAL: Duration = Duration::from_secs(86_400);
 
 impl LocalSwarm {
     /// Polls raft and the store for an update for the agent.
-    fn look(&mut self) -> News {
+    fn poll(&mut self) -> News {
         let leader = self.raft.report().leader;
         if leader != self.leader {
             self.leader = leader;
@@ -91,7 +91,7 @@ impl LocalSwarm {
             }
         }
         // Save even in an idle swarm: a machine without a clock battery starts from the saved time.
-        if monotonic().since(self.remembered.1) > REMEMBER {
+        if monotonic().since(self.remembered.1) > SAVE_INTERVAL {
             self.remember();
         }
         let applied = self.store.view(State::applied);
@@ -130,7 +130,7 @@ impl LocalSwarm {
         }
         let managers = managers_of(&self.store, self.node_id);
         let now = monotonic();
-        if managers != self.remembered.0 || now.since(self.remembered.1) > REMEMBER {
+        if managers != self.remembered.0 || now.since(self.remembered.1) > SAVE_INTERVAL {
             (self.remember)(&managers, Some(self.store.view(State::lineage)));
             self.remembered = (managers, now);
         }
@@ -160,21 +160,21 @@ impl LocalSwarm {
     /// Calls this manager's own services with this node's identity.
     fn ask(&self, call: Call, body: &Bytes) -> Result<Answer, Status> {
         let (reply, answered) = bounded(1, Gauge::default());
-        let deadline = monotonic() + ATTEMPT;
+        let deadline = monotonic() + CALL_TIMEOUT;
         // Flag expiry only for a renewal, where the leader decides: the local clock may be wrong.
         let expired = call == Call::Issue && self.own.identity().is_expired(wall_ms());
         let ask = Ask { call, body: body.clone(), deadline, expired, reply };
         let busy = || Status::new(Code::Unavailable, "this manager is too busy to handle its own request");
         self.net.send(Completion::Ask(ask)).map_err(|_| busy())?;
         loop {
-            let turn = (deadline + LOOK).min(monotonic() + Duration::from_millis(100));
+            let turn = (deadline + POLL_INTERVAL).min(monotonic() + Duration::from_millis(100));
             match answered.recv_until(turn) {
                 Received::Item(result) => {
                     let body: Bytes = result?;
                     return envelope::decode(&body, MAX_FRAME_BYTES)
                         .map_err(|error| Status::new(Code::Internal, format!("an answer cannot be read: {error}")));
                 }
-                Received::TimedOut if monotonic() < deadline + LOOK && !self.is_stopping() => {}
+                Received::TimedOut if monotonic() < deadline + POLL_INTERVAL && !self.is_stopping() => {}
                 Received::TimedOut | Received::Closed => return Err(busy()),
             }
         }
@@ -189,8 +189,8 @@ impl LocalSwarm {
             let Some(addr) = remotes.choose().filter(|_| !self.is_stopping()) else { break };
             let called =
                 self.own.target(&addr, wall_ms(), || (self.hello)()).map_err(Status::from).and_then(|target| {
-                    let mut client = Client::tls(target, ATTEMPT).map_err(ClientError::into_status)?;
-                    client.call(call, body, ATTEMPT).map_err(ClientError::into_status)
+                    let mut client = Client::tls(target, CALL_TIMEOUT).map_err(ClientError::into_status)?;
+                    client.call(call, body, CALL_TIMEOUT).map_err(ClientError::into_status)
                 });
             match called {
                 Ok(answer) => return Ok(answer),
@@ -213,11 +213,11 @@ impl Swarm for LocalSwarm {
             return News::Stop;
         }
         let vouch_at = self.vouch();
-        match self.look() {
+        match self.poll() {
             News::Nothing => {}
             news => return news,
         }
-        match self.stop.recv_until(deadline.min(vouch_at).min(monotonic() + LOOK)) {
+        match self.stop.recv_until(deadline.min(vouch_at).min(monotonic() + POLL_INTERVAL)) {
             Received::TimedOut => News::Nothing,
             Received::Item(()) | Received::Closed => {
                 self.stopped = true;

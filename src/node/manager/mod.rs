@@ -90,9 +90,9 @@ pub struct Running {
 }
 
 /// The log counts as stuck when a write stays unsynced this long.
-const STUCK: Duration = Duration::from_secs(20);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a leader that stops waits for another to take over.
-const HAND_OVER: Duration = Duration::from_millis(1500);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Manager {
     /// Hands over leadership and stops the threads. Gives up after `deadline`, which is safe because acknowledged
@@ -101,13 +101,13 @@ impl Manager {
         let until = monotonic() + deadline;
         if self.raft.report().serving && self.raft.report().members.len() > 1 {
             self.raft.link(Event::Stopping);
-            let patience = until.min(monotonic() + HAND_OVER);
+            let hand_over_until = until.min(monotonic() + HAND_OVER_TIMEOUT);
             // Keep running until a successor is elected: it may need this manager's vote.
             loop {
                 let report = self.raft.report();
-                let heir = report.members.iter().find(|member| Some(member.raft_id) == report.leader);
-                if let Some(heir) = heir.filter(|heir| heir.raft_id != report.raft_id) {
-                    info!("handed over: manager {} leads in term {}", heir.node_id, report.term);
+                let successor = report.members.iter().find(|member| Some(member.raft_id) == report.leader);
+                if let Some(successor) = successor.filter(|successor| successor.raft_id != report.raft_id) {
+                    info!("handed over: manager {} leads in term {}", successor.node_id, report.term);
                     break;
                 }
                 let voters = || report.members.iter().filter(|member| member.role == MemberRole::Voter);
@@ -116,8 +116,8 @@ impl Manager {
                     info!("not handing over leadership: too few managers are reachable to elect another leader");
                     break;
                 }
-                if monotonic() >= patience {
-                    warn!("no other manager took over within {} ms: stopping anyway", HAND_OVER.as_millis());
+                if monotonic() >= hand_over_until {
+                    warn!("no other manager took over within {} ms: stopping anyway", HAND_OVER_TIMEOUT.as_millis());
                     break;
                 }
                 std::thread::sleep(Duration::from_millis(self.timing.tick_ms / 10));
@@ -163,7 +163,7 @@ impl Manager {
         let applied = self.applied.get();
         let raft = self.seen.0.swap(turns, Relaxed) != turns;
         let apply = self.seen.1.swap(applied, Relaxed) != applied || self.apply_queue.get() == 0;
-        let log = self.pulse.oldest_unsynced().is_none_or(|since| monotonic().since(since) < STUCK);
+        let log = self.pulse.oldest_unsynced().is_none_or(|since| monotonic().since(since) < SYNC_TIMEOUT);
         // A stopping manager counts as healthy: its raft thread has ended, and it may be waiting for the disk.
         self.stop.is_stopped() || raft && apply && log
     }

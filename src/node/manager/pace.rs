@@ -2,7 +2,7 @@
 //!
 //! The receiver's credit already bounds a transfer. On a small board, that rate still takes disk, CPU and network from
 //! heartbeats and the log. Writing a local snapshot competes with the log on any machine, and is rarely urgent
-//! ([`Writing`]). This module reads no clock.
+//! ([`WritePacer`]). This module reads no clock.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::base::types::{Index, MemberRole};
 
 const MIB: u64 = 1 << 20;
 /// The burst size is one second's worth of bytes divided by this.
-const BURST: u64 = 20;
+const BURSTS_PER_S: u64 = 20;
 /// Sending resumes once this many bytes are available, to avoid frequent wake-ups.
 const QUANTUM: u64 = 256 << 10;
 /// Clients count as idle when the log is fully committed and has not grown for this long.
-const QUIET: Duration = Duration::from_millis(100);
+const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// A token bucket that counts bytes.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Pace {
     }
 
     const fn burst(&self) -> u64 {
-        let burst = self.bytes_per_s / BURST;
+        let burst = self.bytes_per_s / BURSTS_PER_S;
         if burst > QUANTUM { burst } else { QUANTUM }
     }
 
@@ -93,16 +93,16 @@ impl Pace {
 /// A new member accepts only a snapshot made after it joined, so it waits for the leader to write one. That snapshot is
 /// written as fast as it may be sent, but only while no client writes, because full speed would delay writes.
 #[derive(Debug)]
-pub struct Writing {
-    leisure: Pace,
-    hurry: Pace,
+pub struct WritePacer {
+    background: Pace,
+    urgent: Pace,
     /// The log's last index, and when write activity was last seen.
     last: (Index, Instant),
 }
 
-impl Writing {
+impl WritePacer {
     pub fn of(profile: Profile) -> Self {
-        Self { leisure: Pace::of_writing(profile), hurry: Pace::of(profile), last: Default::default() }
+        Self { background: Pace::of_writing(profile), urgent: Pace::of(profile), last: Default::default() }
     }
 
     /// The rate limit for the next chunk, given raft's current report.
@@ -111,7 +111,11 @@ impl Writing {
         if report.last != self.last.0 || report.commit < report.last {
             self.last = (report.last, now);
         }
-        if now.since(self.last.1) >= QUIET && has_newcomer(report) { &mut self.hurry } else { &mut self.leisure }
+        if now.since(self.last.1) >= IDLE_AFTER && has_newcomer(report) {
+            &mut self.urgent
+        } else {
+            &mut self.background
+        }
     }
 }
 
@@ -145,20 +149,20 @@ mod tests {
             ..crate::node::manager::assemble::empty_report()
         };
         let is_hurried = |pause: Duration, change: fn(&mut RaftReport)| {
-            let (mut writing, mut report) = (Writing::of(Profile::Lan), awaited.clone());
+            let (mut writing, mut report) = (WritePacer::of(Profile::Lan), awaited.clone());
             let now = Instant::from_nanos(1_000_000_000);
             writing.pace(now, &report);
             change(&mut report);
             writing.pace(now + pause, &report).bytes_per_s == Pace::of(Profile::Lan).bytes_per_s
         };
-        assert!(is_hurried(QUIET, |_| {}));
-        assert!(!is_hurried(QUIET / 2, |_| {}));
-        assert!(!is_hurried(QUIET, |report| (report.last, report.commit) = (Index(10), Index(10))));
-        assert!(!is_hurried(QUIET, |report| report.commit = Index(8)));
-        assert!(!is_hurried(QUIET, |report| report.reachable.clear()));
-        assert!(!is_hurried(QUIET, |report| report.progress.clear()));
-        assert!(!is_hurried(QUIET, |report| report.progress[0].matched = Index(3)));
-        assert!(!is_hurried(QUIET, |report| report.members[0].role = MemberRole::Voter));
+        assert!(is_hurried(IDLE_AFTER, |_| {}));
+        assert!(!is_hurried(IDLE_AFTER / 2, |_| {}));
+        assert!(!is_hurried(IDLE_AFTER, |report| (report.last, report.commit) = (Index(10), Index(10))));
+        assert!(!is_hurried(IDLE_AFTER, |report| report.commit = Index(8)));
+        assert!(!is_hurried(IDLE_AFTER, |report| report.reachable.clear()));
+        assert!(!is_hurried(IDLE_AFTER, |report| report.progress.clear()));
+        assert!(!is_hurried(IDLE_AFTER, |report| report.progress[0].matched = Index(3)));
+        assert!(!is_hurried(IDLE_AFTER, |report| report.members[0].role = MemberRole::Voter));
     }
 
     /// Sends at the full allowed rate for `seconds`. Returns the bytes sent and the number of wake-ups.
@@ -183,7 +187,7 @@ mod tests {
         for (profile, mib_per_s) in [(Profile::Lan, 256), (Profile::Wan, 256), (Profile::Sdcard, 16)] {
             let (sent, wakes) = send_for(Pace::of(profile), 10);
             let steady = 10 * mib_per_s * MIB;
-            let burst = mib_per_s * MIB / BURST;
+            let burst = mib_per_s * MIB / BURSTS_PER_S;
             assert!(sent >= steady && sent <= steady + burst + QUANTUM, "{profile:?}: {sent}");
             assert!(wakes <= steady / QUANTUM + 2, "{profile:?}: {wakes}");
         }
@@ -201,7 +205,7 @@ mod tests {
             }
         }
         let steady = 10 * 64 * MIB;
-        assert!(sent >= steady - QUANTUM && sent <= steady + 64 * MIB / BURST + QUANTUM, "{sent}");
+        assert!(sent >= steady - QUANTUM && sent <= steady + 64 * MIB / BURSTS_PER_S + QUANTUM, "{sent}");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::event_sink::Completion;
-use super::pace::{Pace, Writing};
+use super::pace::{Pace, WritePacer};
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::files::{self, RealDisk};
 use crate::base::sys::metrics::{Gauge, Metrics};
@@ -37,7 +37,7 @@ use crate::transport::net::run::NetHandle;
 const KEPT: usize = 2;
 
 /// The time within which a healthy log records a new snapshot.
-const RECORDED: Duration = Duration::from_secs(30);
+const RECORD_DELAY: Duration = Duration::from_secs(30);
 
 /// A job for the `snapshot` thread.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ pub fn spawn_writer(
     raft: Handle,
     metrics: &Metrics,
     peers_file: PathBuf,
-    mut paces: Writing,
+    mut paces: WritePacer,
 ) -> io::Result<(Sender<Job>, Thread)> {
     let (sender, inbox) = bounded(4, metrics.queue("snapshot"));
     let seconds = metrics.histogram("skep_snapshot_seconds");
@@ -148,7 +148,7 @@ pub fn spawn_writer(
                     seconds.record(took);
                     info!("wrote a snapshot at log index {} ({} bytes) in {took:?}", mark.position.index, mark.bytes);
                     remove_old(&snapshots, &recorded);
-                    tidy_at = Some(monotonic() + RECORDED);
+                    tidy_at = Some(monotonic() + RECORD_DELAY);
                     Event::SnapshotCreated { mark }
                 }
                 Err(_) if inbox.is_closed() => return,
@@ -207,7 +207,7 @@ pub fn spawn_transfer(
     pace: Pace,
 ) -> io::Result<(Sender<Transfer>, Thread)> {
     let (sender, inbox) = bounded(4096, metrics.queue("transfer"));
-    let mut mover = Mover {
+    let mut transfers = Transfers {
         snapshots,
         recorded,
         raft,
@@ -215,10 +215,10 @@ pub fn spawn_transfer(
         serving: BTreeMap::new(),
         served: None,
         pace,
-        taking: None,
+        receiving: None,
         no_room_until: Instant::default(),
     };
-    let thread = thread::spawn_background("transfer", move || mover.run(&inbox))?;
+    let thread = thread::spawn_background("transfer", move || transfers.run(&inbox))?;
     Ok((sender, thread))
 }
 
@@ -229,7 +229,7 @@ struct Serving {
     next: Option<Vec<u8>>,
 }
 
-struct Taking {
+struct Receiving {
     mark: SnapshotMark,
     writer: SnapshotWriter,
     /// The queue of the `decode` thread; decoding takes as long as writing, so it runs in parallel. `None` once all
@@ -242,7 +242,7 @@ struct Taking {
 }
 
 /// How often to check whether decoding has finished.
-const LOOK: Duration = Duration::from_millis(5);
+const DECODE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long fetching pauses after the disk was full. The leader would otherwise trigger a new fetch every few seconds.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(120);
@@ -250,7 +250,7 @@ const NO_ROOM_PAUSE: Duration = Duration::from_secs(120);
 /// Credit is withheld once this many parts, about 8 MiB, wait for the decoder.
 const PARTS: usize = 32;
 
-struct Mover {
+struct Transfers {
     snapshots: Snapshots,
     recorded: LogReader,
     raft: Handle,
@@ -259,15 +259,15 @@ struct Mover {
     /// The stream that was served last, for round-robin order.
     served: Option<StreamId>,
     pace: Pace,
-    taking: Option<Taking>,
+    receiving: Option<Receiving>,
     /// When something may be fetched again, after the disk was full.
     no_room_until: Instant,
 }
 
-impl Mover {
+impl Transfers {
     fn run(&mut self, inbox: &Receiver<Transfer>) {
         loop {
-            self.look();
+            self.poll_decoder();
             let transfer = match self.next_turn() {
                 None => inbox.recv(),
                 Some(at) => match inbox.recv_until(at) {
@@ -293,7 +293,7 @@ impl Mover {
                 }
                 Transfer::Begin(mark) => self.begin(mark),
                 Transfer::Part(bytes) => self.part(bytes),
-                Transfer::End => self.all_has_come(),
+                Transfer::End => self.end_input(),
                 Transfer::Abort => self.abort(None),
             }
         }
@@ -303,8 +303,8 @@ impl Mover {
     fn next_turn(&self) -> Option<Instant> {
         let now = monotonic();
         let send = self.serving.values().any(|serving| serving.credit > 0).then(|| self.pace.ready_at(now));
-        let look = self.taking.as_ref().map(|_| now + LOOK);
-        send.into_iter().chain(look).min()
+        let poll_decoder = self.receiving.as_ref().map(|_| now + DECODE_POLL_INTERVAL);
+        send.into_iter().chain(poll_decoder).min()
     }
 
     /// Sends parts round-robin to the streams that have credit, until the rate limit is reached.
@@ -395,7 +395,7 @@ impl Mover {
     fn begin(&mut self, mark: SnapshotMark) {
         // The handler knows that this replaces any running fetch. Drop that fetch first: its file may have the same
         // name.
-        self.taking = None;
+        self.receiving = None;
         let Snapshots { disk, dir, keys, lineage } = &self.snapshots;
         let position = mark.position;
         if monotonic() < self.no_room_until {
@@ -408,10 +408,10 @@ impl Mover {
         let begun = writer.map(SnapshotWriter::uncached).map_err(|error| error.to_string()).and_then(|writer| {
             let (owed, decoded) = (Arc::default(), Latest::default());
             let parts = self.spawn_decoder(position, &owed, &decoded).map_err(|error| error.to_string())?;
-            Ok(Taking { mark, writer, parts: Some(parts), owed, decoded })
+            Ok(Receiving { mark, writer, parts: Some(parts), owed, decoded })
         });
         match begun {
-            Ok(taking) => self.taking = Some(taking),
+            Ok(receiving) => self.receiving = Some(receiving),
             Err(error) => {
                 error!("cannot begin to write a snapshot: {error}");
                 self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
@@ -454,18 +454,18 @@ impl Mover {
     }
 
     fn part(&mut self, bytes: Bytes) {
-        let Some(taking) = self.taking.as_mut() else { return };
-        let Some(parts) = &taking.parts else { return };
-        if let Err(error) = taking.writer.write_chunk(&bytes) {
+        let Some(receiving) = self.receiving.as_mut() else { return };
+        let Some(parts) = &receiving.parts else { return };
+        if let Err(error) = receiving.writer.write_chunk(&bytes) {
             let why = self.not_written(&error);
             return self.abort(Some(why));
         }
-        taking.owed.fetch_add(bytes.len() as u32, Ordering::SeqCst);
+        receiving.owed.fetch_add(bytes.len() as u32, Ordering::SeqCst);
         // Queue the part after adding to `owed`. The decoder checks `owed` after every part, so no credit is lost.
         let _ = parts.try_send(bytes);
         if parts.len() < PARTS {
-            let owed = taking.owed.swap(0, Ordering::SeqCst);
-            let position = taking.mark.position;
+            let owed = receiving.owed.swap(0, Ordering::SeqCst);
+            let position = receiving.mark.position;
             if owed > 0 {
                 self.report(Completion::Taken(position, owed));
             }
@@ -480,16 +480,16 @@ impl Mover {
         error.to_string()
     }
 
-    fn all_has_come(&mut self) {
-        if let Some(taking) = self.taking.as_mut() {
-            taking.parts = None;
+    fn end_input(&mut self) {
+        if let Some(receiving) = self.receiving.as_mut() {
+            receiving.parts = None;
         }
     }
 
     /// Completes the fetch once the decoder has succeeded or failed.
-    fn look(&mut self) {
-        let Some(result) = self.taking.as_ref().and_then(|taking| taking.decoded.take()) else { return };
-        let Some(Taking { mark, writer, .. }) = self.taking.take() else { return };
+    fn poll_decoder(&mut self) {
+        let Some(result) = self.receiving.as_ref().and_then(|receiving| receiving.decoded.take()) else { return };
+        let Some(Receiving { mark, writer, .. }) = self.receiving.take() else { return };
         let position = mark.position;
         let finished = result.and_then(|state| {
             if state.applied() != position || state.lineage() != self.snapshots.lineage {
@@ -513,11 +513,11 @@ impl Mover {
     }
 
     fn abort(&mut self, why: Option<String>) {
-        let Some(taking) = self.taking.take() else { return };
+        let Some(receiving) = self.receiving.take() else { return };
         if let Some(why) = why {
             error!("the snapshot that is being fetched cannot be used: {why}");
         }
-        let position = taking.mark.position;
+        let position = receiving.mark.position;
         self.raft.internal(Input::Event(Event::SnapshotNotFetched { position }));
         self.report(Completion::FetchEnded(position));
     }

@@ -60,7 +60,7 @@ pub fn spawn(
                 free.set(space.free_bytes);
                 held.set(space.reserve_bytes);
                 level.set(space.level as u64);
-                tell(&last, &space);
+                log_change(&last, &space);
                 let pause = if space.free_bytes > plenty_bytes(profile) { PAUSES.0 } else { PAUSES.1 };
                 // Raft does not need the exact numbers while the level stays `Ok`.
                 if space.level != DiskLevel::Ok || last.level != space.level || last.dir.is_empty() {
@@ -115,7 +115,7 @@ impl Files {
     }
 }
 
-fn tell(before: &DiskSpace, now: &DiskSpace) {
+fn log_change(before: &DiskSpace, now: &DiskSpace) {
     if let Some((message, hint)) = now.log_loss().filter(|_| !before.is_log_lost()) {
         error!("{message}; {hint}");
         return;

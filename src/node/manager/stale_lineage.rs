@@ -13,11 +13,11 @@ use crate::base::types::NodeId;
 use crate::manager::control::OUTLIVED;
 
 /// A member stops after being both leaderless and rejected for this long.
-const STOPS: Duration = Duration::from_secs(600);
+const STOP_AFTER: Duration = Duration::from_secs(600);
 /// Each peer's rejection is logged at most once in this interval.
-const LOGGED: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A rejection expires after this time. A live peer repeats it sooner, because connections are redialled.
-const FORGOTTEN: Duration = Duration::from_secs(180);
+const REJECTION_TTL: Duration = Duration::from_secs(180);
 
 /// Tracks rejections by managers of a newer lineage.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub struct StaleLineage {
     /// When each peer's rejection was last logged.
     logged: BTreeMap<Option<NodeId>, Instant>,
     /// The time and message of the last rejection.
-    told: Option<(Instant, String)>,
+    last_rejection: Option<(Instant, String)>,
 }
 
 /// How a member reacts to a rejection.
@@ -36,7 +36,7 @@ pub enum Reaction {
     /// Log the rejection and keep running.
     Log,
     /// Keep running without logging.
-    GoOn,
+    Continue,
     /// Stop: the member's lineage has no majority left.
     Stop,
 }
@@ -44,18 +44,18 @@ pub enum Reaction {
 impl StaleLineage {
     /// Records that `peer` rejected this node's lineage with the message `why`. `leaderless` is the time without a
     /// leader.
-    pub fn told(&mut self, now: Instant, peer: Option<NodeId>, why: &str, leaderless: Duration) -> Reaction {
-        let before = self.told.replace((now, why.to_owned()));
+    pub fn rejected(&mut self, now: Instant, peer: Option<NodeId>, why: &str, leaderless: Duration) -> Reaction {
+        let before = self.last_rejection.replace((now, why.to_owned()));
         // Restart the timer if there is a leader, or if the previous rejection has expired.
-        if leaderless.is_zero() || before.is_some_and(|(at, _)| now.since(at) >= FORGOTTEN) {
+        if leaderless.is_zero() || before.is_some_and(|(at, _)| now.since(at) >= REJECTION_TTL) {
             self.since = None;
         }
         let since = *self.since.get_or_insert(now);
-        if leaderless >= STOPS && now.since(since) >= STOPS {
+        if leaderless >= STOP_AFTER && now.since(since) >= STOP_AFTER {
             return Reaction::Stop;
         }
-        if self.logged.get(&peer).is_some_and(|at| now.since(*at) < LOGGED) {
-            return Reaction::GoOn;
+        if self.logged.get(&peer).is_some_and(|at| now.since(*at) < LOG_INTERVAL) {
+            return Reaction::Continue;
         }
         self.logged.insert(peer, now);
         Reaction::Log
@@ -63,7 +63,7 @@ impl StaleLineage {
 
     /// The warning for `skep status`, until the last rejection expires.
     pub fn notice(&self, now: Instant) -> Option<String> {
-        let (_, why) = self.told.as_ref().filter(|(at, _)| now.since(*at) < FORGOTTEN)?;
+        let (_, why) = self.last_rejection.as_ref().filter(|(at, _)| now.since(*at) < REJECTION_TTL)?;
         Some(format!(
             "{OUTLIVED}: {why}; to use that swarm, stop the node's tasks (`skep shim --stop --data-dir DIR`), move \
              this data directory away and join it; otherwise stop its managers"
@@ -83,11 +83,11 @@ mod tests {
 
     /// Rejects the member every 30 seconds from `from` to `to`, with no leader since `leaderless`. Returns the last
     /// reaction.
-    fn told(stale_lineage: &mut StaleLineage, from: u64, to: u64, leaderless: Option<u64>) -> Reaction {
-        let mut last = Reaction::GoOn;
+    fn rejected(stale_lineage: &mut StaleLineage, from: u64, to: u64, leaderless: Option<u64>) -> Reaction {
+        let mut last = Reaction::Continue;
         for now in (from..=to).step_by(30) {
             let without = leaderless.map_or(0, |since| now - since);
-            last = stale_lineage.told(at(now), Some(NodeId(2)), WHY, Duration::from_secs(without));
+            last = stale_lineage.rejected(at(now), Some(NodeId(2)), WHY, Duration::from_secs(without));
         }
         last
     }
@@ -95,37 +95,37 @@ mod tests {
     #[test]
     fn a_member_without_a_leader_stops_when_it_was_told_for_ten_minutes() {
         let mut stale_lineage = StaleLineage::default();
-        assert_eq!(told(&mut stale_lineage, 1000, 1570, Some(900)), Reaction::GoOn);
-        assert_eq!(told(&mut stale_lineage, 1600, 1600, Some(900)), Reaction::Stop);
+        assert_eq!(rejected(&mut stale_lineage, 1000, 1570, Some(900)), Reaction::Continue);
+        assert_eq!(rejected(&mut stale_lineage, 1600, 1600, Some(900)), Reaction::Stop);
         // The member has been rejected for a long time, but has only just lost its leader.
         let mut stale_lineage = StaleLineage::default();
-        assert_ne!(told(&mut stale_lineage, 0, 3000, None), Reaction::Stop);
-        assert_ne!(told(&mut stale_lineage, 3030, 3600, Some(3015)), Reaction::Stop);
-        assert_eq!(told(&mut stale_lineage, 3630, 3630, Some(3015)), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 0, 3000, None), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 3030, 3600, Some(3015)), Reaction::Stop);
+        assert_eq!(rejected(&mut stale_lineage, 3630, 3630, Some(3015)), Reaction::Stop);
     }
 
     #[test]
     fn a_leader_that_comes_back_begins_the_count_anew() {
         let mut stale_lineage = StaleLineage::default();
-        assert_ne!(told(&mut stale_lineage, 0, 570, Some(0)), Reaction::Stop);
-        assert_ne!(told(&mut stale_lineage, 580, 580, None), Reaction::Stop);
-        assert_ne!(told(&mut stale_lineage, 600, 1170, Some(590)), Reaction::Stop);
-        assert_eq!(told(&mut stale_lineage, 1200, 1200, Some(590)), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 0, 570, Some(0)), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 580, 580, None), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 600, 1170, Some(590)), Reaction::Stop);
+        assert_eq!(rejected(&mut stale_lineage, 1200, 1200, Some(590)), Reaction::Stop);
     }
 
     #[test]
     fn what_was_told_long_ago_does_not_stop_it_at_the_next_word() {
         let mut stale_lineage = StaleLineage::default();
-        assert_ne!(told(&mut stale_lineage, 0, 0, None), Reaction::Stop);
-        assert_ne!(told(&mut stale_lineage, 9000, 9570, Some(8000)), Reaction::Stop);
-        assert_eq!(told(&mut stale_lineage, 9600, 9600, Some(8000)), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 0, 0, None), Reaction::Stop);
+        assert_ne!(rejected(&mut stale_lineage, 9000, 9570, Some(8000)), Reaction::Stop);
+        assert_eq!(rejected(&mut stale_lineage, 9600, 9600, Some(8000)), Reaction::Stop);
     }
 
     #[test]
     fn every_peer_is_news_once_a_minute_and_a_notice_until_it_is_silent() {
         let mut stale_lineage = StaleLineage::default();
         assert_eq!(stale_lineage.notice(at(5)), None);
-        let mut say = |now, peer| stale_lineage.told(at(now), Some(NodeId(peer)), WHY, Duration::ZERO);
+        let mut say = |now, peer| stale_lineage.rejected(at(now), Some(NodeId(peer)), WHY, Duration::ZERO);
         assert_eq!(
             [say(5, 1), say(6, 2), say(7, 1), say(64, 1), say(65, 1)].map(|it| it == Reaction::Log),
             [true, true, false, false, true]

@@ -26,7 +26,7 @@ use crate::transport::net::handler::{Incoming, StreamId};
 use crate::transport::net::requests::{Pull, Step};
 
 /// How often an idle stream checks whether this manager has been without a leader for too long.
-const LOOK: Duration = Duration::from_secs(5);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Workloads {
@@ -162,7 +162,7 @@ impl AssignmentFeed {
         }
         lock(&self.assignments)
             .pull(self.stream, &store.snapshot(), room)
-            .map_or(Pull::Idle(Some(now + LOOK)), Pull::Part)
+            .map_or(Pull::Idle(Some(now + LEADER_CHECK_INTERVAL)), Pull::Part)
     }
 }
 

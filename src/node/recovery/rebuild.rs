@@ -48,7 +48,7 @@ pub fn read_all(
 
 /// The only manager of a new lineage.
 #[derive(Debug)]
-pub struct Heir {
+pub struct Successor {
     /// The manager's node id.
     pub node_id: NodeId,
     /// The manager's advertised address, `host:port`.
@@ -63,11 +63,20 @@ pub struct Heir {
     pub known: Revision,
 }
 
-/// Builds the first state of `lineage` from `state`, with `heir` as the only member. Returns the state and that
+#[doc(hidden)]
+pub use Successor as Heir;
+
+/// Builds the first state of `lineage` from `state`, with `successor` as the only member. Returns the state and that
 /// member's Raft id. The other former managers are marked as down. Workers are marked as awaited, so that leaders give
 /// them time to reconnect.
-pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy: &mut dyn Entropy) -> (State, RaftId) {
-    let Heir { node_id, addr, node: heir_node, lock, voted, known } = heir;
+pub fn succeed(
+    state: State,
+    lineage: Lineage,
+    successor: Successor,
+    now_ms: u64,
+    entropy: &mut dyn Entropy,
+) -> (State, RaftId) {
+    let Successor { node_id, addr, node: successor_node, lock, voted, known } = successor;
     let dropped: Vec<Member> = state.members().values().filter(|member| member.node_id != node_id).cloned().collect();
     let mut state = state.begin_anew(lineage, node_id, addr.as_str(), voted, known);
     let raft_id = state.member_of(node_id).expect("it is the only member").raft_id;
@@ -79,11 +88,11 @@ pub fn succeed(state: State, lineage: Lineage, heir: Heir, now_ms: u64, entropy:
         // Cancel any pending demotion or removal, which would otherwise resume once a second manager joins.
         (node.role, node.spec.desired_role, node.spec.membership) =
             (Role::Manager, Role::Manager, MembershipState::Accepted);
-        if let Some(Node { certificate, .. }) = heir_node {
+        if let Some(Node { certificate, .. }) = successor_node {
             node.certificate = certificate;
         }
         operations.push(Operation::Update(Object::Node(Box::new(node))));
-    } else if let Some(node) = heir_node {
+    } else if let Some(node) = successor_node {
         operations.push(Operation::Create(Object::Node(Box::new(node))));
     }
     for mut node in dropped.iter().filter_map(|member| stored(&state, member.node_id)) {
@@ -250,8 +259,8 @@ mod tests {
         state
     }
 
-    fn heir() -> Heir {
-        Heir { node_id: HERE, addr: "c:1".to_owned(), node: None, lock: None, voted: Term(4), known: Revision(1) }
+    fn successor() -> Successor {
+        Successor { node_id: HERE, addr: "c:1".to_owned(), node: None, lock: None, voted: Term(4), known: Revision(1) }
     }
 
     fn file(lineage: u128, raft_id: u64) -> NodeFile {
@@ -276,7 +285,7 @@ mod tests {
 
     /// What `skep recover` does once it has read everything.
     fn rebuild(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), ReplaceError> {
-        let (state, raft_id) = succeed(state(), Lineage(2), heir(), 9, random().as_mut());
+        let (state, raft_id) = succeed(state(), Lineage(2), successor(), 9, random().as_mut());
         write_next(disk, dir, &key(), &state, SEGMENT_BYTES, &random)
             .map_err(|error| ReplaceError::Undecided(other(&error)))?;
         replace_log(disk.as_ref(), dir, &file(2, raft_id.0), "raft.before-recover-1")
@@ -301,7 +310,7 @@ mod tests {
 
     #[test]
     fn the_heir_is_alone_and_the_lost_managers_nodes_are_down() {
-        let (state, raft_id) = succeed(state(), Lineage(2), heir(), 9, random().as_mut());
+        let (state, raft_id) = succeed(state(), Lineage(2), successor(), 9, random().as_mut());
         assert_eq!((raft_id, state.members().len()), (RaftId(3), 1));
         let node = |id| stored(&state, NodeId(id)).unwrap();
         assert_eq!((node(11).status.state, node(11).status.addr.as_str()), (NodeState::Ready, "c:1"));
@@ -324,7 +333,7 @@ mod tests {
         let operations = vec![worker(20, NodeState::Ready), worker(21, NodeState::Down)];
         let change = Change { id: ChangeId(2), after: Revision(0), time: Timestamp(2), term: None, operations };
         assert!(matches!(state.apply_change(change, Term(1)).0, Outcome::Committed(_)));
-        let (state, _) = succeed(state, Lineage(2), heir(), 9, random().as_mut());
+        let (state, _) = succeed(state, Lineage(2), successor(), 9, random().as_mut());
         let awaited = state.nodes().filter(|node| node.is_awaited());
         assert_eq!(awaited.map(|node| node.id).collect::<Vec<_>>(), [NodeId(20)]);
     }
@@ -333,7 +342,7 @@ mod tests {
     fn an_heir_that_was_leaving_stays() {
         let mut state = state();
         assert!(state.mark_leaving(HERE, state.applied()).is_some());
-        let (state, _) = succeed(state, Lineage(2), heir(), 9, random().as_mut());
+        let (state, _) = succeed(state, Lineage(2), successor(), 9, random().as_mut());
         let node = stored(&state, HERE).unwrap();
         assert_eq!((node.spec.desired_role, node.spec.membership), (Role::Manager, MembershipState::Accepted));
     }
@@ -345,7 +354,7 @@ mod tests {
         let change = Change { id: ChangeId(2), after: Revision(0), time: Timestamp(2), term: None, operations };
         assert!(matches!(state.apply_change(change, Term(1)).0, Outcome::Committed(_)));
         assert!(state.is_revoked(HERE));
-        let (state, _) = succeed(state, Lineage(2), heir(), 9, random().as_mut());
+        let (state, _) = succeed(state, Lineage(2), successor(), 9, random().as_mut());
         assert!(!state.is_revoked(HERE));
     }
 
@@ -353,9 +362,15 @@ mod tests {
     fn an_heir_that_had_no_node_gets_one() {
         let newcomer = NodeId(99);
         let node = Some(Node::new(newcomer, Role::Manager));
-        let heir =
-            Heir { node_id: newcomer, addr: "c:1".to_owned(), node, lock: None, voted: Term(0), known: Revision(1) };
-        let (state, _) = succeed(state(), Lineage(2), heir, 9, random().as_mut());
+        let successor = Successor {
+            node_id: newcomer,
+            addr: "c:1".to_owned(),
+            node,
+            lock: None,
+            voted: Term(0),
+            known: Revision(1),
+        };
+        let (state, _) = succeed(state(), Lineage(2), successor, 9, random().as_mut());
         assert!(stored(&state, newcomer).is_some() && state.is_removed_raft_id(RaftId(1)));
         assert_eq!(stored(&state, HERE).unwrap().status.state, NodeState::Down);
     }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, StatxAttributes, StatxFlags};
 
-use super::rebuild::{self, Heir, NEXT_LOG, ReplaceError};
+use super::rebuild::{self, NEXT_LOG, ReplaceError, Successor};
 use crate::base::pki::{self, UnlockKey};
 use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::files::{Disk, RealDisk};
@@ -34,7 +34,7 @@ use crate::consensus::wal::{self, WalError};
 use crate::manager::ca;
 use crate::node::common::description::describe;
 use crate::node::common::{StartError, StartFailure};
-use crate::node::datadir::keys::{Keys, word};
+use crate::node::datadir::keys::{Keys, autolock_setting};
 use crate::node::datadir::open;
 use crate::node::datadir::{DataDir, Issued, NodeFile, Phase};
 
@@ -218,13 +218,13 @@ impl Recovery {
         // A snapshot may predate the last autolock change, and hold an unlock key that has been discarded. The key that
         // opens this manager then becomes the swarm's unlock key.
         let held = keys.store.file().lock;
-        let word = state.cluster().and_then(word).filter(|word| word.key != held.key);
-        let relocked = word.as_ref().is_some_and(|word| word.version > held.version);
-        let lock = (word.is_some() && !relocked).then(|| held.key.map(|key| Sensitive(key.expose().to_vec())));
+        let setting = state.cluster().and_then(autolock_setting).filter(|setting| setting.key != held.key);
+        let relocked = setting.as_ref().is_some_and(|setting| setting.version > held.version);
+        let lock = (setting.is_some() && !relocked).then(|| held.key.map(|key| Sensitive(key.expose().to_vec())));
         let (lineage, now_ms) = (Lineage(entropy.next_u128()), wall_ms());
         let addr = advertise.unwrap_or(found.addr);
-        let heir = Heir { node_id: found.node_id, addr: addr.clone(), node, lock, voted, known };
-        let (state, raft_id) = rebuild::succeed(state, lineage, heir, now_ms, &mut entropy);
+        let successor = Successor { node_id: found.node_id, addr: addr.clone(), node, lock, voted, known };
+        let (state, raft_id) = rebuild::succeed(state, lineage, successor, now_ms, &mut entropy);
         let revision = state.revision();
         let disk = dir.disk();
         let random: &dyn Fn() -> Box<dyn Entropy> = &|| Box::new(OsEntropy);
@@ -286,14 +286,18 @@ struct Read {
 fn read_log(dir: &DataDir, snapshots: &Snapshots, segment_bytes: u64) -> Result<Read, StartError> {
     let options = wal::Options { segment_bytes, lineage: snapshots.lineage };
     let (reader, recovered) = wal::look(snapshots.disk.as_ref(), &dir.raft(), snapshots.keys.clone(), &options)
-        .map_err(|error| mendable(open::log_error(dir, &error)))?;
+        .map_err(|error| with_repair_hint(open::log_error(dir, &error)))?;
     let (state, known) =
         rebuild::read_all(&reader, &recovered, snapshots).map_err(|error| open::recover_error(dir, &error))?;
     Ok(Read {
         known,
         voted: recovered.hard_state.term,
         last: recovered.last.max(state.applied()),
-        uncommitted: recovered.last.index.0.saturating_sub(recovered.hard_state.commit.max(first(&recovered)).0),
+        uncommitted: recovered
+            .last
+            .index
+            .0
+            .saturating_sub(recovered.hard_state.commit.max(snapshot_index(&recovered)).0),
         unfinished: recovered.cut.is_some(),
         left_out: None,
         state,
@@ -434,7 +438,7 @@ fn is_older(state: &State, own: &pki::Identity) -> bool {
 }
 
 /// Gives an error about a damaged log a hint to repair it, because that log may be all that is left of the swarm.
-fn mendable(error: StartError) -> StartError {
+fn with_repair_hint(error: StartError) -> StartError {
     if error.failure != StartFailure::Damaged {
         return error;
     }
@@ -445,7 +449,7 @@ fn mendable(error: StartError) -> StartError {
 }
 
 /// The index of the log's snapshot. Entries up to it are committed, regardless of the hard state.
-fn first(recovered: &wal::Recovered) -> Index {
+fn snapshot_index(recovered: &wal::Recovered) -> Index {
     recovered.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.position.index)
 }
 

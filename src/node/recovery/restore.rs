@@ -9,7 +9,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::rebuild::{self, Heir};
+use super::rebuild::{self, Successor};
 use crate::base::pki::KeyFile;
 use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::{Entropy, OsEntropy};
@@ -77,7 +77,10 @@ fn taken(path: &Path, why: &str) -> StartError {
 
 /// The placeholder address for a restore without an advertise address. The manager reports its real address when it
 /// starts.
-pub const NOT_TOLD: &str = "127.0.0.1:4242";
+pub const PLACEHOLDER_ADDR: &str = "127.0.0.1:4242";
+
+#[doc(hidden)]
+pub use PLACEHOLDER_ADDR as NOT_TOLD;
 
 /// Restores `state` to `path`. `name` is the new manager's name, by default the host name.
 pub fn restore(path: &Path, state: State, name: Option<String>, addr: &str) -> Result<Restored, StartError> {
@@ -112,7 +115,7 @@ fn restore_on(
     let (cluster_id, profile) = (cluster.id, cluster.spec.raft.profile);
     let root_pem = cluster.root_ca.certificate.clone();
     let mut file = NodeFile::new(Phase::Restoring, profile);
-    file.advertise = Some(addr.to_owned()).filter(|addr| addr != NOT_TOLD);
+    file.advertise = Some(addr.to_owned()).filter(|addr| addr != PLACEHOLDER_ADDR);
     dir.mark_new().and_then(|()| dir.write(&file)).map_err(unwritten)?;
 
     let mut entropy = OsEntropy;
@@ -128,8 +131,8 @@ fn restore_on(
     let lineage = Lineage(entropy.next_u128());
     // A backup holds only applied entries, which are committed.
     let known = state.revision();
-    let heir = Heir { node_id, addr: addr.to_owned(), node: Some(node), lock: None, voted: Term(0), known };
-    let (state, raft_id) = rebuild::succeed(state, lineage, heir, wall_ms(), &mut entropy);
+    let successor = Successor { node_id, addr: addr.to_owned(), node: Some(node), lock: None, voted: Term(0), known };
+    let (state, raft_id) = rebuild::succeed(state, lineage, successor, wall_ms(), &mut entropy);
     let revision = state.revision();
     let random: &dyn Fn() -> Box<dyn Entropy> = &|| Box::new(OsEntropy);
     rebuild::write_log(disk, &dir.raft(), &keys.keyring(), state, segment_bytes(profile), random)

@@ -4,7 +4,7 @@ use super::*;
 use crate::manager::roles::level;
 
 /// A rejection by a manager that is known only by address stops this node only after this long without a leader.
-const DOUBTED_MS: u64 = 10_000;
+const TRUST_REJECTION_AFTER_MS: u64 = 10_000;
 
 impl NodeHandler {
     pub(super) fn peer_greeted(&mut self, caller: &Caller, hello: &Hello, is_heard: bool) -> Result<(), Status> {
@@ -40,7 +40,7 @@ impl NodeHandler {
             Some(Stopped::Outlived(why)) => self.stale_lineage(monotonic(), peer, &by, why),
             // The address may belong to a removed manager whose certificate is still valid. If this node had really
             // been removed or rolled back, it would have no leader.
-            Some(_) if peer.is_none() && self.raft.report().leaderless_ms < DOUBTED_MS => {
+            Some(_) if peer.is_none() && self.raft.report().leaderless_ms < TRUST_REJECTION_AFTER_MS => {
                 warn!("{by} rejected this node: {status}; ignored while there is a leader");
             }
             // The rejection arrives on every link; act on it once.
@@ -56,7 +56,7 @@ impl NodeHandler {
                 let told = format!("{by} rejected this node: {status}{}", in_brackets(&status.hint));
                 let known = self.refusals.insert(peer, (now, told.clone()));
                 // The peer is redialled continually, so do not log repeats.
-                if known.is_none_or(|(at, before)| before != told || now.since(at) > REFUSAL_LASTS) {
+                if known.is_none_or(|(at, before)| before != told || now.since(at) > REFUSAL_TTL) {
                     warn!("{told}");
                 }
             }
@@ -66,7 +66,7 @@ impl NodeHandler {
     /// Handles a rejection by a manager of a newer lineage.
     fn stale_lineage(&mut self, now: Instant, peer: Option<NodeId>, by: &str, why: String) {
         let leaderless = Duration::from_millis(self.raft.report().leaderless_ms);
-        match self.stale_lineage.told(now, peer, &why, leaderless) {
+        match self.stale_lineage.rejected(now, peer, &why, leaderless) {
             Reaction::Stop => {
                 error!("{by} rejected this node: {why}");
                 self.stop.stop(Stopped::Outlived(why));
@@ -76,7 +76,7 @@ impl NodeHandler {
                  stop the node's tasks (`skep shim --stop --data-dir DIR`), move its data directory away and start \
                  it with --join HOST:PORT and a token of that swarm; otherwise stop that swarm's managers"
             ),
-            Reaction::GoOn => {}
+            Reaction::Continue => {}
         }
     }
 

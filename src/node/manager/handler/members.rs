@@ -4,7 +4,7 @@
 use super::*;
 
 /// How long a removed member keeps its connections, so that the answer to its leave request can reach it.
-const PARTING: Duration = Duration::from_millis(500);
+const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 
 impl NodeHandler {
     pub(super) fn announce(&mut self, now: Instant, out: &mut Outbox) {
@@ -12,7 +12,7 @@ impl NodeHandler {
         self.refresh(now);
         let Some(member) = &self.member else { return };
         let context = &member.requests.service().control.context;
-        let no_majority = match self.settling {
+        let no_majority = match self.connect_grace_until {
             Some(_) => None,
             None => member.store.view(|state| control::no_majority(state, context)),
         };
@@ -36,14 +36,14 @@ impl NodeHandler {
 
     /// Redials the peers once an expired certificate has been renewed, and lets callers wait for the new links. The
     /// check is skipped while there is a leader, because a majority is then connected.
-    pub(super) fn look_at_certificate(&mut self, now: Instant, out: &mut Outbox) {
+    pub(super) fn redial_after_renewal(&mut self, now: Instant, out: &mut Outbox) {
         if self.leadership.leader.is_some() && !self.was_expired {
             return;
         }
         let is_expired = self.own.identity().is_expired(wall_ms());
         if std::mem::replace(&mut self.was_expired, is_expired) && !is_expired {
             out.commands.push(Command::Redial);
-            self.settling = Some(now + SETTLING);
+            self.connect_grace_until = Some(now + CONNECT_GRACE);
             self.announce(now, out);
         }
     }
@@ -51,12 +51,12 @@ impl NodeHandler {
     pub(super) fn set_peers(&mut self, now: Instant, members: Vec<Member>, out: &mut Outbox) {
         let old = std::mem::replace(&mut self.peers, members);
         self.met.retain(|node, addr| self.peers.iter().any(|peer| peer.node_id == *node && peer.addr != *addr));
-        self.parting.retain(|(_, member)| !self.peers.iter().any(|peer| peer.node_id == member.node_id));
+        self.removed_members.retain(|(_, member)| !self.peers.iter().any(|peer| peer.node_id == member.node_id));
         for member in old {
             if !self.peers.iter().any(|peer| peer.node_id == member.node_id) {
                 self.links.remove(&member.node_id);
                 self.addresses.found(member.node_id);
-                self.parting.push((now + PARTING, member));
+                self.removed_members.push((now + REMOVAL_GRACE, member));
             }
         }
         for link in self.links.values_mut() {
@@ -121,9 +121,10 @@ impl NodeHandler {
 
     /// Closes the links to removed members whose grace period has ended, and sends them the reason. A member without
     /// state cannot learn of its removal from the log, and knows no peer to ask.
-    pub(super) fn part(&mut self, now: Instant, out: &mut Outbox) {
-        let (due, parting) = std::mem::take(&mut self.parting).into_iter().partition(|(due, _)| *due <= now);
-        self.parting = parting;
+    pub(super) fn close_removed_links(&mut self, now: Instant, out: &mut Outbox) {
+        let (due, removed_members) =
+            std::mem::take(&mut self.removed_members).into_iter().partition(|(due, _)| *due <= now);
+        self.removed_members = removed_members;
         let due: Vec<(Instant, Member)> = due;
         let Some(member) = self.member.as_ref().filter(|_| !due.is_empty()) else { return };
         let turn_out = |state: &State| {
@@ -150,8 +151,8 @@ impl NodeHandler {
 
     pub(super) fn dial_peers(&self, out: &mut Outbox) {
         let own = self.identity.node_id;
-        let parting = self.parting.iter().map(|(_, member)| member);
-        let peers = self.peers.iter().chain(parting).filter(|member| member.node_id != own);
+        let removed_members = self.removed_members.iter().map(|(_, member)| member);
+        let peers = self.peers.iter().chain(removed_members).filter(|member| member.node_id != own);
         let dial = |member: &Member| {
             let addr = self.hints.get(&member.node_id).unwrap_or(&member.addr);
             (member.node_id, addr.clone())

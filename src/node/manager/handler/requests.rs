@@ -25,12 +25,12 @@ impl NodeHandler {
             // Bypass the cache: a script may ask for the log position right after a write.
             self.refreshed = None;
         }
-        if self.leadership.leader.is_none() && self.refreshed.is_none_or(|at| now.since(at) >= FRESH) {
+        if self.leadership.leader.is_none() && self.refreshed.is_none_or(|at| now.since(at) >= REPORT_TTL) {
             // Refusals state how long there has been no leader, so refresh that time.
             self.announce(now, out);
         }
         self.refresh(now);
-        self.look_at_certificate(now, out);
+        self.redial_after_renewal(now, out);
         let is_for_tasks = matches!(request.call, Call::Session | Call::Report) && envelope::is_v2(&request.body);
         if (request.call == Call::Issue || is_for_tasks) && request.caller == Caller::Local && !request.forwarded {
             // A caller on the control socket acts as this node when it asks for a certificate or for tasks. The leader
@@ -75,7 +75,7 @@ impl NodeHandler {
             return;
         }
         let number = self.own_token();
-        let stream = StreamId { connection: INSIDE, stream: number as u32 };
+        let stream = StreamId { connection: IN_PROCESS, stream: number as u32 };
         let Identity { node_id, cluster_id, .. } = self.identity;
         let caller = Caller::Node { node_id, role: Role::Manager, cluster_id, expired };
         self.asking.insert(stream, reply);
@@ -103,8 +103,10 @@ impl NodeHandler {
 
     fn carry_out(&mut self, effect: Effect, out: &mut Outbox) {
         match effect {
-            Effect::Answer { stream, body } if stream.connection == INSIDE => self.answer_own(stream, Ok(body)),
-            Effect::Refuse { stream, status } if stream.connection == INSIDE => self.answer_own(stream, Err(status)),
+            Effect::Answer { stream, body } if stream.connection == IN_PROCESS => self.answer_own(stream, Ok(body)),
+            Effect::Refuse { stream, status } if stream.connection == IN_PROCESS => {
+                self.answer_own(stream, Err(status))
+            }
             Effect::Answer { stream, body } => {
                 if self.leaving.remove(&stream) {
                     self.stop.stop(Stopped::Removed);
@@ -214,7 +216,7 @@ impl NodeHandler {
                         self.drive(now, Event::ReadFailed { token }, out);
                     }
                 }
-                raft::Reply::Order(token, _) if token >= OWN => self.moving = None,
+                raft::Reply::Order(token, _) if token >= FIRST_OWN_TOKEN => self.moving = None,
                 raft::Reply::Order(token, result) => {
                     let result = match result {
                         OrderResult::Done(answer) => Ok(control::encode(&answer)),

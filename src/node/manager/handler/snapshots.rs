@@ -11,7 +11,7 @@ const FETCH_PAUSE: Duration = Duration::from_millis(100);
 const FETCH_DEADLINE_MS: u32 = 600_000;
 /// Extra initial credit, which widens the sender's window to 1 MiB. With one chunk in flight, the network and both CPUs
 /// would wait for each other, especially at high latency.
-const AHEAD: u32 = (1 << 20) - crate::base::codec::frame::INITIAL_CREDIT;
+const EXTRA_CREDIT: u32 = (1 << 20) - crate::base::codec::frame::INITIAL_CREDIT;
 
 /// A snapshot fetch in progress.
 pub(super) struct Fetching {
@@ -84,7 +84,7 @@ impl NodeHandler {
             forwarded: None,
             body: crate::base::codec::envelope::encode(&request).into(),
         });
-        out.commands.push(Command::Grant { token, bytes: AHEAD });
+        out.commands.push(Command::Grant { token, bytes: EXTRA_CREDIT });
     }
 
     pub(super) fn fetch_replied(&mut self, reply: Reply) {

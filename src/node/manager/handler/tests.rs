@@ -55,7 +55,7 @@ impl Node {
         let (key_manager, key_manager_inbox) = bounded(4, metrics.queue("locksmith"));
         let state = State::bootstrap(Lineage(7), NodeId(1), addr(1));
         handler.activate(Active {
-            held_up: Notices::default(),
+            leader_notices: Notices::default(),
             skew: Default::default(),
             raft_id: RaftId(1),
             lineage: Lineage(7),

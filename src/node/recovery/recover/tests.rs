@@ -108,8 +108,9 @@ fn a_recovery_that_was_decided_and_interrupted_is_finished_by_the_next_start() {
     let dir = stopped();
     let Recovery { dir: opened, file, keys, state, known, found, .. } =
         Recovery::open(dir.path(), Basis::Log, None).unwrap();
-    let heir = Heir { node_id: found.node_id, addr: found.addr, node: None, lock: None, voted: found.last.term, known };
-    let (state, raft_id) = rebuild::succeed(state, Lineage(2), heir, 9, &mut OsEntropy);
+    let successor =
+        Successor { node_id: found.node_id, addr: found.addr, node: None, lock: None, voted: found.last.term, known };
+    let (state, raft_id) = rebuild::succeed(state, Lineage(2), successor, 9, &mut OsEntropy);
     let next = opened.path().join(NEXT_LOG);
     let random: &dyn Fn() -> Box<dyn Entropy> = &|| Box::new(OsEntropy);
     rebuild::write_log(Arc::new(RealDisk), &next, &keys.store.keyring(), state, wal::SEGMENT_BYTES, random).unwrap();
