@@ -25,7 +25,7 @@ impl Appender {
     pub(super) fn new(disk: &dyn Disk, path: &Path, file: Arc<dyn File>, len: u64) -> Self {
         // With an unaligned length, a direct write of the last page would extend the file.
         let direct = disk.open_direct(path).filter(|_| len.is_multiple_of(DIRECT_ALIGN as u64));
-        Self { file, direct: direct.map(|file| Direct { file, begun: Vec::new(), memory: Vec::new() }), end: 0 }
+        Self { file, direct: direct.map(|file| Direct { file, partial_page: Vec::new(), memory: Vec::new() }), end: 0 }
     }
 
     /// Bytes appended so far.
@@ -65,25 +65,25 @@ pub(super) fn aligned(memory: &mut [u8]) -> &mut [u8] {
 struct Direct {
     file: Arc<dyn File>,
     /// The bytes already written to the last, partial page.
-    begun: Vec<u8>,
+    partial_page: Vec<u8>,
     /// The write buffer. Its aligned part is as long as the longest write so far.
     memory: Vec<u8>,
 }
 
 impl Direct {
     fn write_at(&mut self, end: u64, mut bytes: &[u8]) -> io::Result<()> {
-        if self.begun.is_empty()
+        if self.partial_page.is_empty()
             && [bytes.as_ptr().addr(), bytes.len()].iter().all(|it| it.is_multiple_of(DIRECT_ALIGN))
         {
             return self.file.write_at(end, bytes);
         }
-        let longest = (self.begun.len() + bytes.len()).next_multiple_of(DIRECT_ALIGN).min(PIECE);
+        let longest = (self.partial_page.len() + bytes.len()).next_multiple_of(DIRECT_ALIGN).min(PIECE);
         if self.memory.len() < longest + DIRECT_ALIGN {
             self.memory = vec![0; longest + DIRECT_ALIGN];
         }
         let piece = &mut aligned(&mut self.memory)[..longest];
-        let (mut offset, mut filled) = (end - self.begun.len() as u64, self.begun.len());
-        piece[..filled].copy_from_slice(&self.begun);
+        let (mut offset, mut filled) = (end - self.partial_page.len() as u64, self.partial_page.len());
+        piece[..filled].copy_from_slice(&self.partial_page);
         while let Some((part, rest)) = bytes.split_at_checked(longest - filled).filter(|(_, rest)| !rest.is_empty()) {
             piece[filled..].copy_from_slice(part);
             self.file.write_at(offset, piece)?;
@@ -94,7 +94,7 @@ impl Direct {
         pages[filled..used].copy_from_slice(bytes);
         pages[used..].fill(0);
         self.file.write_at(offset, pages)?;
-        pages[used - used % DIRECT_ALIGN..used].clone_into(&mut self.begun);
+        pages[used - used % DIRECT_ALIGN..used].clone_into(&mut self.partial_page);
         Ok(())
     }
 }
@@ -150,7 +150,7 @@ mod tests {
         let mut appender = Appender::new(&RealDisk, &path, file.clone(), len as u64);
         if let Some((writes, error)) = fault {
             let file = Arc::new(Strict { file, writes_before_error: writes.into(), error });
-            appender.direct = Some(Direct { file, begun: Vec::new(), memory: Vec::new() });
+            appender.direct = Some(Direct { file, partial_page: Vec::new(), memory: Vec::new() });
         }
         let (mut expected, mut errors, mut entropy) = (vec![0; len], Vec::new(), SeededEntropy::new(1));
         for step in [512, 512, 3072, 4096, PIECE, 5120, 2 * PIECE + 512, 512, len] {

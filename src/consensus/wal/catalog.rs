@@ -27,7 +27,7 @@ pub(super) struct Effect {
 /// its index.
 #[derive(Debug)]
 pub(super) struct Catalog {
-    segments: VecDeque<Listed>,
+    segments: VecDeque<IndexedSegment>,
     first: Index,
     last: Position,
     snapshot: Position,
@@ -36,7 +36,7 @@ pub(super) struct Catalog {
 }
 
 #[derive(Debug)]
-struct Listed {
+struct IndexedSegment {
     segment: Arc<Segment>,
     /// The entry index that `Mark::first` is relative to.
     base: u64,
@@ -68,7 +68,7 @@ impl Catalog {
     }
 
     pub(super) fn push(&mut self, segment: Arc<Segment>) {
-        self.segments.push_back(Listed { segment, base: 0, marks: Vec::new(), end: SECTOR });
+        self.segments.push_back(IndexedSegment { segment, base: 0, marks: Vec::new(), end: SECTOR });
     }
 
     /// Drops the newest segment, which must be empty.
@@ -104,7 +104,7 @@ impl Catalog {
 
     /// The first entry that any batch holds.
     pub(super) fn first_held(&self) -> Option<Index> {
-        self.segments.iter().find_map(Listed::first)
+        self.segments.iter().find_map(IndexedSegment::first)
     }
 
     /// Records a durable batch of `bytes` bytes at `offset` of the newest segment.
@@ -156,7 +156,8 @@ impl Catalog {
         let closed = self.segments.len().saturating_sub(1);
         let ends = self.segments.iter().enumerate().take(closed).filter_map(|(at, listed)| {
             bytes += listed.segment.header.bytes;
-            let next = self.segments.iter().skip(at + 1).find_map(Listed::first).unwrap_or(self.last.index.next());
+            let next =
+                self.segments.iter().skip(at + 1).find_map(IndexedSegment::first).unwrap_or(self.last.index.next());
             listed.first().map(|_| (Index(next.0 - 1), bytes))
         });
         ends.collect()
@@ -164,7 +165,7 @@ impl Catalog {
 
     /// Drops the segments that are no longer needed and that the newest snapshot covers. If any were dropped, returns
     /// the sequence of the oldest remaining segment.
-    pub(super) fn let_go(&mut self) -> Option<u64> {
+    pub(super) fn drop_unneeded(&mut self) -> Option<u64> {
         let before = self.oldest();
         Some(self.compact(self.needed.min(self.snapshot.index.next()))).filter(|kept| before < *kept)
     }
@@ -173,7 +174,7 @@ impl Catalog {
     pub(super) fn compact(&mut self, keep_from: Index) -> u64 {
         self.first = self.first.max(keep_from);
         while self.segments.len() > 1 {
-            let next = self.segments.iter().skip(1).find_map(Listed::first).unwrap_or(self.last.index.next());
+            let next = self.segments.iter().skip(1).find_map(IndexedSegment::first).unwrap_or(self.last.index.next());
             if next > self.first && !self.segments[0].marks.is_empty() {
                 break;
             }
@@ -195,7 +196,7 @@ impl Catalog {
         let mut mark = self.segments[start].mark_of(low);
         for at in start..self.segments.len() {
             let listed = &self.segments[at];
-            let behind = self.segments.iter().skip(at + 1).find_map(Listed::first);
+            let behind = self.segments.iter().skip(at + 1).find_map(IndexedSegment::first);
             while mark < listed.marks.len() {
                 let first = listed.index(mark);
                 if first >= high || (bytes > max_bytes && !places.is_empty()) {
@@ -222,7 +223,7 @@ impl Catalog {
     }
 }
 
-impl Listed {
+impl IndexedSegment {
     fn first(&self) -> Option<Index> {
         self.marks.first().map(|mark| Index(self.base + u64::from(mark.first)))
     }

@@ -122,11 +122,11 @@ impl WalError {
 }
 
 /// Adds the attempted action and its path to an I/O error.
-pub(super) trait Doing<T> {
+pub(super) trait IoContext<T> {
     fn doing(self, doing: &'static str, path: &Path) -> Result<T, WalError>;
 }
 
-impl<T> Doing<T> for io::Result<T> {
+impl<T> IoContext<T> for io::Result<T> {
     fn doing(self, doing: &'static str, path: &Path) -> Result<T, WalError> {
         self.map_err(|source| WalError::Io { doing, path: path.to_owned(), source })
     }

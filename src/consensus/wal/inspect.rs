@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::{BATCH_HEADER, BatchHeader, Record, Records, SECTOR, SECTOR_BYTES, SegmentHeader};
 use super::newest::{self, NEWEST};
 use super::segment::{self, Next, Segment};
@@ -93,7 +93,7 @@ pub fn inspect<'a>(disk: &'a dyn Disk, dir: &Path, keys: Option<&'a Keyring>) ->
         snapshots,
         newest_snapshot,
         begins_after: None,
-        rests_on: Index(0),
+        base_snapshot: Index(0),
         current: None,
         expected: None,
         at_end: false,
@@ -127,7 +127,7 @@ pub struct Inspect<'a> {
     /// The oldest segment's sequence and the last index before that segment. Cleared at the first batch with entries.
     begins_after: Option<(u64, Index)>,
     /// The newest snapshot that the log is known to have recorded.
-    rests_on: Index,
+    base_snapshot: Index,
     /// The current segment and the offset in it.
     current: Option<(Segment, u64)>,
     /// The sequence of the last segment visited, and the `number` and `previous` expected of the next batch.
@@ -157,9 +157,9 @@ impl Iterator for Inspect<'_> {
             } else if !self.at_end {
                 self.at_end = true;
                 self.check_begin(None);
-                if self.rests_on > self.newest_snapshot {
+                if self.base_snapshot > self.newest_snapshot {
                     let error = WalError::damaged("", 0, "the snapshot that the log depends on is missing");
-                    self.problem(snapshot::name(self.rests_on), 0, error);
+                    self.problem(snapshot::name(self.base_snapshot), 0, error);
                 }
             } else {
                 let index = self.snapshots.pop_front()?;
@@ -203,7 +203,7 @@ impl Inspect<'_> {
             None if sequence == self.first => self.begins_after = Some((sequence, header.last.index)),
             None => {}
         }
-        self.rests_on = self.rests_on.max(header.snapshot.index);
+        self.base_snapshot = self.base_snapshot.max(header.snapshot.index);
         self.expected = Some(begins);
         // Without the right key nothing is unsealed, so a dummy key is enough.
         let key = self.keys.and_then(|keys| keys.of(header.key_id));
@@ -249,7 +249,7 @@ impl Inspect<'_> {
         };
         for record in records.iter().flatten() {
             if let Record::Created(position) | Record::Installed(position) = record {
-                self.rests_on = self.rests_on.max(position.index);
+                self.base_snapshot = self.base_snapshot.max(position.index);
             }
         }
         self.ready.push_back(Found::Batch { file, offset, header, records });

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::SEGMENT_MAGIC;
 use super::segment;
 use super::snapshot;

@@ -87,7 +87,7 @@ use ::raft::eraftpb::Entry;
 use self::append::Appender;
 use self::catalog::Effect;
 pub use self::catalog::LogReader;
-use self::error::Doing;
+use self::error::IoContext;
 pub use self::error::{ReadError, WalError};
 use self::format::{BATCH_HEADER, OTHER_RECORDS, SECTOR};
 pub use self::format::{BatchHeader, HardState, Record, SegmentHeader};
@@ -201,8 +201,8 @@ pub struct Wal {
     /// The key of the current segment. Holding it prevents its removal from the keyring while the segment is written.
     key: Arc<DataKey>,
     options: Options,
-    entropy: Source,
-    ahead: Preallocator,
+    entropy: EntropySource,
+    preallocator: Preallocator,
     newest: Newest,
     reader: LogReader,
     /// The segment that is being written.
@@ -219,7 +219,7 @@ pub struct Wal {
     buffer: Vec<u8>,
     effect: Effect,
     entries: u32,
-    pulse: run::Pulse,
+    pulse: run::Progress,
     failed: bool,
 }
 
@@ -267,14 +267,14 @@ impl Wal {
         options: Options,
         entropy: Box<dyn Entropy>,
         threaded: bool,
-        each: recover::Each<'_>,
+        each: recover::RecordVisitor<'_>,
     ) -> Result<(Self, Recovered), WalError> {
         assert!(
             options.segment_bytes >= 8 * SECTOR && options.segment_bytes.is_multiple_of(SECTOR),
             "a segment is a number of sectors, eight at least"
         );
         disk.create_dir(dir).doing("create", dir)?;
-        let mut ahead = Preallocator::new(disk.clone(), dir, options.segment_bytes, threaded)?;
+        let mut preallocator = Preallocator::new(disk.clone(), dir, options.segment_bytes, threaded)?;
         let mut found = recover::recover(disk.as_ref(), dir, &keys, &options, each)?;
         let state =
             State { hard_state: found.hard_state, snapshot: found.catalog.snapshot(), last: found.catalog.last() };
@@ -297,15 +297,15 @@ impl Wal {
         if found.is_empty {
             found.catalog.pop();
         }
-        let begin = Begin { sequence, first_number: found.next_number, previous: found.previous, state };
-        let mut entropy = Source(entropy);
+        let begin = NewSegment { sequence, first_number: found.next_number, previous: found.previous, state };
+        let mut entropy = EntropySource(entropy);
         let key = keys.newest();
-        let (segment, appender) = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut ahead)?;
+        let (segment, appender) = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut preallocator)?;
         let newest = Newest::create(disk.as_ref(), dir, sequence)?;
         found.catalog.push(segment.clone());
         // Computed after the push, so that the previous segment counts in full.
         recovered.bytes_since_snapshot = found.catalog.bytes_since_snapshot();
-        ahead.order();
+        preallocator.order();
         let wal = Self {
             disk,
             dir: dir.to_owned(),
@@ -313,7 +313,7 @@ impl Wal {
             key,
             options,
             entropy,
-            ahead,
+            preallocator,
             newest,
             reader: LogReader::new(found.catalog),
             segment,
@@ -325,7 +325,7 @@ impl Wal {
             buffer: vec![0; BATCH_HEADER],
             effect: Effect::default(),
             entries: 0,
-            pulse: run::Pulse::default(),
+            pulse: run::Progress::default(),
             failed: false,
         };
         Ok((wal, recovered))
@@ -373,7 +373,7 @@ impl Wal {
             (before, catalog.compact(keep_from))
         };
         if before < kept {
-            self.ahead.remove_below(kept);
+            self.preallocator.remove_below(kept);
         }
         Ok(())
     }
@@ -381,9 +381,9 @@ impl Wal {
     /// Returns a function that immediately removes unneeded segments (see [`LogReader::needs_from`]). Call it from the
     /// [`Self::when_full`] callback: [`Self::compact`] cannot run while a write waits for space.
     pub fn relief(&self) -> impl FnMut() + Send + 'static {
-        let (reader, remove) = (self.reader.clone(), self.ahead.remover());
+        let (reader, remove) = (self.reader.clone(), self.preallocator.remover());
         move || {
-            let kept = reader.lock().let_go();
+            let kept = reader.lock().drop_unneeded();
             // This also retries earlier removals, which can fail on a full disk.
             remove(kept.unwrap_or(0));
         }
@@ -397,11 +397,11 @@ impl Wal {
     /// Sets the callback for when the disk is full and the reserve is used up. The write is retried for as long as
     /// `ask` returns true, and nothing is lost. Without a callback, [`Self::write`] fails on a full disk.
     pub fn when_full(&mut self, ask: impl FnMut() -> bool + Send + 'static) {
-        self.ahead.when_full(Box::new(ask));
+        self.preallocator.when_full(Box::new(ask));
     }
 
     /// Returns a handle that shows the progress of the thread started by [`run::spawn`].
-    pub fn pulse(&self) -> run::Pulse {
+    pub fn pulse(&self) -> run::Progress {
         self.pulse.clone()
     }
 
@@ -428,7 +428,7 @@ impl Wal {
         let before = self.state.hard_state;
         match persist.snapshot {
             Some(SnapshotMark::Installed(position)) => {
-                self.begin_anew(written)?;
+                self.flush_if_open(written)?;
                 format::put_record(&mut self.buffer, &Record::Installed(position));
                 self.effect.installed = Some(position);
                 if planted(Fault::SnapshotWithoutHardState) {
@@ -445,7 +445,7 @@ impl Wal {
             _ => {}
         }
         if let Some(first) = persist.entries.first().filter(|first| first.index <= self.state.last.index.0) {
-            self.begin_anew(written)?;
+            self.flush_if_open(written)?;
             let from = Index(first.index);
             assert!(from > self.state.snapshot.index, "entries that a snapshot covers are committed and stay");
             format::put_record(&mut self.buffer, &Record::Truncate(from));
@@ -489,7 +489,7 @@ impl Wal {
 
     /// Flushes the open batch, if any. An install or truncate record must come first in its batch, so that the entries
     /// of a batch are contiguous.
-    fn begin_anew(&mut self, written: &mut Written) -> Result<(), WalError> {
+    fn flush_if_open(&mut self, written: &mut Written) -> Result<(), WalError> {
         if self.is_open() { self.flush(written) } else { Ok(()) }
     }
 
@@ -521,14 +521,14 @@ impl Wal {
         };
         self.previous = self.segment.seal(&mut header, &mut self.buffer);
         // The segment is preallocated, but a copy-on-write file system can still run out of space here.
-        let Self { ahead, segment, appender, buffer, .. } = self;
+        let Self { preallocator, segment, appender, buffer, .. } = self;
         let offset = appender.end();
-        ahead.with_room(|| appender.append(buffer)).doing("write", &segment.path)?;
+        preallocator.with_room(|| appender.append(buffer)).doing("write", &segment.path)?;
         if !planted(Fault::WriteNotSynced) {
             self.segment.file.sync_data().doing("sync", &self.segment.path)?;
         }
         self.reader.lock().append(offset, bytes, self.effect);
-        self.ahead.used(self.appender.end());
+        self.preallocator.used(self.appender.end());
         self.durable = now;
         self.next_number += 1;
         written.bytes += bytes;
@@ -552,7 +552,7 @@ impl Wal {
         if bytes > limit {
             return Err(WalError::EntryTooLarge { bytes, limit });
         }
-        let begin = Begin {
+        let begin = NewSegment {
             sequence: self.segment.header.sequence + 1,
             first_number: self.next_number,
             previous: self.previous,
@@ -560,26 +560,26 @@ impl Wal {
         };
         let (disk, dir, key) = (self.disk.as_ref(), self.dir.as_path(), self.keys.newest());
         (self.segment, self.appender) =
-            begin.segment(disk, dir, &key, &self.options, &mut self.entropy, &mut self.ahead)?;
+            begin.segment(disk, dir, &key, &self.options, &mut self.entropy, &mut self.preallocator)?;
         self.key = key;
         let (newest, sequence) = (&self.newest, self.segment.header.sequence);
-        self.ahead.with_room(|| newest.write(sequence)).doing("write", &dir.join(NEWEST))?;
+        self.preallocator.with_room(|| newest.write(sequence)).doing("write", &dir.join(NEWEST))?;
         newest.sync(dir)?;
         self.reader.lock().push(self.segment.clone());
-        self.ahead.order();
+        self.preallocator.order();
         Ok(())
     }
 }
 
 /// The header fields of a segment that is about to be started.
-struct Begin {
+struct NewSegment {
     sequence: u64,
     first_number: u64,
     previous: u32,
     state: State,
 }
 
-impl Begin {
+impl NewSegment {
     /// Writes the header to the spare file and renames the file into place, so the segment appears atomically.
     fn segment(
         self,
@@ -587,8 +587,8 @@ impl Begin {
         dir: &Path,
         key: &DataKey,
         options: &Options,
-        entropy: &mut Source,
-        ahead: &mut Preallocator,
+        entropy: &mut EntropySource,
+        preallocator: &mut Preallocator,
     ) -> Result<(Arc<Segment>, Appender), WalError> {
         let mut salt = [0; crate::base::pki::seal::SALT_BYTES];
         entropy.0.fill(&mut salt);
@@ -605,10 +605,10 @@ impl Begin {
             snapshot: self.state.snapshot,
             last: self.state.last,
         };
-        let file = ahead.take()?;
+        let file = preallocator.take()?;
         let (spare, path) = (dir.join(SPARE), dir.join(segment::name(self.sequence)));
         let mut appender = Appender::new(disk, &spare, file.clone(), header.bytes);
-        ahead.with_room(|| appender.append(&header.encode())).doing("write", &spare)?;
+        preallocator.with_room(|| appender.append(&header.encode())).doing("write", &spare)?;
         file.sync_data().doing("sync", &spare)?;
         disk.rename(&spare, &path).doing("rename a file to", &path)?;
         if !planted(Fault::SegmentNameNotSynced) {
@@ -619,9 +619,9 @@ impl Begin {
 }
 
 /// An entropy source whose `Debug` output hides its state.
-struct Source(Box<dyn Entropy>);
+struct EntropySource(Box<dyn Entropy>);
 
-impl std::fmt::Debug for Source {
+impl std::fmt::Debug for EntropySource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Entropy")
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::{self, Cursor, MIN_READER, SECTOR, SECTOR_BYTES, VERSION};
 use super::reserve::with_reserve;
 use crate::base::sys::files::{self, Disk, File};

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::append::{Appender, aligned};
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::SECTOR_BYTES;
 use super::{reserve, segment};
 use crate::base::sys::files::{DIRECT_ALIGN, Disk, File};
@@ -40,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Supplies the next segment and removes old ones.
 #[derive(Debug)]
 pub(super) struct Preallocator {
-    maker: Maker,
+    files: SegmentFiles,
     /// The spare of an earlier run.
     left: Option<Arc<dyn File>>,
     /// `None` in simulations, which have one thread. Segments are then created on demand.
@@ -73,7 +73,7 @@ enum Job {
 }
 
 #[derive(Clone, Debug)]
-struct Maker {
+struct SegmentFiles {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: u64,
@@ -90,7 +90,7 @@ struct Maker {
 impl Preallocator {
     /// Reuses an earlier run's spare segment if it is intact, and removes it otherwise.
     pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, bytes: u64, threaded: bool) -> Result<Self, WalError> {
-        let maker = Maker {
+        let files = SegmentFiles {
             disk,
             dir: dir.to_owned(),
             bytes,
@@ -99,9 +99,9 @@ impl Preallocator {
             old: Arc::default(),
             stuck: Arc::default(),
         };
-        let left = maker.left_over().doing("look at", &maker.spare())?;
-        let worker = if threaded { Some(Worker::start(maker.clone()).doing("start a thread for", dir)?) } else { None };
-        Ok(Self { maker, left, worker, when_full: WhenFull(None) })
+        let left = files.existing_spare().doing("look at", &files.spare())?;
+        let worker = if threaded { Some(Worker::start(files.clone()).doing("start a thread for", dir)?) } else { None };
+        Ok(Self { files, left, worker, when_full: WhenFull(None) })
     }
 
     /// Sets the callback for a full disk. Without a callback, a full disk is an error.
@@ -112,20 +112,20 @@ impl Preallocator {
     /// Requests preallocation of the next segment. The previous spare must have been taken and renamed.
     pub(super) fn order(&mut self) {
         if let Some(worker) = &mut self.worker {
-            self.maker.due.store(0, Relaxed);
+            self.files.due.store(0, Relaxed);
             worker.ordered = worker.send(Job::Make).is_ok();
         }
     }
 
     /// Reports that `bytes` of the current segment are used. The next segment should be ready at 80 % use.
     pub(super) fn used(&self, bytes: u64) {
-        self.maker.due.store(bytes + bytes / 4, Relaxed);
+        self.files.due.store(bytes + bytes / 4, Relaxed);
     }
 
     /// Returns the zeroed and synced file [`SPARE`], waiting until it is ready. Uses the reserve on a full disk,
     /// because log writes cannot be refused.
     pub(super) fn take(&mut self) -> Result<Arc<dyn File>, WalError> {
-        self.used(self.maker.bytes);
+        self.used(self.files.bytes);
         if let Some(file) = self.left.take() {
             return Ok(file);
         }
@@ -140,12 +140,12 @@ impl Preallocator {
             }
         }
         if self.worker.is_none()
-            && let Some(file) = self.maker.left_over().doing("look at", &self.maker.spare())?
+            && let Some(file) = self.files.existing_spare().doing("look at", &self.files.spare())?
         {
             return Ok(file);
         }
-        let maker = self.maker.clone();
-        self.with_room_for(maker.bytes, || maker.make()).doing("make", &maker.spare())
+        let files = self.files.clone();
+        self.with_room_for(files.bytes, || files.make()).doing("make", &files.spare())
     }
 
     /// Runs `act`. On a full disk, retries with the reserve and then waits for space. Waiting is safe because the write
@@ -155,9 +155,9 @@ impl Preallocator {
     }
 
     fn with_room_for<T>(&mut self, bytes: u64, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-        let Self { maker, when_full, .. } = self;
+        let Self { files, when_full, .. } = self;
         loop {
-            match reserve::with_reserve_for(maker.disk.as_ref(), &maker.dir, bytes, &mut act) {
+            match reserve::with_reserve_for(files.disk.as_ref(), &files.dir, bytes, &mut act) {
                 Err(error) if reserve::is_full(&error) && when_full.0.as_mut().is_some_and(|ask| ask()) => {}
                 result => return result,
             }
@@ -166,20 +166,20 @@ impl Preallocator {
 
     /// Returns a function that removes all segments before a given sequence, on the calling thread.
     pub(super) fn remover(&self) -> impl Fn(u64) + Send + 'static {
-        let maker = self.maker.clone();
+        let files = self.files.clone();
         move |sequence| {
-            maker.old.fetch_max(sequence, Relaxed);
-            maker.remove_old();
+            files.old.fetch_max(sequence, Relaxed);
+            files.remove_old();
         }
     }
 
     /// Schedules the removal of all segments before `sequence`. The removal is not synced. If segments reappear after a
     /// crash, the next call removes them.
     pub(super) fn remove_below(&self, sequence: u64) {
-        self.maker.old.fetch_max(sequence, Relaxed);
+        self.files.old.fetch_max(sequence, Relaxed);
         let sent = self.worker.as_ref().is_some_and(|worker| worker.send(Job::RemoveOld).is_ok());
         if !sent {
-            self.maker.remove_old();
+            self.files.remove_old();
         }
     }
 }
@@ -188,7 +188,7 @@ impl Drop for Preallocator {
     fn drop(&mut self) {
         if let Some(worker) = &mut self.worker {
             worker.jobs = None;
-            self.maker.stop.store(true, Relaxed);
+            self.files.stop.store(true, Relaxed);
             if let Some(thread) = worker.thread.take() {
                 // The helper must have stopped writing the spare before the log is reopened.
                 thread.join(Duration::from_secs(10));
@@ -198,7 +198,7 @@ impl Drop for Preallocator {
 }
 
 impl Worker {
-    fn start(maker: Maker) -> io::Result<Self> {
+    fn start(files: SegmentFiles) -> io::Result<Self> {
         // At most one `Make` is queued. If removals fill the queue, the caller removes the segments itself.
         let (jobs, inbox) = queue::bounded(8, Gauge::default());
         let (outbox, made) = queue::bounded(1, Gauge::default());
@@ -207,9 +207,9 @@ impl Worker {
                 match job {
                     Job::Make => {
                         // The queue is full only if a segment was requested twice, and then one result is enough.
-                        let _ = outbox.try_send(maker.make());
+                        let _ = outbox.try_send(files.make());
                     }
-                    Job::RemoveOld => maker.remove_old(),
+                    Job::RemoveOld => files.remove_old(),
                 }
             }
         })?;
@@ -224,7 +224,7 @@ impl Worker {
     }
 }
 
-impl Maker {
+impl SegmentFiles {
     fn spare(&self) -> PathBuf {
         self.dir.join(SPARE)
     }
@@ -234,7 +234,7 @@ impl Maker {
     }
 
     /// Returns the existing spare if it is intact. Its zeros were synced before it was renamed.
-    fn left_over(&self) -> io::Result<Option<Arc<dyn File>>> {
+    fn existing_spare(&self) -> io::Result<Option<Arc<dyn File>>> {
         self.remove_if_there(&self.unfinished())?;
         let file = match self.disk.open(&self.spare()) {
             Ok(file) => file,
@@ -320,21 +320,21 @@ impl Maker {
         }
         let names = match self.disk.list(&self.dir) {
             Ok(names) => names,
-            Err(error) => return self.stay(sequence, "list", &self.dir, &error),
+            Err(error) => return self.defer_removal(sequence, "list", &self.dir, &error),
         };
         for old in segment::sequences(&names).into_iter().take_while(|old| *old < sequence) {
             let path = self.dir.join(segment::name(old));
             // Another thread may be removing the same segments.
             if let Err(error) = self.remove_if_there(&path) {
                 // Keep the later segments too: the log must not have a gap.
-                return self.stay(sequence, "remove", &path, &error);
+                return self.defer_removal(sequence, "remove", &path, &error);
             }
-            reserve::repay(self.disk.as_ref(), &self.dir, self.bytes);
+            reserve::reclaim(self.disk.as_ref(), &self.dir, self.bytes);
         }
     }
 
     /// Leaves the segments before `sequence` for the next call.
-    fn stay(&self, sequence: u64, doing: &str, path: &Path, error: &io::Error) {
+    fn defer_removal(&self, sequence: u64, doing: &str, path: &Path, error: &io::Error) {
         self.old.fetch_max(sequence, Relaxed);
         if self.stuck.swap(sequence, Relaxed) != sequence {
             warn!("keeping old log segments: cannot {doing} {}: {error}", path.display());

@@ -24,7 +24,7 @@ pub fn look(
     options: &Options,
 ) -> Result<(LogReader, Recovered), WalError> {
     let keys = keys.into();
-    let mut found = recover::recover(&Frozen(disk), dir, &keys, options, &mut drop)?;
+    let mut found = recover::recover(&ReadOnlyDisk(disk), dir, &keys, options, &mut drop)?;
     let position = found.catalog.snapshot();
     let snapshot = match position.index.0 {
         0 => None,
@@ -74,15 +74,15 @@ pub fn lineage_of(disk: &dyn Disk, dir: &Path) -> Option<Lineage> {
 
 /// A disk wrapper that passes reads through and silently discards all changes.
 #[derive(Debug)]
-struct Frozen<'a>(&'a dyn Disk);
+struct ReadOnlyDisk<'a>(&'a dyn Disk);
 
-impl Disk for Frozen<'_> {
+impl Disk for ReadOnlyDisk<'_> {
     fn create(&self, _: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(FrozenFile(None)))
+        Ok(Arc::new(ReadOnlyFile(None)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(FrozenFile(Some(self.0.open(path)?))))
+        Ok(Arc::new(ReadOnlyFile(Some(self.0.open(path)?))))
     }
 
     fn rename(&self, _: &Path, _: &Path) -> io::Result<()> {
@@ -106,12 +106,12 @@ impl Disk for Frozen<'_> {
     }
 }
 
-/// A file of a [`Frozen`]; `None` if the file's creation was discarded. It has no [`File::os_file`], so it is never
-/// mapped: an unreadable sector under a map would end the process.
+/// A file of a [`ReadOnlyDisk`]; `None` if the file's creation was discarded. It has no [`File::os_file`], so it is
+/// never mapped: an unreadable sector under a map would end the process.
 #[derive(Debug)]
-struct FrozenFile(Option<Arc<dyn File>>);
+struct ReadOnlyFile(Option<Arc<dyn File>>);
 
-impl File for FrozenFile {
+impl File for ReadOnlyFile {
     fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::Options;
 use super::catalog::{Catalog, Effect};
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::{BATCH_HEADER, BatchHeader, FILLER, HardState, Record, Records, SECTOR, SECTOR_BYTES};
 use super::newest;
 use super::reserve::with_reserve;
@@ -55,14 +55,14 @@ pub(super) struct State {
 pub(super) const LOST: &str = "lost+found";
 
 /// A callback that receives every record, in write order.
-pub(super) type Each<'a> = &'a mut dyn FnMut(Record);
+pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(Record);
 
 pub(super) fn recover(
     disk: &dyn Disk,
     dir: &Path,
     keys: &Keyring,
     options: &Options,
-    each: Each<'_>,
+    each: RecordVisitor<'_>,
 ) -> Result<State, WalError> {
     let names = disk.list(dir).doing("list", dir)?;
     let sequences = segment::sequences(&names);
@@ -109,7 +109,7 @@ impl State {
         dir: &Path,
         segment: Arc<Segment>,
         is_last: bool,
-        each: Each<'_>,
+        each: RecordVisitor<'_>,
     ) -> Result<(), WalError> {
         let header = &segment.header;
         let continues = header.first_number == self.next_number
@@ -145,7 +145,7 @@ impl State {
                 Step::Torn if planted(Fault::TornTailLeft) => break,
                 Step::Torn => {
                     let cut = cut(disk, dir, &segment, offset, TORN)?;
-                    forget_old_ends(disk, &dir.join(LOST));
+                    prune_torn_writes(disk, &dir.join(LOST));
                     warn!(
                         "the last write to {} was not finished when this manager stopped; {} bytes from byte {offset} on \
                          were cut off{}; nothing of it had been acknowledged",
@@ -160,7 +160,7 @@ impl State {
         }
         if is_last {
             self.is_empty = newest.is_none();
-            settle(disk, dir, &segment, newest)?;
+            resync_last_batch(disk, dir, &segment, newest)?;
         }
         segment.release();
         if !is_last {
@@ -172,7 +172,13 @@ impl State {
     }
 
     /// Classifies the data at `offset`, and applies it if it is a valid batch.
-    fn batch(&mut self, segment: &Segment, offset: u64, is_last: bool, each: Each<'_>) -> Result<Step, WalError> {
+    fn batch(
+        &mut self,
+        segment: &Segment,
+        offset: u64,
+        is_last: bool,
+        each: RecordVisitor<'_>,
+    ) -> Result<Step, WalError> {
         let sector = segment.sector(offset)?;
         if segment::is_zero(&sector) {
             let what = match segment.next(offset + SECTOR)? {
@@ -214,7 +220,7 @@ impl State {
     }
 
     /// Applies a batch's records; `None` if they contradict each other or the log so far.
-    fn take(&mut self, records: Records, each: Each<'_>) -> Option<Effect> {
+    fn take(&mut self, records: Records, each: RecordVisitor<'_>) -> Option<Effect> {
         let mut effect = Effect::default();
         let (mut last, mut snapshot) = (self.catalog.last(), self.catalog.snapshot());
         for (at, record) in records.enumerate() {
@@ -290,7 +296,12 @@ enum Step {
 /// Makes the last batch durable before it is trusted. The previous process may have died during the batch's sync, or
 /// because the sync failed. After a failed sync, the page cache holds data that the disk lacks, and another sync writes
 /// nothing. So the batch is rewritten first. Earlier batches were already synced.
-fn settle(disk: &dyn Disk, dir: &Path, segment: &Segment, newest: Option<(u64, u64)>) -> Result<(), WalError> {
+fn resync_last_batch(
+    disk: &dyn Disk,
+    dir: &Path,
+    segment: &Segment,
+    newest: Option<(u64, u64)>,
+) -> Result<(), WalError> {
     if let Some((offset, bytes)) = newest {
         let mut batch = vec![0; usize::try_from(bytes).map_err(io::Error::other).doing("read", &segment.path)?];
         segment.copy(offset, &mut batch)?;
@@ -305,7 +316,7 @@ const TORN: &str = "torn-";
 /// How many of the newest torn writes are kept. A manager that is killed every day must not fill its disk with them.
 const TORN_KEPT: usize = 8;
 
-fn forget_old_ends(disk: &dyn Disk, lost: &Path) {
+fn prune_torn_writes(disk: &dyn Disk, lost: &Path) {
     // The names sort by segment, and so by age.
     let mut names = disk.list(lost).unwrap_or_default();
     names.retain(|name| name.starts_with(TORN));

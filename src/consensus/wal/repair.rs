@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Options;
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::{Record, SECTOR};
 use super::inspect::{Found, inspect};
 use super::newest::{self, NEWEST, Newest};
@@ -101,21 +101,21 @@ pub fn plan(
         }
     }
     let mut plan: Option<Plan> = None;
-    let (mut last, mut rests_on) = (Index(0), Index(0));
+    let (mut last, mut base_snapshot) = (Index(0), Index(0));
     let mut is_first = true;
     let mut is_torn = false;
     // The state before the current segment. It is restored if that whole segment is cut off.
-    let mut before = (String::new(), last, rests_on);
+    let mut before = (String::new(), last, base_snapshot);
     let mut inspecting = inspect(disk, dir, Some(keys))?;
     for found in inspecting.by_ref() {
         match found {
             Found::Segment { file, header } => {
                 is_torn = false;
-                before = (file, last, rests_on);
+                before = (file, last, base_snapshot);
                 if std::mem::take(&mut is_first) {
                     last = header.last.index;
                 }
-                rests_on = rests_on.max(header.snapshot.index);
+                base_snapshot = base_snapshot.max(header.snapshot.index);
             }
             Found::Problem { harmless: true, .. } => is_torn = true,
             Found::Batch { header, records, .. } if !std::mem::take(&mut is_torn) => {
@@ -124,8 +124,8 @@ pub fn plan(
                 }
                 for record in records.iter().flatten() {
                     match record {
-                        Record::Installed(position) => (last, rests_on) = (position.index, position.index),
-                        Record::Created(position) => rests_on = rests_on.max(position.index),
+                        Record::Installed(position) => (last, base_snapshot) = (position.index, position.index),
+                        Record::Created(position) => base_snapshot = base_snapshot.max(position.index),
                         Record::Truncate(from) if header.entries == 0 => last = Index(from.0.saturating_sub(1)),
                         _ => {}
                     }
@@ -139,7 +139,7 @@ pub fn plan(
                 }
                 // A segment that is missing is noticed at the header of a later one.
                 if offset < SECTOR && before.0 >= file {
-                    (last, rests_on) = (before.1, before.2);
+                    (last, base_snapshot) = (before.1, before.2);
                 }
                 plan = Some(Plan {
                     file,
@@ -148,7 +148,7 @@ pub fn plan(
                     cuts: Vec::new(),
                     covered: false,
                     last,
-                    snapshot: rests_on,
+                    snapshot: base_snapshot,
                     sequence: 0,
                 });
                 // A missing last segment and a damaged `newest` are reported first. In those cases, keep looking for
@@ -163,13 +163,15 @@ pub fn plan(
     if let Some(error) = inspecting.failure() {
         return Err(error.into());
     }
-    let Some(mut plan) = plan else { return check_snapshot(disk, dir, keys, options, rests_on, None).map(|()| None) };
-    if let Some(plan) = beginning(disk, dir, keys, options, &sequences, &plan)? {
+    let Some(mut plan) = plan else {
+        return check_snapshot(disk, dir, keys, options, base_snapshot, None).map(|()| None);
+    };
+    if let Some(plan) = plan_prefix_cut(disk, dir, keys, options, &sequences, &plan)? {
         return Ok(Some(plan));
     }
-    (plan.last, plan.snapshot) = (last, rests_on);
+    (plan.last, plan.snapshot) = (last, base_snapshot);
     cut_from(disk, dir, &sequences, &mut plan)?;
-    check_snapshot(disk, dir, keys, options, rests_on, Some(&plan))?;
+    check_snapshot(disk, dir, keys, options, base_snapshot, Some(&plan))?;
     let cut = Planned { disk, dir, plan: &plan };
     let (_, left) = look(&cut, dir, keys, &options).map_err(|error| match error {
         error @ WalError::Io { .. } => RepairError::Wal(error),
@@ -274,7 +276,7 @@ impl File for PlannedFile {
 
 /// Plans to cut off the damage and everything before it. Returns `None` unless an intact snapshot covers that part and
 /// the rest of the log is intact.
-fn beginning(
+fn plan_prefix_cut(
     disk: &dyn Disk,
     dir: &Path,
     keys: &Keyring,

@@ -28,12 +28,12 @@ pub struct Reserve {
     dir: PathBuf,
     segment_bytes: u64,
     /// The backoff after failed attempts to fill the reserve.
-    refused: Mutex<Refused>,
+    backoff: Mutex<Backoff>,
 }
 
 /// Backoff for a file system that reports free space but cannot allocate it, due to a quota or thin provisioning.
 #[derive(Debug, Default)]
-struct Refused {
+struct Backoff {
     /// The number of checks to skip before the next attempt. Starts at `pause`, which doubles after each failure.
     skip: u32,
     pause: u32,
@@ -41,21 +41,21 @@ struct Refused {
 
 /// Enough for a small file and its metadata.
 const SMALLEST_RELEASE: u64 = 64 << 10;
-const REPAY_PARTS: u64 = 32;
+const RECLAIM_PARTS: u64 = 32;
 /// The most checks that are skipped between two attempts.
 const LONGEST_PAUSE: u32 = 128;
 
 impl Reserve {
     /// Creates the reserve for the log in `dir`. No space is allocated before the first check.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> Self {
-        Self { disk, dir: dir.to_owned(), segment_bytes, refused: Mutex::default() }
+        Self { disk, dir: dir.to_owned(), segment_bytes, backoff: Mutex::default() }
     }
 
     /// Fills the reserve if there is room, and rates the remaining free space. `before` is the previous level, used for
     /// hysteresis. `state_bytes` is the size of the state that a snapshot would hold.
     pub fn check(&self, before: DiskLevel, state_bytes: u64) -> io::Result<DiskSpace> {
-        let Self { disk, dir, segment_bytes, refused } = self;
-        let mut refused = refused.lock().expect("nothing panics while it holds this lock");
+        let Self { disk, dir, segment_bytes, backoff } = self;
+        let mut backoff = backoff.lock().expect("nothing panics while it holds this lock");
         let low = segment_bytes / 2;
         // The extra quarter covers the snapshot's record heads and tags. Its other overhead is less than a segment.
         let wanted = segment_bytes + state_bytes.saturating_add(state_bytes / 4);
@@ -70,27 +70,27 @@ impl Reserve {
         let missing = |held: u64| if held < wanted { target - held } else { 0 };
         let room = missing(held) + low + if has_spare { 0 } else { *segment_bytes };
         // Grow the reserve unless backing off. Shrink it if the state has become much smaller.
-        if held < wanted && free >= room && refused.skip > 0 {
-            refused.skip -= 1;
+        if held < wanted && free >= room && backoff.skip > 0 {
+            backoff.skip -= 1;
         } else if held < wanted && free >= room || held > target.saturating_mul(2) {
             held = self.fill(target)?;
             free = free_bytes()?;
             if held >= wanted {
-                *refused = Refused::default();
+                *backoff = Backoff::default();
             } else {
-                if refused.pause == 0 {
+                if backoff.pause == 0 {
                     warn!(
                         "cannot reserve {target} bytes at {}, although {free} bytes are reported free: check for a \
                          quota",
                         dir.display()
                     );
                 }
-                refused.pause = (refused.pause * 2).clamp(1, LONGEST_PAUSE);
-                refused.skip = refused.pause;
+                backoff.pause = (backoff.pause * 2).clamp(1, LONGEST_PAUSE);
+                backoff.skip = backoff.pause;
             }
         }
         // After a failed allocation, the reported free space is not usable.
-        let usable = if refused.pause > 0 { 0 } else { free };
+        let usable = if backoff.pause > 0 { 0 } else { free };
         let for_segment = if has_spare { free } else { usable };
         // More entries would need a segment or a snapshot for which neither the disk nor the reserve has room.
         let is_tight = for_segment < *segment_bytes;
@@ -154,12 +154,12 @@ fn release(disk: &dyn Disk, dir: &Path, bytes: u64) -> Option<u64> {
 }
 
 /// Called after a segment was removed. A depleted reserve reclaims the freed space before other programs can.
-pub(super) fn repay(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
+pub(super) fn reclaim(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
     let Ok(file) = disk.open(&dir.join(RESERVE)) else { return };
     if let Some(held) = file.len().ok().filter(|held| *held < segment_bytes) {
         // Allocate in parts: a single call would fail entirely if another writer took even one block. `Reserve::check`
         // adds the rest when there is room.
-        let _ = (1..=REPAY_PARTS).try_for_each(|part| file.allocate(held + segment_bytes * part / REPAY_PARTS));
+        let _ = (1..=RECLAIM_PARTS).try_for_each(|part| file.allocate(held + segment_bytes * part / RECLAIM_PARTS));
     }
 }
 

@@ -42,17 +42,20 @@ pub struct Durable {
 
 /// Lets other threads observe the progress of the log's thread. Clones observe the same thread.
 #[derive(Clone, Debug, Default)]
-pub struct Pulse(Arc<Beat>);
+pub struct Progress(Arc<ProgressState>);
+
+#[doc(hidden)]
+pub use Progress as Pulse;
 
 #[derive(Debug, Default)]
-struct Beat {
+struct ProgressState {
     /// Nanoseconds of the monotonic clock, plus one; zero while nothing is being written.
     busy_since: AtomicU64,
     turns: AtomicU64,
     given_up: AtomicBool,
 }
 
-impl Pulse {
+impl Progress {
     /// When the current write began; `None` if the thread is idle. Requests queued since then have waited less.
     pub fn oldest_unsynced(&self) -> Option<Instant> {
         self.0.busy_since.load(Relaxed).checked_sub(1).map(Instant::from_nanos)
@@ -163,12 +166,15 @@ fn run<R>(
 
 /// Returns the full-disk callback, which pauses and retries until shutdown. Exiting would not help, and this way the
 /// operator need not restart the manager after freeing space. Each pause counts as progress for the watchdog.
-fn wait_for_space(pulse: Pulse, mut relieve: impl FnMut() + Send + 'static) -> impl FnMut() -> bool + Send + 'static {
-    let mut told = None;
+fn wait_for_space(
+    pulse: Progress,
+    mut relieve: impl FnMut() + Send + 'static,
+) -> impl FnMut() -> bool + Send + 'static {
+    let mut logged_at = None;
     move || {
         let now = monotonic();
-        if told.is_none_or(|at| now.since(at) > TELL_AGAIN) {
-            told = Some(now);
+        if logged_at.is_none_or(|at| now.since(at) > FULL_LOG_INTERVAL) {
+            logged_at = Some(now);
             error!("the disk is full: the log waits until there is room");
         }
         pulse.end();
@@ -182,7 +188,7 @@ fn wait_for_space(pulse: Pulse, mut relieve: impl FnMut() + Send + 'static) -> i
 /// The pause between retries on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 /// The interval between log messages about a full disk.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const FULL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The requests that one iteration writes together.
 struct Group<R> {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::{BATCH_AAD, BATCH_HEADER, BatchHeader, FILLER, SECTOR, SECTOR_BYTES, SegmentHeader};
 use super::map::Map;
 use crate::base::pki::Keyring;
@@ -121,7 +121,7 @@ impl Segment {
     /// Copies the readable pages of a range, without using the map. Unreadable pages are set to [`FILLER`], which
     /// cannot be mistaken for a header or for unwritten zeros. Returns the first unreadable offset.
     pub(super) fn salvage(&self, offset: u64, bytes: &mut [u8]) -> Result<Option<u64>, WalError> {
-        if self.is_delivered(offset, bytes)? {
+        if self.try_read(offset, bytes)? {
             return Ok(None);
         }
         let (mut missing, mut done) = (None, 0);
@@ -129,7 +129,7 @@ impl Segment {
             let at = offset + done as u64;
             let end = bytes.len().min(done + (PAGE - at % PAGE) as usize);
             let page = &mut bytes[done..end];
-            if !self.is_delivered(at, page)? {
+            if !self.try_read(at, page)? {
                 page.fill(FILLER);
                 missing = missing.or(Some(at));
             }
@@ -138,7 +138,7 @@ impl Segment {
         Ok(missing)
     }
 
-    fn is_delivered(&self, offset: u64, bytes: &mut [u8]) -> Result<bool, WalError> {
+    fn try_read(&self, offset: u64, bytes: &mut [u8]) -> Result<bool, WalError> {
         let read = self.file.read_at(offset, bytes);
         match read.map_err(|error| WalError::of_read(&self.name, &self.path, offset, error)) {
             Err(error) if error.is_damage() => Ok(false),

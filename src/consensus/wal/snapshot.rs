@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub use self::reader::{SnapshotFile, SnapshotReader};
 pub(super) use self::reader::{describe, meta};
 pub use self::writer::SnapshotWriter;
-use super::error::{Doing, WalError};
+use super::error::{IoContext, WalError};
 use super::format::{self, Cursor};
 use crate::base::pki::Keyring;
 use crate::base::pki::seal::{DataKey, SALT_BYTES, SegmentKey, TAG_BYTES};

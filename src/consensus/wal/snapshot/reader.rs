@@ -9,7 +9,7 @@ use crate::base::pki::Keyring;
 use crate::base::pki::seal::{DataKey, SegmentKey};
 use crate::base::sys::files::Disk;
 use crate::base::types::{Index, Lineage, Position};
-use crate::consensus::wal::error::{Doing, WalError};
+use crate::consensus::wal::error::{IoContext, WalError};
 
 /// Reads one snapshot file, chunk by chunk, and verifies all checksums and seals. The snapshot is known to be complete
 /// only when [`Self::next_chunk`] has returned `None`.

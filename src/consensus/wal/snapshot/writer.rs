@@ -14,7 +14,7 @@ use crate::base::sys::faults::{Fault, planted};
 use crate::base::sys::files::{Disk, File};
 use crate::base::types::log::Configuration;
 use crate::base::types::{Lineage, Position};
-use crate::consensus::wal::error::{Doing, WalError};
+use crate::consensus::wal::error::{IoContext, WalError};
 use crate::consensus::wal::reserve::with_reserve;
 
 /// Writes one snapshot file. The snapshot exists only after [`Self::finish`]. Dropping the writer earlier removes the

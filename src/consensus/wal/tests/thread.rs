@@ -9,7 +9,7 @@ use crate::base::sys::metrics::Metrics;
 use crate::base::sys::queue;
 use crate::consensus::wal::run::{self, Request};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn open_real(dir: &Path, segment_bytes: u64) -> (Wal, Recovered) {
     let options = Options { segment_bytes, lineage: LINEAGE };
@@ -38,7 +38,7 @@ fn the_thread_releases_in_order_what_its_syncs_made_durable() {
     let mut next = 1;
     let mut bytes = 0;
     while next <= 1000 {
-        let (durable, numbers) = releases.recv_timeout(PATIENCE).unwrap();
+        let (durable, numbers) = releases.recv_timeout(TIMEOUT).unwrap();
         // Any thread can read an entry that was reported durable.
         let last = *numbers.last().unwrap();
         assert_eq!(durable.number, last);
@@ -52,10 +52,10 @@ fn the_thread_releases_in_order_what_its_syncs_made_durable() {
     sender.try_send(Request::Compact { keep_from: Index(1) }).unwrap();
     let lazy = Persist { number: 1001, must_sync: false, ..persist(vec![], Some(hard_state(0, 0, 1000))) };
     sender.try_send(Request::Persist { batch: lazy, release: 1001 }).unwrap();
-    let (durable, numbers) = releases.recv_timeout(PATIENCE).unwrap();
+    let (durable, numbers) = releases.recv_timeout(TIMEOUT).unwrap();
     assert_eq!((durable.number, durable.bytes, numbers), (1001, 0, vec![1001]));
     drop(sender);
-    assert!(thread.join(PATIENCE));
+    assert!(thread.join(TIMEOUT));
     assert_eq!(pulse.oldest_unsynced(), None);
     assert!(pulse.progress() > 1);
     // A thousand queued requests take few syncs: one per group, and one for each of the five segments.
@@ -187,7 +187,7 @@ fn a_failed_sync_ends_the_process_and_releases_nothing() {
         let batch = persist(entries(1, 1..2, 10), None);
         sender.try_send(Request::Persist { batch, release: () }).unwrap();
         let thread = run::spawn(wal, inbox, &metrics, |_, _| println!("released")).unwrap();
-        thread.join(PATIENCE);
+        thread.join(TIMEOUT);
         return;
     }
     let name = "consensus::wal::tests::thread::a_failed_sync_ends_the_process_and_releases_nothing";
