@@ -60,7 +60,7 @@ pub struct Lock {
 
 /// How a lock received from the swarm compares with the current one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum LockVerdict {
     /// The received lock has the same key or an older version. Ignore it.
     Old,
     /// The received lock has another key and a newer version. Apply it.
@@ -69,15 +69,18 @@ pub enum Word {
     Contradiction,
 }
 
+#[doc(hidden)]
+pub use LockVerdict as Word;
+
 impl Lock {
     /// Compares the received lock `word` with this one.
-    pub fn judge(&self, word: &Self) -> Word {
+    pub fn judge(&self, word: &Self) -> LockVerdict {
         if self.key == word.key || word.version < self.version {
-            Word::Old
+            LockVerdict::Old
         } else if word.version == self.version {
-            Word::Contradiction
+            LockVerdict::Contradiction
         } else {
-            Word::New
+            LockVerdict::New
         }
     }
 }
@@ -412,16 +415,17 @@ mod tests {
     #[test]
     fn a_word_of_the_swarm_is_followed_when_it_is_newer() {
         let lock = |key: Option<u8>, version| Lock { key: key.map(unlock_key), version: Revision(version) };
-        let check = |now: &Lock, word: &Lock, expected: Word| assert_eq!(now.judge(word), expected, "{now:?} {word:?}");
-        check(&lock(None, 0), &lock(None, 0), Word::Old);
-        check(&lock(None, 0), &lock(Some(1), 5), Word::New);
-        check(&lock(Some(1), 5), &lock(Some(1), 5), Word::Old);
-        check(&lock(Some(1), 5), &lock(Some(1), 9), Word::Old);
-        check(&lock(Some(1), 5), &lock(Some(2), 4), Word::Old);
-        check(&lock(Some(1), 5), &lock(Some(2), 5), Word::Contradiction);
-        check(&lock(Some(1), 5), &lock(Some(2), 6), Word::New);
-        check(&lock(Some(1), 5), &lock(None, 5), Word::Contradiction);
-        check(&lock(Some(1), 5), &lock(None, 6), Word::New);
+        let check =
+            |now: &Lock, word: &Lock, expected: LockVerdict| assert_eq!(now.judge(word), expected, "{now:?} {word:?}");
+        check(&lock(None, 0), &lock(None, 0), LockVerdict::Old);
+        check(&lock(None, 0), &lock(Some(1), 5), LockVerdict::New);
+        check(&lock(Some(1), 5), &lock(Some(1), 5), LockVerdict::Old);
+        check(&lock(Some(1), 5), &lock(Some(1), 9), LockVerdict::Old);
+        check(&lock(Some(1), 5), &lock(Some(2), 4), LockVerdict::Old);
+        check(&lock(Some(1), 5), &lock(Some(2), 5), LockVerdict::Contradiction);
+        check(&lock(Some(1), 5), &lock(Some(2), 6), LockVerdict::New);
+        check(&lock(Some(1), 5), &lock(None, 5), LockVerdict::Contradiction);
+        check(&lock(Some(1), 5), &lock(None, 6), LockVerdict::New);
         let mut file = KeyFile { rotate: false, ..file(None) };
         file.follow(lock(Some(1), 18));
         assert!(file.rotate && file.renew && file.lock == lock(Some(1), 18));

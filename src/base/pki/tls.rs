@@ -323,14 +323,14 @@ impl ClientCertVerifier for ClientVerifier {
 /// kilobytes from any peer could occupy this thread for seconds.
 fn check_length(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Error> {
     let bytes = leaf.len() + others.iter().map(|certificate| certificate.len()).sum::<usize>();
-    match others.len() > MAX_OTHERS || bytes > MAX_CHAIN_BYTES {
+    match others.len() > MAX_INTERMEDIATES || bytes > MAX_CHAIN_BYTES {
         true => Err(Error::InvalidCertificate(CertificateError::BadEncoding)),
         false => Ok(()),
     }
 }
 
 /// The most certificates after the leaf. A real chain has at most a cross-signed root and the root itself.
-const MAX_OTHERS: usize = 3;
+const MAX_INTERMEDIATES: usize = 3;
 const MAX_CHAIN_BYTES: usize = 16 << 10;
 
 /// The last valid second of an expired leaf; `None` if the leaf has not expired. rustls reports expiry before it checks

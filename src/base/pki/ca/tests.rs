@@ -130,8 +130,8 @@ fn a_request_for_another_kind_of_key_is_refused() {
 #[test]
 fn a_request_signed_with_another_key_is_refused() {
     /// Claims one key and signs with another.
-    struct Thief(KeyPair, KeyPair);
-    impl rcgen::PublicKeyData for Thief {
+    struct MismatchedSigner(KeyPair, KeyPair);
+    impl rcgen::PublicKeyData for MismatchedSigner {
         fn der_bytes(&self) -> &[u8] {
             rcgen::PublicKeyData::der_bytes(&self.0)
         }
@@ -139,14 +139,15 @@ fn a_request_signed_with_another_key_is_refused() {
             rcgen::PublicKeyData::algorithm(&self.0)
         }
     }
-    impl SigningKey for Thief {
+    impl SigningKey for MismatchedSigner {
         fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
             self.1.sign(message)
         }
     }
     for algorithm in [&rcgen::PKCS_ED25519, &rcgen::PKCS_ECDSA_P256_SHA256] {
-        let thief = Thief(KeyPair::generate_for(algorithm).unwrap(), KeyPair::generate_for(algorithm).unwrap());
-        assert_eq!(sign(&root(1), &greedy_request(&thief), Role::Worker), Err(PkiError::RequestSignature));
+        let signer =
+            MismatchedSigner(KeyPair::generate_for(algorithm).unwrap(), KeyPair::generate_for(algorithm).unwrap());
+        assert_eq!(sign(&root(1), &greedy_request(&signer), Role::Worker), Err(PkiError::RequestSignature));
     }
 }
 

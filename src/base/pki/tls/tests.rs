@@ -536,6 +536,6 @@ fn a_chain_that_no_node_of_a_swarm_has_is_refused_before_it_is_read() {
         let certificates: Vec<_> = (0..=others).map(|_| CertificateDer::from(vec![0; bytes])).collect();
         check_length(&certificates[0], &certificates[1..]).is_ok()
     };
-    assert!(check(0, 1000) && check(MAX_OTHERS, 1000));
-    assert!(!check(MAX_OTHERS + 1, 1) && !check(1, MAX_CHAIN_BYTES / 2 + 1));
+    assert!(check(0, 1000) && check(MAX_INTERMEDIATES, 1000));
+    assert!(!check(MAX_INTERMEDIATES + 1, 1) && !check(1, MAX_CHAIN_BYTES / 2 + 1));
 }
