@@ -109,7 +109,7 @@ pub struct Machine {
     renewing: bool,
     retry: Retry,
     /// Whether the last renewal returned a certificate that already needs renewal.
-    fruitless: bool,
+    still_due: bool,
     /// Roots that were offered and are not in use.
     offered: Option<String>,
     /// Whether `offered` needs a check. Roots are checked when offered, and again after each renewal.
@@ -121,7 +121,7 @@ pub struct Machine {
     reporting: bool,
     report_retry: Retry,
     /// The time of the last step.
-    asked: Instant,
+    last_step: Instant,
     jitter: SeededEntropy,
 }
 
@@ -139,7 +139,7 @@ impl Machine {
             refused: false,
             renewing: false,
             retry: Retry::default(),
-            fruitless: false,
+            still_due: false,
             offered: None,
             unchecked: false,
             trusting: false,
@@ -147,23 +147,23 @@ impl Machine {
             unreported: true,
             reporting: false,
             report_retry: Retry::default(),
-            asked: Instant::default(),
+            last_step: Instant::default(),
             jitter: SeededEntropy::new(seed),
         };
-        machine.due_ms = machine.choose_moment();
+        machine.due_ms = machine.choose_renewal_time();
         machine
     }
 
     /// Takes one event and says what must be done, in order.
     pub fn step(&mut self, now: Instant, now_ms: u64, event: Event) -> Vec<Effect> {
-        self.asked = now;
+        self.last_step = now;
         match event {
             Event::Tick => {}
             Event::Told { role, renew, roots } => self.on_told(role, renew, roots),
             Event::Offered(roots) => self.on_offered(roots),
             Event::Renewed(held) => self.on_renewed(now, now_ms, held),
             Event::NotRenewed => {
-                (self.renewing, self.fruitless) = (false, false);
+                (self.renewing, self.still_due) = (false, false);
                 self.pause_renewals(now, now_ms);
             }
             Event::Refused => self.refused = true,
@@ -179,17 +179,17 @@ impl Machine {
             Event::NotTrusted => self.trusting = false,
             Event::NotWritten => {
                 (self.trusting, self.unchecked) = (false, self.offered.is_some());
-                self.trust_retry = self.later(now, self.trust_retry, FIRST_PAUSE, EXPIRED_PAUSE);
+                self.trust_retry = self.back_off(now, self.trust_retry, FIRST_PAUSE, EXPIRED_PAUSE);
             }
             Event::Reported => (self.reporting, self.report_retry) = (false, Retry::default()),
             Event::NotReported => {
                 (self.reporting, self.unreported) = (false, true);
-                self.report_retry = self.later(now, self.report_retry, REPORT_FIRST, REPORT_LONGEST);
+                self.report_retry = self.back_off(now, self.report_retry, REPORT_FIRST, REPORT_LONGEST);
             }
             Event::Connected => {
                 self.report_retry = Retry::default();
                 // Each renewal restarts the session. That reconnect must not trigger the next renewal.
-                if !self.fruitless {
+                if !self.still_due {
                     self.retry = Retry::default();
                 }
             }
@@ -206,7 +206,7 @@ impl Machine {
                 effects.push(Effect::Trust(roots.clone()));
             }
         }
-        if self.is_expired(now_ms) && !self.fruitless {
+        if self.is_expired(now_ms) && !self.still_due {
             // The monotonic clock stops during a suspend, so a long backoff may still run after the certificate has
             // expired. Shorten it.
             self.retry.at = self.retry.at.min(now + EXPIRED_PAUSE);
@@ -243,15 +243,15 @@ impl Machine {
     fn on_renewed(&mut self, now: Instant, now_ms: u64, held: Facts) {
         self.renewing = false;
         self.held = held;
-        self.due_ms = self.choose_moment();
+        self.due_ms = self.choose_renewal_time();
         self.settled = now + SETTLING;
         self.unreported = true;
         self.unchecked = self.offered.is_some();
         // Back off if the new certificate has the wrong role, or may already be due by this node's clock or a
         // manager's. Otherwise renewals would loop without pause.
         let refused = std::mem::take(&mut self.refused);
-        self.fruitless = self.needs_renewal(now, now_ms);
-        if refused || self.fruitless {
+        self.still_due = self.needs_renewal(now, now_ms);
+        if refused || self.still_due {
             self.pause_renewals(now, now_ms);
         } else {
             self.retry = Retry::default();
@@ -262,12 +262,12 @@ impl Machine {
     /// node has no session, so no event would tell it that the managers are back.
     fn pause_renewals(&mut self, now: Instant, now_ms: u64) {
         let left = Duration::from_millis(self.held.not_after_ms.saturating_sub(now_ms));
-        let longest = match self.fruitless && left.is_zero() {
+        let longest = match self.still_due && left.is_zero() {
             // The managers are reachable, but this node's clock is wrong: the next certificate would look expired too.
             true => LONGEST_PAUSE,
             false => left.clamp(EXPIRED_PAUSE, LONGEST_PAUSE),
         };
-        self.retry = self.later(now, self.retry, FIRST_PAUSE, longest);
+        self.retry = self.back_off(now, self.retry, FIRST_PAUSE, longest);
     }
 
     /// Whether there is a reason to ask for a certificate now.
@@ -284,7 +284,7 @@ impl Machine {
     }
 
     /// A random moment between half and four fifths of the certificate's life.
-    fn choose_moment(&mut self) -> u64 {
+    fn choose_renewal_time(&mut self) -> u64 {
         let Facts { not_before_ms, not_after_ms, .. } = self.held;
         // Exclude the backdating from the lifetime, unless the certificate is too short-lived to have been backdated.
         let begin_ms = Some(not_before_ms.saturating_add(BACKDATED_MS)).filter(|begin| *begin < not_after_ms);
@@ -295,7 +295,7 @@ impl Machine {
 
     /// Advances a backoff. The pause is jittered to 50-100 % of its length, so that nodes that failed together do not
     /// retry together.
-    fn later(&mut self, now: Instant, retry: Retry, first: Duration, longest: Duration) -> Retry {
+    fn back_off(&mut self, now: Instant, retry: Retry, first: Duration, longest: Duration) -> Retry {
         let pause = first.saturating_mul(1 << retry.failures.min(16)).min(longest);
         let half = pause / 2;
         let millis = u64::try_from(half.as_millis()).unwrap_or(u64::MAX);
@@ -315,7 +315,7 @@ impl Machine {
         let report = (self.unreported && !self.reporting).then_some(self.report_retry.at);
         let trust = (self.unchecked && !self.trusting).then_some(self.trust_retry.at);
         // Skip past deadlines: those actions are waiting for a certificate or for the wall clock.
-        renewal.into_iter().chain(report).chain(trust).filter(|at| *at > self.asked).min()
+        renewal.into_iter().chain(report).chain(trust).filter(|at| *at > self.last_step).min()
     }
 }
 
@@ -342,20 +342,20 @@ mod tests {
     }
 
     /// A machine whose monotonic and wall clocks advance together.
-    struct Bench {
+    struct Fixture {
         machine: Machine,
         seconds: u64,
     }
 
-    impl Bench {
+    impl Fixture {
         /// A worker that has sent its first report and received its unchanged role.
         fn new(life_ms: u64) -> Self {
             let machine = Machine::new(facts(Role::Worker, SIGNED_MS, life_ms), "root".to_owned(), 7);
-            let mut bench = Self { machine, seconds: 0 };
-            bench.check(0, Event::Tick, &[Effect::Report]);
-            bench.check(0, Event::Reported, &[]);
-            bench.check(0, told(Role::Worker, false, "root"), &[]);
-            bench
+            let mut fixture = Self { machine, seconds: 0 };
+            fixture.check(0, Event::Tick, &[Effect::Report]);
+            fixture.check(0, Event::Reported, &[]);
+            fixture.check(0, told(Role::Worker, false, "root"), &[]);
+            fixture
         }
 
         fn now_ms(&self) -> u64 {
@@ -407,25 +407,25 @@ mod tests {
 
     #[test]
     fn a_renewal_by_age_happens_once_and_again_in_the_next_life() {
-        let mut bench = Bench::new(HOUR_MS);
-        let waited = bench.wait(1, &[Effect::Renew]);
+        let mut fixture = Fixture::new(HOUR_MS);
+        let waited = fixture.wait(1, &[Effect::Renew]);
         assert!((1800..=2880).contains(&waited), "{waited}");
-        bench.check(1, Event::Tick, &[]);
-        let renewed = facts(Role::Worker, bench.now_ms(), HOUR_MS);
-        bench.check(1, Event::Renewed(renewed), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
-        let waited = bench.wait(1, &[Effect::Renew]);
+        fixture.check(1, Event::Tick, &[]);
+        let renewed = facts(Role::Worker, fixture.now_ms(), HOUR_MS);
+        fixture.check(1, Event::Renewed(renewed), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
+        let waited = fixture.wait(1, &[Effect::Renew]);
         assert!((1795..=2880).contains(&waited), "{waited}");
     }
 
     #[test]
     fn a_renewal_that_fails_is_tried_again_ever_less_often_up_to_once_an_hour() {
-        let mut bench = Bench::new(90 * DAY_MS);
-        bench.wait(60, &[Effect::Renew]);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        fixture.wait(60, &[Effect::Renew]);
         let mut pauses = Vec::new();
         for _ in 0..14 {
-            bench.check(0, Event::NotRenewed, &[]);
-            pauses.push(bench.wait(1, &[Effect::Renew]));
+            fixture.check(0, Event::NotRenewed, &[]);
+            pauses.push(fixture.wait(1, &[Effect::Renew]));
         }
         for (failure, pause) in pauses.iter().enumerate() {
             let full = (5 << failure).min(3600);
@@ -433,21 +433,21 @@ mod tests {
         }
         assert!(pauses[12] >= 1800);
         // A reconnect ends the pause and resets the backoff.
-        bench.check(0, Event::NotRenewed, &[]);
-        bench.check(1, Event::Connected, &[Effect::Renew]);
-        bench.check(0, Event::NotRenewed, &[]);
-        assert!(bench.wait(1, &[Effect::Renew]) <= 6);
+        fixture.check(0, Event::NotRenewed, &[]);
+        fixture.check(1, Event::Connected, &[Effect::Renew]);
+        fixture.check(0, Event::NotRenewed, &[]);
+        assert!(fixture.wait(1, &[Effect::Renew]) <= 6);
     }
 
     #[test]
     fn a_renewal_that_fails_is_tried_again_every_minute_once_the_certificate_is_over() {
-        let mut bench = Bench::new(HOUR_MS);
-        bench.wait(1, &[Effect::Renew]);
+        let mut fixture = Fixture::new(HOUR_MS);
+        fixture.wait(1, &[Effect::Renew]);
         let mut pause = 0;
-        while bench.seconds < 3 * 3600 {
-            let left = 3600_u64.saturating_sub(bench.seconds);
-            bench.check(0, Event::NotRenewed, &[]);
-            pause = bench.wait(1, &[Effect::Renew]);
+        while fixture.seconds < 3 * 3600 {
+            let left = 3600_u64.saturating_sub(fixture.seconds);
+            fixture.check(0, Event::NotRenewed, &[]);
+            pause = fixture.wait(1, &[Effect::Renew]);
             assert!(pause <= left.max(60), "{pause} s, with {left} s left");
         }
         assert!(pause >= 30, "{pause}");
@@ -455,25 +455,25 @@ mod tests {
 
     #[test]
     fn a_certificate_that_managers_refuse_is_renewed_whatever_our_clock_says() {
-        let mut bench = Bench::new(90 * DAY_MS);
-        let renew = |bench: &mut Bench| {
-            let renewed = facts(Role::Worker, bench.now_ms(), 90 * DAY_MS);
-            bench.check(0, Event::Renewed(renewed), &[Effect::Report]);
-            bench.check(0, Event::Reported, &[]);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        let renew = |fixture: &mut Fixture| {
+            let renewed = facts(Role::Worker, fixture.now_ms(), 90 * DAY_MS);
+            fixture.check(0, Event::Renewed(renewed), &[Effect::Report]);
+            fixture.check(0, Event::Reported, &[]);
         };
-        bench.check(1, Event::Refused, &[Effect::Renew]);
+        fixture.check(1, Event::Refused, &[Effect::Renew]);
         // A manager whose clock is far ahead refuses the new certificates too.
         let mut pause = 0;
         for _ in 0..14 {
-            renew(&mut bench);
-            bench.check(0, Event::Refused, &[]);
-            pause = bench.wait(1, &[Effect::Renew]);
+            renew(&mut fixture);
+            fixture.check(0, Event::Refused, &[]);
+            pause = fixture.wait(1, &[Effect::Renew]);
         }
         assert!(pause >= 1800, "{pause}");
         // A manager that accepts the certificate resets the backoff.
-        renew(&mut bench);
-        bench.check(0, Event::Connected, &[]);
-        bench.check(1, Event::Refused, &[Effect::Renew]);
+        renew(&mut fixture);
+        fixture.check(0, Event::Connected, &[]);
+        fixture.check(1, Event::Refused, &[Effect::Renew]);
     }
 
     #[test]
@@ -489,39 +489,39 @@ mod tests {
 
     #[test]
     fn an_order_to_renew_is_followed_at_once_and_once() {
-        let mut bench = Bench::new(90 * DAY_MS);
-        bench.check(1, told(Role::Worker, true, "root"), &[Effect::Renew]);
-        bench.check(1, told(Role::Worker, true, "root"), &[]);
-        let renewed = facts(Role::Worker, bench.now_ms(), 90 * DAY_MS);
-        bench.check(1, Event::Renewed(renewed), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        fixture.check(1, told(Role::Worker, true, "root"), &[Effect::Renew]);
+        fixture.check(1, told(Role::Worker, true, "root"), &[]);
+        let renewed = facts(Role::Worker, fixture.now_ms(), 90 * DAY_MS);
+        fixture.check(1, Event::Renewed(renewed), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
         // The manager that we talk to has not heard of the new certificate yet.
-        bench.check(1, told(Role::Worker, true, "root"), &[]);
-        bench.check(1, told(Role::Worker, false, "root"), &[]);
-        bench.check(1, told(Role::Worker, true, "other"), &[Effect::Trust("other".to_owned())]);
-        bench.check(1, Event::Trusted("other".to_owned()), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
+        fixture.check(1, told(Role::Worker, true, "root"), &[]);
+        fixture.check(1, told(Role::Worker, false, "root"), &[]);
+        fixture.check(1, told(Role::Worker, true, "other"), &[Effect::Trust("other".to_owned())]);
+        fixture.check(1, Event::Trusted("other".to_owned()), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
         // A renewal request that outlasts the settling time counts as a new request.
-        bench.check(8, Event::Tick, &[Effect::Renew]);
+        fixture.check(8, Event::Tick, &[Effect::Renew]);
     }
 
     #[test]
     fn a_new_role_is_asked_for_until_it_comes() {
-        let mut bench = Bench::new(90 * DAY_MS);
-        bench.check(1, told(Role::Manager, false, "root"), &[Effect::Renew]);
-        let worker = facts(Role::Worker, bench.now_ms(), 90 * DAY_MS);
-        bench.check(1, Event::Renewed(worker), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
-        assert!((2..=6).contains(&bench.wait(1, &[Effect::Renew])));
-        bench.check(0, Event::Renewed(worker), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
-        assert!((5..=11).contains(&bench.wait(1, &[Effect::Renew])));
-        let manager = facts(Role::Manager, bench.now_ms(), 90 * DAY_MS);
-        bench.check(0, Event::Renewed(manager), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
-        bench.check(100, told(Role::Manager, false, "root"), &[]);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        fixture.check(1, told(Role::Manager, false, "root"), &[Effect::Renew]);
+        let worker = facts(Role::Worker, fixture.now_ms(), 90 * DAY_MS);
+        fixture.check(1, Event::Renewed(worker), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
+        assert!((2..=6).contains(&fixture.wait(1, &[Effect::Renew])));
+        fixture.check(0, Event::Renewed(worker), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
+        assert!((5..=11).contains(&fixture.wait(1, &[Effect::Renew])));
+        let manager = facts(Role::Manager, fixture.now_ms(), 90 * DAY_MS);
+        fixture.check(0, Event::Renewed(manager), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
+        fixture.check(100, told(Role::Manager, false, "root"), &[]);
         // A change back to worker renews at once, despite the earlier failures.
-        bench.check(1, told(Role::Worker, false, "root"), &[Effect::Renew]);
+        fixture.check(1, told(Role::Worker, false, "root"), &[Effect::Renew]);
     }
 
     #[test]
@@ -530,16 +530,16 @@ mod tests {
         let over = (2 * HOUR_MS, Vec::new(), 3600);
         let due = (HOUR_MS / 6 * 5, vec![Effect::Report], 600);
         for (behind_ms, effects, longest) in [over, due] {
-            let mut bench = Bench::new(HOUR_MS);
-            bench.wait(1, &[Effect::Renew]);
+            let mut fixture = Fixture::new(HOUR_MS);
+            fixture.wait(1, &[Effect::Renew]);
             for renewal in 0..14 {
-                let renewed = facts(Role::Worker, bench.now_ms() - behind_ms, HOUR_MS);
-                bench.check(0, Event::Renewed(renewed), &effects);
-                bench.check(0, Event::Reported, &[]);
+                let renewed = facts(Role::Worker, fixture.now_ms() - behind_ms, HOUR_MS);
+                fixture.check(0, Event::Renewed(renewed), &effects);
+                fixture.check(0, Event::Reported, &[]);
                 // The new certificate restarts the session.
-                bench.check(0, Event::Connected, &[]);
+                fixture.check(0, Event::Connected, &[]);
                 let full = (5_u64 << renewal).min(longest);
-                let pause = bench.wait(1, &[Effect::Renew]);
+                let pause = fixture.wait(1, &[Effect::Renew]);
                 assert!((full / 2..=full + 1).contains(&pause), "{renewal}: {pause}");
             }
         }
@@ -547,75 +547,75 @@ mod tests {
 
     #[test]
     fn a_certificate_from_a_clock_that_ran_ahead_is_replaced_when_the_clock_is_set() {
-        let mut bench = Bench::new(HOUR_MS);
-        let ahead_ms = bench.now_ms() + 9 * DAY_MS;
-        assert_eq!(bench.machine.step(at(0), ahead_ms, Event::Tick), [Effect::Renew]);
+        let mut fixture = Fixture::new(HOUR_MS);
+        let ahead_ms = fixture.now_ms() + 9 * DAY_MS;
+        assert_eq!(fixture.machine.step(at(0), ahead_ms, Event::Tick), [Effect::Renew]);
         let renewed = Event::Renewed(facts(Role::Worker, ahead_ms, HOUR_MS));
-        assert_eq!(bench.machine.step(at(0), ahead_ms, renewed), [Effect::Report]);
-        bench.check(0, Event::Reported, &[Effect::Renew]);
+        assert_eq!(fixture.machine.step(at(0), ahead_ms, renewed), [Effect::Report]);
+        fixture.check(0, Event::Reported, &[Effect::Renew]);
     }
 
     #[test]
     fn what_cannot_be_done_now_is_no_reason_to_look_again_at_once() {
         // The node starts with an expired certificate, and the renewal fails.
         let machine = Machine::new(facts(Role::Worker, SIGNED_MS - 9 * DAY_MS, DAY_MS), "root".to_owned(), 7);
-        let mut bench = Bench { machine, seconds: 10 };
-        bench.check(0, Event::Tick, &[Effect::Renew]);
-        assert_eq!(bench.machine.next_deadline(), None);
-        bench.check(0, Event::NotRenewed, &[]);
-        assert!(bench.machine.next_deadline().is_some_and(|at_last| at_last > at(bench.seconds)));
+        let mut fixture = Fixture { machine, seconds: 10 };
+        fixture.check(0, Event::Tick, &[Effect::Renew]);
+        assert_eq!(fixture.machine.next_deadline(), None);
+        fixture.check(0, Event::NotRenewed, &[]);
+        assert!(fixture.machine.next_deadline().is_some_and(|at_last| at_last > at(fixture.seconds)));
 
         // The clock was ahead for a moment.
-        let mut bench = Bench::new(90 * DAY_MS);
-        let (now, ahead_ms) = (at(bench.seconds), bench.now_ms() + 80 * DAY_MS);
-        assert_eq!(bench.machine.step(now, ahead_ms, Event::Tick), [Effect::Renew]);
-        assert_eq!(bench.machine.step(now, ahead_ms, Event::NotRenewed), []);
-        bench.check(100, Event::Tick, &[]);
-        assert_eq!(bench.machine.next_deadline(), None);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        let (now, ahead_ms) = (at(fixture.seconds), fixture.now_ms() + 80 * DAY_MS);
+        assert_eq!(fixture.machine.step(now, ahead_ms, Event::Tick), [Effect::Renew]);
+        assert_eq!(fixture.machine.step(now, ahead_ms, Event::NotRenewed), []);
+        fixture.check(100, Event::Tick, &[]);
+        assert_eq!(fixture.machine.next_deadline(), None);
     }
 
     #[test]
     fn roots_are_looked_at_once_and_again_after_a_new_certificate() {
-        let mut bench = Bench::new(90 * DAY_MS);
+        let mut fixture = Fixture::new(90 * DAY_MS);
         let trust = [Effect::Trust("new".to_owned())];
-        bench.check(1, told(Role::Worker, false, "new"), &trust);
-        bench.check(1, told(Role::Worker, false, "new"), &[]);
-        bench.check(1, Event::NotTrusted, &[]);
-        bench.check(1, told(Role::Worker, false, "new"), &[]);
-        bench.check(1, told(Role::Worker, true, "new"), &[Effect::Renew]);
-        let renewed = facts(Role::Worker, bench.now_ms(), 90 * DAY_MS);
-        bench.check(1, Event::Renewed(renewed), &[trust[0].clone(), Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
-        bench.check(1, Event::Trusted("new".to_owned()), &[Effect::Report]);
-        bench.check(0, Event::Reported, &[]);
-        bench.check(1, told(Role::Worker, false, "new"), &[]);
+        fixture.check(1, told(Role::Worker, false, "new"), &trust);
+        fixture.check(1, told(Role::Worker, false, "new"), &[]);
+        fixture.check(1, Event::NotTrusted, &[]);
+        fixture.check(1, told(Role::Worker, false, "new"), &[]);
+        fixture.check(1, told(Role::Worker, true, "new"), &[Effect::Renew]);
+        let renewed = facts(Role::Worker, fixture.now_ms(), 90 * DAY_MS);
+        fixture.check(1, Event::Renewed(renewed), &[trust[0].clone(), Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
+        fixture.check(1, Event::Trusted("new".to_owned()), &[Effect::Report]);
+        fixture.check(0, Event::Reported, &[]);
+        fixture.check(1, told(Role::Worker, false, "new"), &[]);
         // An empty root bundle is ignored.
-        bench.check(1, told(Role::Worker, false, ""), &[]);
+        fixture.check(1, told(Role::Worker, false, ""), &[]);
     }
 
     #[test]
     fn roots_that_are_replaced_while_they_are_checked_are_checked_after_it() {
-        let mut bench = Bench::new(90 * DAY_MS);
-        bench.check(1, told(Role::Worker, false, "two"), &[Effect::Trust("two".to_owned())]);
-        bench.check(1, told(Role::Worker, false, "three"), &[]);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        fixture.check(1, told(Role::Worker, false, "two"), &[Effect::Trust("two".to_owned())]);
+        fixture.check(1, told(Role::Worker, false, "three"), &[]);
         let again = [Effect::Trust("three".to_owned()), Effect::Report];
-        bench.check(1, Event::Trusted("two".to_owned()), &again);
+        fixture.check(1, Event::Trusted("two".to_owned()), &again);
     }
 
     #[test]
     fn a_report_is_repeated_until_it_arrives() {
-        let mut bench = Bench::new(90 * DAY_MS);
-        let renewed = facts(Role::Worker, bench.now_ms(), 90 * DAY_MS);
-        bench.check(1, told(Role::Worker, true, "root"), &[Effect::Renew]);
-        bench.check(1, Event::Renewed(renewed), &[Effect::Report]);
-        bench.check(0, told(Role::Worker, false, "root"), &[]);
+        let mut fixture = Fixture::new(90 * DAY_MS);
+        let renewed = facts(Role::Worker, fixture.now_ms(), 90 * DAY_MS);
+        fixture.check(1, told(Role::Worker, true, "root"), &[Effect::Renew]);
+        fixture.check(1, Event::Renewed(renewed), &[Effect::Report]);
+        fixture.check(0, told(Role::Worker, false, "root"), &[]);
         for failure in 0..10 {
-            bench.check(0, Event::NotReported, &[]);
-            assert!(bench.machine.next_deadline().is_some());
-            let waited = bench.wait(1, &[Effect::Report]);
+            fixture.check(0, Event::NotReported, &[]);
+            assert!(fixture.machine.next_deadline().is_some());
+            let waited = fixture.wait(1, &[Effect::Report]);
             assert!(waited <= (1 << failure).min(60) + 1, "{waited}");
         }
-        bench.check(0, Event::Reported, &[]);
-        assert_eq!(bench.machine.next_deadline(), None);
+        fixture.check(0, Event::Reported, &[]);
+        assert_eq!(fixture.machine.next_deadline(), None);
     }
 }

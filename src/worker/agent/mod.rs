@@ -2,15 +2,15 @@
 //!
 //! Certificates expire, roots are replaced, and roles change. Each node has one `agent` thread, which keeps its
 //! certificate and roots as the swarm wants them. [`machine::Machine`] decides when to act, and [`run`] acts through
-//! two traits. A [`run::Swarm`] reports what the swarm wants and forwards requests, and a [`run::Keep`] writes the
-//! files. A manager implements the first with its own store (in `node`). A worker uses [`outside::Outside`], a session
-//! with any manager.
+//! two traits. A [`run::Swarm`] reports what the swarm wants and forwards requests, and a [`run::IdentityStore`] writes
+//! the files. A manager implements the first with its own store (in `node`). A worker uses [`outside::RemoteSwarm`], a
+//! session with any manager.
 //!
 //! # Guarantees
 //!
-//! - [`own::Own`] holds the certificate, key and roots in use, and each new connection reads them from there. A renewal
-//!   affects later handshakes in both directions. Existing connections keep their credentials, and none is closed for a
-//!   renewal.
+//! - [`own::SharedIdentity`] holds the certificate, key and roots in use, and each new connection reads them from
+//!   there. A renewal affects later handshakes in both directions. Existing connections keep their credentials, and
+//!   none is closed for a renewal.
 //! - A certificate is renewed at a random time between 50 % and 80 % of its lifetime. It is renewed at once when the
 //!   swarm asks, when it names the wrong role, or when it has expired by this node's clock or a manager's.
 //! - A failed renewal is retried after 5 s, with a backoff of up to an hour, or up to a minute if the certificate has
@@ -35,5 +35,10 @@ pub mod remotes;
 pub(crate) mod reserve;
 pub mod run;
 
-pub use outside::{Link, Outside};
+pub use outside::{Link, RemoteSwarm};
+pub use own::SharedIdentity;
+
+#[doc(hidden)]
+pub use outside::Outside;
+#[doc(hidden)]
 pub use own::Own;

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::own::Own;
+use super::own::SharedIdentity;
 use super::remotes::Remotes;
-use super::run::{News, Swarm};
+use super::run::{Swarm, SwarmEvent};
 use crate::base::pki;
 use crate::base::sys::entropy::{Entropy, OsEntropy, SeededEntropy};
 use crate::base::sys::queue::{Received, Receiver};
@@ -17,28 +17,28 @@ use crate::base::types::{Code, Lineage, NodeId, Revision, Status};
 use crate::transport::client::{Client, ClientError, Session};
 
 /// The timeout for connecting, and for one call.
-const ATTEMPT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most attempts for one call, each with a newly chosen manager.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 /// How often the thread checks for a stop request during a session.
-const TURN: Duration = Duration::from_millis(500);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The first pause between sessions. Each further pause is twice the previous one plus this (swarmkit's
 /// `agent/session.go`).
-const MORE_PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_INCREMENT: Duration = Duration::from_millis(100);
 /// The longest pause, at the default heartbeat period.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// During a session, the manager list is saved at least this often, to refresh the timestamp saved with it. A machine
 /// without a real-time clock starts from that timestamp, and refuses certificates issued more than a day later.
-const REMEMBER: Duration = Duration::from_secs(86_400);
+const SAVE_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Managers of another lineage are rejected for this long after a manager of this node's lineage has answered.
-const LOYALTY: Duration = Duration::from_secs(60);
+const LINEAGE_SEEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// If a new session delivers no item for this long, the worker tries another manager.
-const FIRST_WORD: Duration = Duration::from_secs(15);
+const FIRST_ITEM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// After this long without a session in its own lineage, the node trusts another lineage, even about its removal.
-const OUTLIVED: Duration = Duration::from_secs(600);
+const LINEAGE_SERVED_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The placeholder id of a manager that stays in the list although a sole manager no longer names it.
 pub const LEFT_OUT: NodeId = NodeId(0);
@@ -81,10 +81,10 @@ impl Link {
     }
 }
 
-/// The arguments of [`Outside::new`].
+/// The arguments of [`RemoteSwarm::new`].
 pub struct Parts {
     /// The node's identity.
-    pub own: Own,
+    pub own: SharedIdentity,
     /// The description of this machine.
     pub description: NodeDescription,
     /// Managers that the node remembers.
@@ -104,35 +104,38 @@ pub struct Parts {
 }
 
 /// A worker's implementation of [`Swarm`], which reaches the managers over the network.
-pub struct Outside {
-    own: Own,
+pub struct RemoteSwarm {
+    own: SharedIdentity,
     description: NodeDescription,
     remotes: Remotes,
     hello: Hello,
     /// The node's lineage, taken from the last manager that served it.
     lineage: Option<Lineage>,
     /// When a manager of this lineage last answered, even with an error.
-    own_seen: Option<Instant>,
+    lineage_seen: Option<Instant>,
     /// When a manager of this lineage last served a session, and its address. Initially the node's start time.
-    own_served: (Instant, String),
+    lineage_served: (Instant, String),
     stop: Receiver<()>,
     stopped: bool,
     link: Link,
     remember: Remember,
     remember_at: Instant,
     managers: Vec<(NodeId, String)>,
-    session: Option<Current>,
-    /// Whether the session has just delivered its first item, so that [`News::Connected`] is due.
+    session: Option<ActiveSession>,
+    /// Whether the session has just delivered its first item, so that [`SwarmEvent::Connected`] is due.
     connected: bool,
     retry_at: Instant,
     /// The last moment to reconnect before the node is marked down. No pause goes past it.
-    last_chance: Instant,
+    reconnect_deadline: Instant,
     pause: Duration,
     revision: Revision,
     jitter: SeededEntropy,
 }
 
-struct Current {
+#[doc(hidden)]
+pub use RemoteSwarm as Outside;
+
+struct ActiveSession {
     session: Session,
     addr: String,
     /// The expiry of the certificate that the session began with. After a renewal the worker restarts the session,
@@ -143,13 +146,13 @@ struct Current {
     heard: bool,
 }
 
-impl std::fmt::Debug for Outside {
+impl std::fmt::Debug for RemoteSwarm {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outside").field("remotes", &self.remotes).finish_non_exhaustive()
+        f.debug_struct("RemoteSwarm").field("remotes", &self.remotes).finish_non_exhaustive()
     }
 }
 
-impl Outside {
+impl RemoteSwarm {
     /// Creates the client without connecting.
     pub fn new(parts: Parts) -> Self {
         let Parts { own, description, known, given, hello, lineage, stop, link, remember } = parts;
@@ -161,8 +164,8 @@ impl Outside {
             description,
             hello,
             lineage,
-            own_seen: None,
-            own_served: (monotonic(), String::new()),
+            lineage_seen: None,
+            lineage_served: (monotonic(), String::new()),
             stop,
             stopped: false,
             link,
@@ -172,7 +175,7 @@ impl Outside {
             session: None,
             connected: false,
             retry_at: monotonic(),
-            last_chance: Instant::default(),
+            reconnect_deadline: Instant::default(),
             pause: Duration::ZERO,
             revision: Revision(0),
             jitter: SeededEntropy::new(seed ^ 1),
@@ -183,21 +186,22 @@ impl Outside {
     fn connect(&mut self, addr: &str) -> Result<Client, Status> {
         let hello = self.hello.clone();
         let target = self.own.target(addr, wall_ms(), || hello)?;
-        let client = Client::tls(target, ATTEMPT).map_err(ClientError::into_status)?;
-        self.check_history(monotonic(), addr, client.hello().lineage)?;
+        let client = Client::tls(target, CALL_TIMEOUT).map_err(ClientError::into_status)?;
+        self.check_lineage(monotonic(), addr, client.hello().lineage)?;
         self.revision = self.revision.max(client.hello().revision);
         Ok(client)
     }
 
     /// Rejects a manager of another lineage, unless no manager of this node's lineage is reachable. Two lineages exist
     /// after `skep recover` ran on the wrong side of a network partition.
-    fn check_history(&mut self, now: Instant, addr: &str, lineage: Lineage) -> Result<(), Status> {
+    fn check_lineage(&mut self, now: Instant, addr: &str, lineage: Lineage) -> Result<(), Status> {
         if self.lineage == Some(lineage) {
-            self.own_seen = Some(now);
+            self.lineage_seen = Some(now);
         }
         // A swarm's only manager was restored or recovered in place: there is no other to wait for.
-        let is_replaced = self.remotes.len() == 1 && self.own_served.1 == addr;
-        if !self.is_foreign(lineage) || is_replaced || self.remotes.is_last_resort(addr) && !self.is_loyal(now) {
+        let is_replaced = self.remotes.len() == 1 && self.lineage_served.1 == addr;
+        if !self.is_foreign(lineage) || is_replaced || self.remotes.is_last_resort(addr) && !self.is_lineage_alive(now)
+        {
             return Ok(());
         }
         let message = format!("the manager at {addr} belongs to another history of this swarm");
@@ -211,16 +215,17 @@ impl Outside {
     }
 
     /// Whether this node's lineage was seen recently enough to reject other lineages. Managers that answer without a
-    /// leader may soon elect one, but the wait is limited by [`OUTLIVED`].
-    fn is_loyal(&self, now: Instant) -> bool {
-        self.own_seen.is_some_and(|at| now.since(at) < LOYALTY) && now.since(self.own_served.0) < OUTLIVED
+    /// leader may soon elect one, but the wait is limited by [`LINEAGE_SERVED_TIMEOUT`].
+    fn is_lineage_alive(&self, now: Instant) -> bool {
+        self.lineage_seen.is_some_and(|at| now.since(at) < LINEAGE_SEEN_TIMEOUT)
+            && now.since(self.lineage_served.0) < LINEAGE_SERVED_TIMEOUT
     }
 
     /// Begins a session with the next manager.
-    fn begin(&mut self, now: Instant) -> News {
+    fn begin(&mut self, now: Instant) -> SwarmEvent {
         let Some(addr) = self.remotes.choose() else {
             self.fail(now, None, Status::new(Code::Unavailable, "no manager's address is known"));
-            return News::Nothing;
+            return SwarmEvent::Nothing;
         };
         let not_after_ms = self.own.identity().not_after_ms;
         let request = SessionRequest { description: self.description.clone(), issuer: self.own.issuer() };
@@ -229,43 +234,43 @@ impl Outside {
             Err(status) => return self.refused(now, &addr, status, None),
         };
         let lineage = client.hello().lineage;
-        match Session::begin(client, &request, ATTEMPT) {
+        match Session::begin(client, &request, CALL_TIMEOUT) {
             Ok(session) => {
-                self.session = Some(Current { session, addr, not_after_ms, begun: now, heard: false });
-                News::Nothing
+                self.session = Some(ActiveSession { session, addr, not_after_ms, begun: now, heard: false });
+                SwarmEvent::Nothing
             }
             Err(error) => self.refused(now, &addr, error.into_status(), Some(lineage)),
         }
     }
 
     /// Handles a manager that refused this node or was unreachable. `lineage` is the manager's lineage, if known.
-    fn refused(&mut self, now: Instant, addr: &str, status: Status, lineage: Option<Lineage>) -> News {
+    fn refused(&mut self, now: Instant, addr: &str, status: Status, lineage: Option<Lineage>) -> SwarmEvent {
         // Another lineage may have removed a node that still belongs to this one. A manager of an older version refuses
         // a node before its hello, so its lineage is unknown.
         let counts = match lineage {
-            Some(lineage) => !self.is_foreign(lineage) || now.since(self.own_served.0) >= OUTLIVED,
-            None => self.remotes.is_disowned() || !self.is_loyal(now) || self.own_served.1 == addr,
+            Some(lineage) => !self.is_foreign(lineage) || now.since(self.lineage_served.0) >= LINEAGE_SERVED_TIMEOUT,
+            None => self.remotes.is_disowned() || !self.is_lineage_alive(now) || self.lineage_served.1 == addr,
         };
         if status.is_removal() && counts {
             // A removed manager with an unexpired certificate could claim this about any node. Believe it only if no
             // other manager serves this node.
             if self.remotes.disowned_by(addr) {
-                return News::Removed(status);
+                return SwarmEvent::Removed(status);
             }
             self.fail(now, None, status);
-            return News::Nothing;
+            return SwarmEvent::Nothing;
         }
-        let strange = status.message.contains(pki::UNKNOWN_ROOT);
+        let is_unknown_root = status.message.contains(pki::UNKNOWN_ROOT);
         // In a session the peer is an authenticated manager, which sends this code only for an expired certificate.
         let expired = self.session.is_some() && status.code == Code::Unauthenticated;
         self.fail(now, Some(addr), status);
         if expired {
-            return News::Refused;
+            return SwarmEvent::Refused;
         }
         // Perhaps the roots were replaced while this node was away.
-        match strange.then(|| fetch_roots(addr)).flatten() {
-            Some(roots) if roots != self.own.roots() => News::Roots(roots),
-            _ => News::Nothing,
+        match is_unknown_root.then(|| fetch_roots(addr)).flatten() {
+            Some(roots) if roots != self.own.roots() => SwarmEvent::Roots(roots),
+            _ => SwarmEvent::Nothing,
         }
     }
 
@@ -275,7 +280,7 @@ impl Outside {
         }
         let was_served = self.session.take().is_some_and(|current| current.heard);
         if was_served {
-            self.last_chance = now + MISSED * self.link.heartbeat();
+            self.reconnect_deadline = now + MISSED * self.link.heartbeat();
         }
         if was_served || self.link.state().trouble.is_empty() {
             warn!("no session with a manager: {status}");
@@ -287,30 +292,30 @@ impl Outside {
             false => format!("{}; {}", status.message, status.hint),
         };
         self.link.set(LinkState { manager: None, clock_offset_ms: None, trouble });
-        self.pause =
-            (self.pause * 2 + MORE_PAUSE).min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().div_duration_f64(VOUCH)));
+        self.pause = (self.pause * 2 + PAUSE_INCREMENT)
+            .min(LONGEST_PAUSE.mul_f64(self.link.heartbeat().div_duration_f64(VOUCH)));
         let millis = u64::try_from(self.pause.as_millis()).unwrap_or(u64::MAX);
         self.retry_at = now + Duration::from_millis(self.jitter.below(millis));
-        if now < self.last_chance {
-            self.retry_at = self.retry_at.min(self.last_chance);
+        if now < self.reconnect_deadline {
+            self.retry_at = self.retry_at.min(self.reconnect_deadline);
         }
     }
 
     /// Waits for the next item of the current session.
-    fn listen(&mut self, deadline: Instant) -> News {
+    fn listen(&mut self, deadline: Instant) -> SwarmEvent {
         let certificate_ms = self.own.identity().not_after_ms;
-        let Some(current) = &mut self.session else { return News::Nothing };
+        let Some(current) = &mut self.session else { return SwarmEvent::Nothing };
         if current.not_after_ms != certificate_ms {
             // Reconnect, to present the new certificate.
             debug!("beginning the session anew with the new certificate");
             (self.session, self.retry_at) = (None, monotonic());
-            return News::Nothing;
+            return SwarmEvent::Nothing;
         }
         current.session.set_heartbeat(self.link.heartbeat());
-        let heard = current.session.next_until(deadline.min(monotonic() + TURN));
+        let heard = current.session.next_until(deadline.min(monotonic() + STOP_POLL_INTERVAL));
         let (addr, &Hello { node_id: manager, lineage, .. }) = (current.addr.clone(), current.session.hello());
         let clock_offset_ms = current.session.clock_offset_ms();
-        let is_mute = !current.heard && monotonic().since(current.begun) > FIRST_WORD;
+        let is_mute = !current.heard && monotonic().since(current.begun) > FIRST_ITEM_TIMEOUT;
         match heard {
             // The manager is reachable but may lag by days. Another manager may know this node.
             Ok(None) if is_mute => {
@@ -331,8 +336,8 @@ impl Outside {
                 }
                 if item.is_some() || self.link.state().manager.is_some() {
                     self.remotes.served(&addr);
-                    self.own_seen = Some(monotonic());
-                    self.own_served = (monotonic(), addr.clone());
+                    self.lineage_seen = Some(monotonic());
+                    self.lineage_served = (monotonic(), addr.clone());
                     self.pause = Duration::ZERO;
                     self.link.set(LinkState {
                         manager: Some((manager, addr)),
@@ -340,9 +345,9 @@ impl Outside {
                         trouble: String::new(),
                     });
                 }
-                let news = item.map_or(News::Nothing, |item| self.told(item));
-                self.write_down(monotonic());
-                news
+                let event = item.map_or(SwarmEvent::Nothing, |item| self.on_item(item));
+                self.save_if_due(monotonic());
+                event
             }
             Err(error) => {
                 let status = error.into_status();
@@ -351,7 +356,7 @@ impl Outside {
         }
     }
 
-    fn told(&mut self, item: SessionItem) -> News {
+    fn on_item(&mut self, item: SessionItem) -> SwarmEvent {
         let mut managers = item.managers.clone();
         // A serving manager is backed by a majority of the managers that it lists. If it lists only itself, it may have
         // been recovered on the wrong side of a partition. Keep the other addresses in case it disappears.
@@ -364,14 +369,14 @@ impl Outside {
             self.managers = managers;
             self.remember_at = Instant::default();
         }
-        News::Told(Box::new(item))
+        SwarmEvent::Told(Box::new(item))
     }
 
     /// Saves the manager list if a save is due.
-    fn write_down(&mut self, now: Instant) {
+    fn save_if_due(&mut self, now: Instant) {
         if now >= self.remember_at {
             (self.remember)(&self.managers, self.lineage);
-            self.remember_at = now + REMEMBER;
+            self.remember_at = now + SAVE_INTERVAL;
         }
     }
 
@@ -379,14 +384,14 @@ impl Outside {
     fn call<B: serde::Serialize>(&mut self, call: Call, body: &B) -> Result<Answer, Status> {
         let mut failure = Status::new(Code::Unavailable, "no manager's address is known");
         let mut first = self.session.as_ref().map(|current| current.addr.clone());
-        for _ in 0..ATTEMPTS.min(self.remotes.len().max(1)) {
+        for _ in 0..MAX_ATTEMPTS.min(self.remotes.len().max(1)) {
             if self.is_stopping() {
                 break;
             }
             let Some(addr) = first.take().or_else(|| self.remotes.choose()) else { break };
             let called = self
                 .connect(&addr)
-                .and_then(|mut client| client.call(call, body, ATTEMPT).map_err(ClientError::into_status));
+                .and_then(|mut client| client.call(call, body, CALL_TIMEOUT).map_err(ClientError::into_status));
             match called {
                 Ok(answer) => return Ok(answer),
                 Err(status) if is_final(&status) => {
@@ -402,13 +407,13 @@ impl Outside {
     }
 }
 
-impl Swarm for Outside {
-    fn wait(&mut self, deadline: Instant) -> News {
+impl Swarm for RemoteSwarm {
+    fn wait(&mut self, deadline: Instant) -> SwarmEvent {
         if self.is_stopping() {
-            return News::Stop;
+            return SwarmEvent::Stop;
         }
         if std::mem::take(&mut self.connected) {
-            return News::Connected;
+            return SwarmEvent::Connected;
         }
         let now = monotonic();
         if self.session.is_some() {
@@ -421,10 +426,10 @@ impl Swarm for Outside {
         }
         let until = if expired { deadline } else { deadline.min(self.retry_at) };
         match self.stop.recv_until(until) {
-            Received::TimedOut => News::Nothing,
+            Received::TimedOut => SwarmEvent::Nothing,
             Received::Item(()) | Received::Closed => {
                 self.stopped = true;
-                News::Stop
+                SwarmEvent::Stop
             }
         }
     }
@@ -476,9 +481,9 @@ fn fetch_roots(addr: &str) -> Option<String> {
             expected: None,
             hello: None,
         };
-        Client::tls(target, ATTEMPT).ok()
+        Client::tls(target, CALL_TIMEOUT).ok()
     };
-    let answer = connect(pki::Trust::Anything)?.call(Call::GetRoot, &(), ATTEMPT);
+    let answer = connect(pki::Trust::Anything)?.call(Call::GetRoot, &(), CALL_TIMEOUT);
     let roots = answer.map_err(ClientError::into_status).and_then(roots_in).ok()?;
     // Test the roots in a handshake. A root's own signature is not verified, so a forged root could have the right key
     // and name constraints that exclude the managers.
@@ -506,15 +511,15 @@ mod tests {
     const ADDR: &str = "10.0.0.1:4242";
 
     /// A worker in a session with a mock manager, which sends one item without changes and then refuses the worker.
-    struct Bench {
-        outside: Outside,
+    struct Fixture {
+        swarm: RemoteSwarm,
         /// Receives one message each time the worker saves the manager list.
         written: mpsc::Receiver<()>,
         /// Keeps the stop channel and the session's socket open.
         _ends: (Sender<()>, UnixStream),
     }
 
-    impl Bench {
+    impl Fixture {
         fn new() -> Self {
             let (node_id, cluster_id, hour) = (NodeId(9), ClusterId(1), Duration::from_secs(3600));
             let entropy = &mut SeededEntropy::new(5);
@@ -523,7 +528,7 @@ mod tests {
             let request = pki::signing_request(&key).unwrap();
             let chain =
                 root.sign_request(&request, node_id, Role::Worker, cluster_id, wall_ms(), hour, entropy).unwrap();
-            let own = Own::new(NodeIdentity::new(&chain, key).unwrap(), root.certificate_pem().to_owned());
+            let own = SharedIdentity::new(NodeIdentity::new(&chain, key).unwrap(), root.certificate_pem().to_owned());
             let not_after_ms = own.identity().not_after_ms;
             let hello = Hello {
                 protocol: PROTOCOL,
@@ -541,7 +546,7 @@ mod tests {
             let managers = vec![(NodeId(1), ADDR.to_owned())];
             let (stop, stopped) = bounded(1, Gauge::default());
             let (sender, written) = mpsc::channel();
-            let mut outside = Outside::new(Parts {
+            let mut swarm = RemoteSwarm::new(Parts {
                 own,
                 description: NodeDescription::default(),
                 known: managers.clone(),
@@ -569,95 +574,95 @@ mod tests {
                 stream.write_all(&said).unwrap();
                 stream
             });
-            let client = Client::local(&path, ATTEMPT).unwrap();
+            let client = Client::local(&path, CALL_TIMEOUT).unwrap();
             let request = SessionRequest { description: NodeDescription::default(), issuer: String::new() };
-            let session = Session::begin(client, &request, ATTEMPT).unwrap();
-            outside.session =
-                Some(Current { session, addr: ADDR.to_owned(), not_after_ms, begun: monotonic(), heard: false });
-            Self { outside, written, _ends: (stop, manager.join().unwrap()) }
+            let session = Session::begin(client, &request, CALL_TIMEOUT).unwrap();
+            swarm.session =
+                Some(ActiveSession { session, addr: ADDR.to_owned(), not_after_ms, begun: monotonic(), heard: false });
+            Self { swarm, written, _ends: (stop, manager.join().unwrap()) }
         }
 
-        fn listen(&mut self) -> News {
-            self.outside.listen(monotonic() + ATTEMPT)
+        fn listen(&mut self) -> SwarmEvent {
+            self.swarm.listen(monotonic() + CALL_TIMEOUT)
         }
     }
 
     #[test]
     fn a_manager_of_another_history_is_taken_when_there_is_no_other() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let now = monotonic();
-        let check = |outside: &mut Outside, seconds, lineage| {
-            outside.check_history(now + Duration::from_secs(seconds), "new:1", Lineage(lineage)).is_ok()
+        let check = |swarm: &mut RemoteSwarm, seconds, lineage| {
+            swarm.check_lineage(now + Duration::from_secs(seconds), "new:1", Lineage(lineage)).is_ok()
         };
-        assert!(check(&mut bench.outside, 0, 2), "nothing was heard of any yet");
-        assert!(matches!(bench.listen(), News::Told(_)));
-        assert!(check(&mut bench.outside, 0, 1) && check(&mut bench.outside, 0, 0), "its own, and one that joins");
-        assert!(!check(&mut bench.outside, 1, 2));
-        bench.outside.remotes.failed(ADDR);
+        assert!(check(&mut fixture.swarm, 0, 2), "nothing was heard of any yet");
+        assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
+        assert!(check(&mut fixture.swarm, 0, 1) && check(&mut fixture.swarm, 0, 0), "its own, and one that joins");
+        assert!(!check(&mut fixture.swarm, 1, 2));
+        fixture.swarm.remotes.failed(ADDR);
         // A manager that answered recently may soon have a leader again.
-        assert!(!check(&mut bench.outside, 2, 2));
-        assert!(check(&mut bench.outside, 61, 2));
+        assert!(!check(&mut fixture.swarm, 2, 2));
+        assert!(check(&mut fixture.swarm, 61, 2));
         // The worker waits ten minutes for managers that answer but never serve.
-        assert!(check(&mut bench.outside, 580, 1) && !check(&mut bench.outside, 590, 2));
-        assert!(check(&mut bench.outside, 610, 2));
+        assert!(check(&mut fixture.swarm, 580, 1) && !check(&mut fixture.swarm, 590, 2));
+        assert!(check(&mut fixture.swarm, 610, 2));
     }
 
     #[test]
     fn an_only_manager_that_was_restored_in_place_is_taken_at_once() {
-        let mut bench = Bench::new();
-        assert!(matches!(bench.listen(), News::Told(_)));
-        assert!(bench.outside.check_history(monotonic(), ADDR, Lineage(2)).is_ok());
-        bench.outside.remotes.replace([ADDR, "other:1"].map(str::to_owned));
-        assert!(bench.outside.check_history(monotonic(), ADDR, Lineage(2)).is_err());
+        let mut fixture = Fixture::new();
+        assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
+        assert!(fixture.swarm.check_lineage(monotonic(), ADDR, Lineage(2)).is_ok());
+        fixture.swarm.remotes.replace([ADDR, "other:1"].map(str::to_owned));
+        assert!(fixture.swarm.check_lineage(monotonic(), ADDR, Lineage(2)).is_err());
     }
 
     #[test]
     fn a_worker_tries_again_when_its_last_heartbeat_period_ends() {
-        let mut bench = Bench::new();
-        assert!(matches!(bench.listen(), News::Told(_)));
+        let mut fixture = Fixture::new();
+        assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
         let (lost, mut attempts) = (monotonic(), Vec::new());
-        bench.outside.retry_at = lost;
+        fixture.swarm.retry_at = lost;
         for _ in 0..100 {
-            attempts.push(bench.outside.retry_at);
-            bench.outside.fail(bench.outside.retry_at, Some(ADDR), Status::new(Code::Unavailable, "refused"));
+            attempts.push(fixture.swarm.retry_at);
+            fixture.swarm.fail(fixture.swarm.retry_at, Some(ADDR), Status::new(Code::Unavailable, "refused"));
         }
         assert!(attempts.contains(&(lost + MISSED * VOUCH)), "{attempts:?}");
     }
 
     #[test]
     fn a_session_that_has_just_ended_counts_as_an_answer() {
-        let mut bench = Bench::new();
-        assert!(matches!(bench.listen(), News::Told(_)));
+        let mut fixture = Fixture::new();
+        assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
         let now = monotonic();
-        let check = |outside: &mut Outside, seconds| {
-            outside.check_history(now + Duration::from_secs(seconds), "new:1", Lineage(2)).is_ok()
+        let check = |swarm: &mut RemoteSwarm, seconds| {
+            swarm.check_lineage(now + Duration::from_secs(seconds), "new:1", Lineage(2)).is_ok()
         };
-        assert!(!check(&mut bench.outside, 0));
-        bench.outside.remotes.failed(ADDR);
-        assert!(!check(&mut bench.outside, 30) && check(&mut bench.outside, 61));
+        assert!(!check(&mut fixture.swarm, 0));
+        fixture.swarm.remotes.failed(ADDR);
+        assert!(!check(&mut fixture.swarm, 30) && check(&mut fixture.swarm, 61));
     }
 
     #[test]
     fn another_historys_word_that_this_node_was_removed_does_not_count() {
         for (own, counts) in [(1, true), (2, false)] {
-            let mut bench = Bench::new();
-            bench.outside.lineage = Some(Lineage(own));
+            let mut fixture = Fixture::new();
+            fixture.swarm.lineage = Some(Lineage(own));
             let status = Status::new(Code::PermissionDenied, "node 9 was removed from the swarm");
-            let news = bench.outside.refused(monotonic(), ADDR, status, Some(Lineage(1)));
-            assert_eq!(matches!(news, News::Removed(_)), counts, "{news:?}");
+            let event = fixture.swarm.refused(monotonic(), ADDR, status, Some(Lineage(1)));
+            assert_eq!(matches!(event, SwarmEvent::Removed(_)), counts, "{event:?}");
         }
     }
 
     #[test]
     fn a_manager_that_names_nobody_but_itself_has_no_other_forgotten() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let mut check = |named: &[(u128, &str)], known: &[&str]| {
             let managers = named.iter().map(|(node, addr)| (NodeId(*node), (*addr).to_owned())).collect();
             let (role, roots) = (Role::Worker, String::new());
             let item = SessionItem { role, desired_role: role, member: false, renew: false, roots, managers };
-            bench.outside.told(item);
-            let addrs: Vec<&str> = bench.outside.managers.iter().map(|(_, addr)| addr.as_str()).collect();
-            assert_eq!((addrs.as_slice(), bench.outside.remotes.len()), (known, known.len()));
+            fixture.swarm.on_item(item);
+            let addrs: Vec<&str> = fixture.swarm.managers.iter().map(|(_, addr)| addr.as_str()).collect();
+            assert_eq!((addrs.as_slice(), fixture.swarm.remotes.len()), (known, known.len()));
         };
         check(&[(1, "a:1"), (2, "b:1"), (3, "c:1")], &["a:1", "b:1", "c:1"]);
         for _ in 0..2 {
@@ -671,23 +676,23 @@ mod tests {
 
     #[test]
     fn managers_that_stay_the_same_are_written_down_once_a_day() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let began = monotonic();
-        assert!(matches!(bench.listen(), News::Told(_)));
-        assert_eq!(bench.written.try_iter().count(), 1);
+        assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
+        assert_eq!(fixture.written.try_iter().count(), 1);
         for (hours, expected) in [(23, 0), (25, 1), (26, 0)] {
-            bench.outside.write_down(began + Duration::from_secs(hours * 3600));
-            assert_eq!(bench.written.try_iter().count(), expected, "after {hours} h");
+            fixture.swarm.save_if_due(began + Duration::from_secs(hours * 3600));
+            assert_eq!(fixture.written.try_iter().count(), expected, "after {hours} h");
         }
     }
 
     #[test]
     fn a_manager_that_takes_the_certificate_for_over_is_believed_and_nobody_else() {
-        let mut bench = Bench::new();
-        assert!(matches!(bench.listen(), News::Told(_)));
-        assert_eq!(bench.listen(), News::Refused);
+        let mut fixture = Fixture::new();
+        assert!(matches!(fixture.listen(), SwarmEvent::Told(_)));
+        assert_eq!(fixture.listen(), SwarmEvent::Refused);
         // Without a session, this status comes from a local handshake failure, not from a manager.
         let status = Status::new(Code::Unauthenticated, "the other side's certificate is expired");
-        assert_eq!(bench.outside.refused(monotonic(), ADDR, status, None), News::Nothing);
+        assert_eq!(fixture.swarm.refused(monotonic(), ADDR, status, None), SwarmEvent::Nothing);
     }
 }

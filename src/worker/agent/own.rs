@@ -11,7 +11,10 @@ use crate::transport::net::Credentials;
 
 /// A node's current certificate, key and trusted roots. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Own(Arc<Mutex<Inner>>);
+pub struct SharedIdentity(Arc<Mutex<Inner>>);
+
+#[doc(hidden)]
+pub use SharedIdentity as Own;
 
 #[derive(Debug)]
 struct Inner {
@@ -47,7 +50,7 @@ fn end_of(roots: &str) -> u64 {
     pki::root_facts(roots).ok().and_then(|roots| roots.iter().map(|root| root.not_after_ms).max()).unwrap_or(u64::MAX)
 }
 
-impl Own {
+impl SharedIdentity {
     /// Wraps the identity and roots that were read from disk.
     pub fn new(identity: NodeIdentity, roots: String) -> Self {
         let roots_end_ms = end_of(&roots);
@@ -198,7 +201,7 @@ mod tests {
             NodeIdentity::new(&chain.unwrap(), key).unwrap()
         };
         let issued = [issue(0), issue(70), issue(400)];
-        let own = Own::new(issued[0].clone(), root.certificate_pem().to_owned());
+        let own = SharedIdentity::new(issued[0].clone(), root.certificate_pem().to_owned());
         issued[1..].iter().for_each(|next| own.renew(next.clone()).unwrap());
         // On day 200 none of the certificates is valid.
         for (day, expected) in [(400, 2), (200, 2), (80, 1), (1, 0)] {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::base::sys::entropy::SeededEntropy;
 
 /// The cap on a failure count, so that a manager that failed often is eventually tried again.
-const MOST_FAILURES: u32 = 8;
+const MAX_FAILURES: u32 = 8;
 
 /// The managers' addresses and their recent failures.
 #[derive(Debug)]
@@ -18,9 +18,9 @@ pub struct Remotes {
     /// Addresses that the operator supplied. They are always kept, because the swarm may not know these names.
     given: Vec<String>,
     /// Whether a manager has reported this node as removed since the last success.
-    disowned: bool,
+    removal_reported: bool,
     /// Whether [`Self::is_last_resort`] was called since the last success.
-    doubted: bool,
+    last_resort_checked: bool,
     random: SeededEntropy,
 }
 
@@ -30,8 +30,8 @@ impl Remotes {
         let mut remotes = Self {
             failures: BTreeMap::new(),
             given,
-            disowned: false,
-            doubted: false,
+            removal_reported: false,
+            last_resort_checked: false,
             random: SeededEntropy::new(seed),
         };
         remotes.replace(known);
@@ -59,7 +59,7 @@ impl Remotes {
     /// Records a success of `addr`. Caps the other failure counts at 1, so that an old outage does not delay failover
     /// when `addr` fails later.
     pub fn served(&mut self, addr: &str) {
-        (self.disowned, self.doubted) = (false, false);
+        (self.removal_reported, self.last_resort_checked) = (false, false);
         self.failures.values_mut().for_each(|failures| *failures = (*failures).min(1));
         if let Some(failures) = self.failures.get_mut(addr) {
             *failures = 0;
@@ -69,14 +69,14 @@ impl Remotes {
     /// Records that `addr` did not answer or ended a session.
     pub fn failed(&mut self, addr: &str) {
         if let Some(failures) = self.failures.get_mut(addr) {
-            *failures = (*failures + 1).min(MOST_FAILURES);
+            *failures = (*failures + 1).min(MAX_FAILURES);
         }
     }
 
     /// Records that `addr` reported this node as removed. Returns true once every other manager has agreed or failed
     /// since the first such report. Earlier failures do not count: that manager may be back and still know the node.
     pub fn disowned_by(&mut self, addr: &str) -> bool {
-        if !std::mem::replace(&mut self.disowned, true) {
+        if !std::mem::replace(&mut self.removal_reported, true) {
             self.failures.values_mut().for_each(|failures| *failures = 0);
         }
         self.failed(addr);
@@ -85,13 +85,13 @@ impl Remotes {
 
     /// Whether a manager has reported this node as removed since the last success.
     pub const fn is_disowned(&self) -> bool {
-        self.disowned
+        self.removal_reported
     }
 
     /// Whether every manager except `addr` has failed. The first call after a success resets the failure counts, so
     /// only later failures count.
     pub fn is_last_resort(&mut self, addr: &str) -> bool {
-        if !std::mem::replace(&mut self.doubted, true) {
+        if !std::mem::replace(&mut self.last_resort_checked, true) {
             self.failures.values_mut().for_each(|failures| *failures = 0);
         }
         self.failures.iter().all(|(other, failures)| other == addr || *failures > 0)

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::machine::{Effect, Event, Facts, Machine};
-use super::own::Own;
+use super::own::SharedIdentity;
 use crate::base::pki::{self, Identity, NodeIdentity};
 use crate::base::sys::entropy::{Entropy, OsEntropy};
 use crate::base::sys::thread::{self, Thread};
@@ -16,7 +16,7 @@ use crate::base::types::{ChangeId, Code, NodeId, Revision, Status, session};
 /// The agent's interface to the swarm: receives updates and sends requests.
 pub trait Swarm: Send {
     /// Waits for the next event, until `deadline` at the latest.
-    fn wait(&mut self, deadline: Instant) -> News;
+    fn wait(&mut self, deadline: Instant) -> SwarmEvent;
     /// A recent revision of the store.
     fn revision(&mut self) -> Revision;
     /// Asks for a certificate, and waits for the answer for a few seconds at most.
@@ -31,7 +31,7 @@ pub trait Swarm: Send {
 
 /// The result of [`Swarm::wait`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum SwarmEvent {
     /// The deadline passed.
     Nothing,
     /// A manager can be reached.
@@ -48,16 +48,22 @@ pub enum News {
     Stop,
 }
 
+#[doc(hidden)]
+pub use SwarmEvent as News;
+
 /// Durable storage for the node's certificate, key and roots.
-pub trait Keep: Send {
+pub trait IdentityStore: Send {
     /// Replaces certificate and key, so that a crash leaves either both old ones or both new ones.
     fn renew(&self, identity: &NodeIdentity) -> Result<(), String>;
     /// Replaces the roots.
     fn trust(&self, roots: &str) -> Result<(), String>;
 }
 
+#[doc(hidden)]
+pub use IdentityStore as Keep;
+
 /// Callbacks that inform the rest of the node. They run on the agent's thread and must not block.
-pub trait Follow: Send {
+pub trait Observer: Send {
     /// Called with the node's identity at startup and after each renewal.
     fn holds(&mut self, _identity: &Identity) {}
     /// Called after each update from the swarm and each later renewal, with the current identity and the latest update.
@@ -72,16 +78,19 @@ pub trait Follow: Send {
     fn described(&mut self, _description: &NodeDescription) {}
 }
 
+#[doc(hidden)]
+pub use Observer as Follow;
+
 /// The components of an agent, passed to [`spawn`].
 pub struct Agent<S> {
     /// The identity that the agent keeps current.
-    pub own: Own,
+    pub own: SharedIdentity,
     /// The connection to the swarm.
     pub swarm: S,
     /// The storage for the certificate, key and roots.
-    pub keep: Box<dyn Keep>,
+    pub keep: Box<dyn IdentityStore>,
     /// The callbacks that inform the rest of the node.
-    pub follow: Box<dyn Follow>,
+    pub follow: Box<dyn Observer>,
     /// The description of this machine.
     pub description: NodeDescription,
     /// The node's advertised address; empty if the node does not listen.
@@ -95,15 +104,15 @@ impl<S> std::fmt::Debug for Agent<S> {
 }
 
 /// How often the wall clock is checked. It may jump, and it keeps running while the machine is suspended.
-const LOOK: Duration = Duration::from_secs(5);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long one renewal attempt waits for a certificate that the swarm cannot sign yet.
-const PATIENCE: Duration = Duration::from_secs(20);
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before a failed report of a new description is retried.
 const DESCRIBE_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between certificate requests within one renewal attempt.
-const PAUSE: Duration = Duration::from_millis(500);
+const ISSUE_PAUSE: Duration = Duration::from_millis(500);
 
-/// Starts the thread. It ends when its [`Swarm`] says [`News::Stop`], or after the node was removed.
+/// Starts the thread. It ends when its [`Swarm`] says [`SwarmEvent::Stop`], or after the node was removed.
 pub fn spawn<S: Swarm + 'static>(agent: Agent<S>) -> std::io::Result<Thread> {
     thread::spawn("agent", move || Runner::new(agent).run())
 }
@@ -129,21 +138,21 @@ impl<S: Swarm> Runner<S> {
         self.handle(Event::Tick);
         loop {
             self.report_new_description();
-            let latest = monotonic() + LOOK;
+            let latest = monotonic() + CLOCK_CHECK_INTERVAL;
             let deadline = self.machine.next_deadline().map_or(latest, |due| due.min(latest));
             match self.agent.swarm.wait(deadline) {
-                News::Nothing => self.handle(Event::Tick),
-                News::Connected => self.handle(Event::Connected),
-                News::Told(item) => {
+                SwarmEvent::Nothing => self.handle(Event::Tick),
+                SwarmEvent::Connected => self.handle(Event::Connected),
+                SwarmEvent::Told(item) => {
                     let (role, renew, roots) = (item.role, item.renew, item.roots.clone());
                     self.agent.follow.told(&self.agent.own.identity(), &item);
                     self.item = Some(item);
                     self.handle(Event::Told { role, renew, roots });
                 }
-                News::Roots(roots) => self.handle(Event::Offered(roots)),
-                News::Refused => self.handle(Event::Refused),
-                News::Removed(why) => return self.agent.follow.removed(&why),
-                News::Stop => return,
+                SwarmEvent::Roots(roots) => self.handle(Event::Offered(roots)),
+                SwarmEvent::Refused => self.handle(Event::Refused),
+                SwarmEvent::Removed(why) => return self.agent.follow.removed(&why),
+                SwarmEvent::Stop => return,
             }
         }
     }
@@ -238,7 +247,7 @@ impl<S: Swarm> Runner<S> {
             description: self.agent.description.clone(),
             availability: Availability::Active,
         };
-        let until = monotonic() + PATIENCE;
+        let until = monotonic() + ISSUE_TIMEOUT;
         let identity = loop {
             match self.agent.swarm.issue(&request) {
                 Ok(Answer::Certificate { node_id, chain, .. }) => match NodeIdentity::new(&chain, key.clone()) {
@@ -259,7 +268,7 @@ impl<S: Swarm> Runner<S> {
             if self.agent.swarm.is_stopping() {
                 return Err(Status::new(Code::Unavailable, "the node stops"));
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(ISSUE_PAUSE);
         };
         let failed = |why: String| Status::new(Code::Internal, format!("the new certificate is not used: {why}"));
         self.agent.keep.renew(&identity).map_err(failed)?;
@@ -320,7 +329,7 @@ fn facts(identity: &Identity) -> Facts {
 }
 
 /// Checks that a new certificate names this node and this swarm, and chains to a trusted root.
-fn check(identity: NodeIdentity, node_id: NodeId, own: &Own) -> Result<NodeIdentity, Status> {
+fn check(identity: NodeIdentity, node_id: NodeId, own: &SharedIdentity) -> Result<NodeIdentity, Status> {
     let (before, after) = (own.identity(), *identity.identity());
     if (after.node_id, after.cluster_id) != (before.node_id, before.cluster_id) || node_id != before.node_id {
         let message = format!("the swarm sent a certificate for node {} of swarm {}", after.node_id, after.cluster_id);
