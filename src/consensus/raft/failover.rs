@@ -19,7 +19,7 @@ use crate::base::sys::faults::{Fault, planted};
 use crate::base::sys::time::Instant;
 
 /// Maximum retries of a campaign before the next election timeout.
-const DUELS: u8 = 3;
+const MAX_RETRIES: u8 = 3;
 
 /// Schedules the campaigns that do not wait for a timeout: after a leader's death, and after a split vote.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct Failover {
     campaign_at: Option<Instant>,
     /// See [`turn`], as of the last event.
     turn: Duration,
-    duels_left: u8,
+    retries_left: u8,
     /// Why the current series of campaigns began; `None` after a timeout.
     cause: Option<Cause>,
 }
@@ -55,7 +55,7 @@ impl Failover {
     }
 
     fn begin(&mut self, at: Instant, turn: Duration, cause: Cause) {
-        (self.campaign_at, self.turn, self.duels_left, self.cause) = (Some(at), turn, DUELS, Some(cause));
+        (self.campaign_at, self.turn, self.retries_left, self.cause) = (Some(at), turn, MAX_RETRIES, Some(cause));
     }
 
     /// Whether this leader of this term was forgotten.
@@ -66,7 +66,7 @@ impl Failover {
     /// An election timeout has passed and we have begun to campaign.
     pub const fn timed_out(&mut self) {
         self.campaign_at = None;
-        self.duels_left = DUELS;
+        self.retries_left = MAX_RETRIES;
         self.cause = None;
     }
 
@@ -86,8 +86,8 @@ impl Failover {
         self.turn = turn;
         if let Some(retry) = &mut self.campaign_at {
             *retry = at.min(*retry);
-        } else if self.duels_left > 0 {
-            self.duels_left -= 1;
+        } else if self.retries_left > 0 {
+            self.retries_left -= 1;
             self.campaign_at = Some(at);
         }
     }
@@ -104,8 +104,8 @@ impl Failover {
             return false;
         }
         self.campaign_at = None;
-        if self.duels_left > 0 {
-            self.duels_left -= 1;
+        if self.retries_left > 0 {
+            self.retries_left -= 1;
             // Two round trips and two syncs decide most campaigns: two thirds of a turn.
             self.campaign_at = Some(now + self.turn * (32 + (jitter() % 64) as u32) / 48);
         }

@@ -1,7 +1,7 @@
 //! Recent Raft events, kept for diagnosis.
 //!
-//! The machine reports each event ([`Happened`]), and the raft thread adds the time. Events are small fixed-size values
-//! in a bounded ring (under 64 KiB), so the journal is always on. It holds no entry contents and no addresses.
+//! The machine reports each event ([`JournalEvent`]), and the raft thread adds the time. Events are small fixed-size
+//! values in a bounded ring (under 64 KiB), so the journal is always on. It holds no entry contents and no addresses.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,7 +27,7 @@ pub enum Cause {
 
 /// An event in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Happened {
+pub enum JournalEvent {
     /// This member asked for votes.
     Campaigned {
         /// The term that it campaigned for.
@@ -120,7 +120,10 @@ pub enum Happened {
     Fenced,
 }
 
-impl Happened {
+#[doc(hidden)]
+pub use self::JournalEvent as Happened;
+
+impl JournalEvent {
     /// A machine-readable name for the kind of event.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -145,7 +148,7 @@ impl Happened {
     }
 }
 
-impl fmt::Display for Happened {
+impl fmt::Display for JournalEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Campaigned { term, cause } => {
@@ -188,7 +191,7 @@ impl fmt::Display for Happened {
 /// The last [`KEPT`] events.
 #[derive(Debug, Default)]
 pub struct Journal {
-    events: VecDeque<(Instant, Happened)>,
+    events: VecDeque<(Instant, JournalEvent)>,
 }
 
 /// The capacity of the journal, in events.
@@ -196,10 +199,10 @@ pub const KEPT: usize = 1000;
 
 impl Journal {
     /// Notes what happened at `now`.
-    pub fn extend(&mut self, now: Instant, happened: impl IntoIterator<Item = Happened>) {
+    pub fn extend(&mut self, now: Instant, happened: impl IntoIterator<Item = JournalEvent>) {
         for what in happened {
             // Merge consecutive slow syncs, or a slow disk would soon fill the journal.
-            if let (Some((at, Happened::SlowSync { ms, times })), Happened::SlowSync { ms: last, .. }) =
+            if let (Some((at, JournalEvent::SlowSync { ms, times })), JournalEvent::SlowSync { ms: last, .. }) =
                 (self.events.back_mut(), what)
             {
                 (*at, *ms, *times) = (now, last.max(*ms), times.saturating_add(1));
@@ -228,7 +231,7 @@ impl Journal {
 
     /// All events in readable form, oldest first.
     pub fn show(&self, now: Instant) -> Vec<RaftEvent> {
-        let event = |(at, what): &(Instant, Happened)| RaftEvent {
+        let event = |(at, what): &(Instant, JournalEvent)| RaftEvent {
             age_ms: u64::try_from(now.since(*at).as_millis()).unwrap_or(u64::MAX),
             kind: what.kind().to_owned(),
             text: what.to_string(),
@@ -245,22 +248,22 @@ mod tests {
     fn the_ring_keeps_the_newest_and_stays_small() {
         let mut journal = Journal::default();
         for n in 0..3000 {
-            journal.extend(Instant::from_nanos(n * 1_000_000), [Happened::SnapshotOffered { index: Index(n) }]);
+            journal.extend(Instant::from_nanos(n * 1_000_000), [JournalEvent::SnapshotOffered { index: Index(n) }]);
         }
         let shown = journal.show(Instant::from_nanos(3_000_000_000));
         assert_eq!(shown.len(), KEPT);
         assert_eq!((shown[0].age_ms, shown[999].age_ms), (1000, 1));
         assert_eq!(shown[999].text, "was offered a snapshot at log index 2999");
-        assert!(KEPT.next_power_of_two() * size_of::<(Instant, Happened)>() <= 128 << 10);
+        assert!(KEPT.next_power_of_two() * size_of::<(Instant, JournalEvent)>() <= 128 << 10);
     }
 
     #[test]
     fn of_what_comes_again_and_again_the_first_and_the_last_are_kept() {
         let mut journal = Journal::default();
         let node = NodeId(2);
-        journal.extend(Instant::default(), [Happened::DiskStalled]);
-        let campaigned = Happened::Campaigned { term: Term(3), cause: Cause::Refused };
-        let (down, up) = (Happened::LinkDown { node, refused: true }, Happened::LinkUp { node });
+        journal.extend(Instant::default(), [JournalEvent::DiskStalled]);
+        let campaigned = JournalEvent::Campaigned { term: Term(3), cause: Cause::Refused };
+        let (down, up) = (JournalEvent::LinkDown { node, refused: true }, JournalEvent::LinkUp { node });
         for n in 1..=2000 {
             journal.extend(Instant::from_nanos(n * 1_000_000), [campaigned]);
         }
@@ -280,9 +283,9 @@ mod tests {
     #[test]
     fn a_slow_disk_does_not_drive_everything_else_out() {
         let mut journal = Journal::default();
-        journal.extend(Instant::default(), [Happened::DiskStalled]);
+        journal.extend(Instant::default(), [JournalEvent::DiskStalled]);
         for ms in [150, 900, 300] {
-            journal.extend(Instant::from_nanos(ms * 1_000_000), [Happened::SlowSync { ms, times: 1 }]);
+            journal.extend(Instant::from_nanos(ms * 1_000_000), [JournalEvent::SlowSync { ms, times: 1 }]);
         }
         let shown = journal.show(Instant::from_nanos(1_000_000_000));
         assert_eq!(shown.len(), 2);

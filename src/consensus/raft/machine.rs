@@ -30,8 +30,8 @@ use raft::{
 pub use self::pace::Pace;
 use self::pace::Pacing;
 use super::failover::{self, Failover};
-use super::journal::{Cause, Happened};
-use super::orders::{Orders, Proposed, Transfer, Wanted, WantedKind};
+use super::journal::{Cause, JournalEvent};
+use super::orders::{Orders, Proposed, QueuedChange, QueuedChangeKind, Transfer};
 use super::reads::Reads;
 use super::storage::{LogView, SnapshotMark, entry_bytes};
 use super::validate::{self, Invalid};
@@ -66,22 +66,22 @@ const HEALTHY_SYNC_US: u64 = 100_000;
 /// Minimum interval between snapshots taken to free log segments on a low disk.
 const LOW_DISK_PAUSE: Duration = Duration::from_secs(30);
 /// A leader sends a new commit index with its next entries, or alone after this delay.
-const COMMIT_PATIENCE: Duration = Duration::from_millis(2);
+const COMMIT_BROADCAST_DELAY: Duration = Duration::from_millis(2);
 /// An unanswered read round is retried after this long.
 const READ_RETRY: Duration = Duration::from_millis(300);
 /// A read fails after this long.
-const READ_LIMIT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// A snapshot is offered again if the follower has not fetched any of it for this long.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
+const SNAPSHOT_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a transfer's caller waits after this member steps down, in minimum election timeouts.
-const TRANSFER_PATIENCE: u32 = 2;
-/// Initial backoff after a failed snapshot. It doubles up to [`SNAPSHOT_PAUSE_MAX`].
-const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
-/// See [`SNAPSHOT_PAUSE`].
-const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(600);
+const TRANSFER_ELECTION_TIMEOUTS: u32 = 2;
+/// Initial backoff after a failed snapshot. It doubles up to [`SNAPSHOT_BACKOFF_MAX`].
+const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(2);
+/// See [`SNAPSHOT_BACKOFF`].
+const SNAPSHOT_BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// Message types accepted from a manager that is not a known member. The sender may have joined while this member was
 /// partitioned. Unless this member accepts its entries and vote requests, the swarm can stay leaderless for ever.
-const STRANGERS_MAY: [MessageType; 5] = [
+const NON_MEMBER_MESSAGES: [MessageType; 5] = [
     MessageType::MsgAppend,
     MessageType::MsgHeartbeat,
     MessageType::MsgSnapshot,
@@ -92,9 +92,9 @@ const STRANGERS_MAY: [MessageType; 5] = [
 /// keep this many entries in flight. A learner that lags more is not promoted. A voter that lags more is the last
 /// choice for a transfer: raft-rs refuses proposals until the target catches up, and gives up after an election
 /// timeout.
-const LEADING_LAG: u64 = 4096;
+const MAX_LAG_ENTRIES: u64 = 4096;
 /// Maximum lag, in bytes, of a learner that is promoted. With more, every write would wait for it to catch up.
-const LEARNING_BYTES: u64 = 2 << 20;
+const MAX_LEARNER_LAG_BYTES: u64 = 2 << 20;
 /// A mark is due after this many changes...
 const MARK_CHANGES: u64 = 4096;
 /// ...or this long after the first of them, so that the voters' recorded log positions stay recent.
@@ -189,7 +189,7 @@ pub struct Machine {
     /// The commit index last handed to the log with a sync.
     commit_asked: Index,
     /// On a leader, the commit index last sent to the followers. `commit_due` is when to send a newer one.
-    commit_told: Index,
+    commit_sent: Index,
     commit_due: Option<Instant>,
 
     committed: VecDeque<Entry>,
@@ -218,7 +218,7 @@ pub struct Machine {
     failover: Failover,
     peers: BTreeMap<NodeId, Peer>,
     /// Senders that are not yet known as members, by Raft id.
-    strangers: BTreeMap<u64, NodeId>,
+    non_members: BTreeMap<u64, NodeId>,
 
     leadership: Leadership,
     term_began: Index,
@@ -238,7 +238,7 @@ pub struct Machine {
     total_bytes: u64,
     creating_snapshot: bool,
     /// Backoff after a failed snapshot: the earliest retry, and the current delay.
-    snapshot_pause: Option<(Instant, Duration)>,
+    snapshot_backoff: Option<(Instant, Duration)>,
     offered: Option<(Message, Instant)>,
     /// The size of the last fetched snapshot, which determines when the next snapshot is due.
     fetched_bytes: u64,
@@ -298,7 +298,7 @@ impl Machine {
                 ReadOnlyOption::Safe
             },
             batch_append: true,
-            // See `tell_commit`.
+            // See `broadcast_commit`.
             skip_bcast_commit: true,
             max_uncommitted_size: 64 << 20,
             max_committed_size_per_ready: 4 << 20,
@@ -321,7 +321,7 @@ impl Machine {
             unsynced_bytes: 0,
             durable: Durable { hard_state: options.hard_state, last },
             commit_asked: options.hard_state.commit,
-            commit_told: Index(0),
+            commit_sent: Index(0),
             commit_due: None,
             committed: VecDeque::new(),
             committed_bytes: 0,
@@ -341,7 +341,7 @@ impl Machine {
             orders: Orders::default(),
             failover: Failover::default(),
             peers: BTreeMap::new(),
-            strangers: BTreeMap::new(),
+            non_members: BTreeMap::new(),
             leadership: Leadership::default(),
             term_began: Index(0),
             last_leader: None,
@@ -355,7 +355,7 @@ impl Machine {
             total_bytes: options.log_ends.last().map_or(0, |(_, bytes)| *bytes),
             sizes: options.log_ends.into(),
             creating_snapshot: false,
-            snapshot_pause: None,
+            snapshot_backoff: None,
             offered: None,
             fetched_bytes: 0,
             marks: VecDeque::new(),
@@ -417,15 +417,15 @@ impl Machine {
                 self.low_disk_floor = None;
                 self.creating_snapshot = false;
                 let pause =
-                    self.snapshot_pause.map_or(SNAPSHOT_PAUSE, |(_, pause)| (pause * 2).min(SNAPSHOT_PAUSE_MAX));
-                self.snapshot_pause = Some((now + pause, pause));
-                self.effects.happened.push(Happened::SnapshotFailed);
+                    self.snapshot_backoff.map_or(SNAPSHOT_BACKOFF, |(_, pause)| (pause * 2).min(SNAPSHOT_BACKOFF_MAX));
+                self.snapshot_backoff = Some((now + pause, pause));
+                self.effects.happened.push(JournalEvent::SnapshotFailed);
                 let status = Status::new(Code::Internal, "the snapshot could not be written; the log says why");
                 self.finish_snapshot_orders(OrderResult::Refused(status));
             }
             Event::SnapshotFetched { position, bytes } => self.on_snapshot_fetched(position, bytes),
             Event::SnapshotNotFetched { position } => {
-                self.effects.happened.push(Happened::SnapshotNotFetched { index: position.index });
+                self.effects.happened.push(JournalEvent::SnapshotNotFetched { index: position.index });
                 if self.offered.as_ref().is_some_and(|(message, _)| snapshot_position(message) == position) {
                     self.offered = None;
                 }
@@ -476,7 +476,7 @@ impl Machine {
         self.propose_membership();
         if !lingers {
             self.begin_reads(now);
-            self.tell_commit(now);
+            self.broadcast_commit(now);
         }
         self.end_sparing(now);
         self.run_ready_loop(now);
@@ -566,13 +566,13 @@ impl Machine {
 
     fn node_of(&self, id: u64) -> Option<NodeId> {
         let member = self.replicated.members.iter().find(|member| member.raft_id.0 == id);
-        member.map(|member| member.node_id).or_else(|| self.strangers.get(&id).copied())
+        member.map(|member| member.node_id).or_else(|| self.non_members.get(&id).copied())
     }
 
     fn raft_id_of(&self, node: NodeId) -> Option<RaftId> {
         let member = self.replicated.members.iter().find(|member| member.node_id == node);
-        let stranger = || self.strangers.iter().find(|(_, id)| **id == node).map(|(id, _)| RaftId(*id));
-        member.map(|member| member.raft_id).or_else(stranger)
+        let non_member = || self.non_members.iter().find(|(_, id)| **id == node).map(|(id, _)| RaftId(*id));
+        member.map(|member| member.raft_id).or_else(non_member)
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -629,7 +629,7 @@ impl Machine {
         let must_wait = unsynced || self.is_installing();
         if raft.promotable() && !self.is_leader() && !must_wait {
             self.elections += 1;
-            self.effects.happened.push(Happened::Campaigned { term: Term(raft.term + 1), cause });
+            self.effects.happened.push(JournalEvent::Campaigned { term: Term(raft.term + 1), cause });
             if let Err(error) = self.node.campaign() {
                 debug!("raft did not campaign: {error}");
             }

@@ -387,7 +387,7 @@ pub struct Effects {
     /// Stop the node.
     pub stop: Option<Stop>,
     /// Events for the journal.
-    pub happened: Vec<journal::Happened>,
+    pub happened: Vec<journal::JournalEvent>,
 }
 
 /// The machine's status, for operators.

@@ -12,20 +12,23 @@ const MAX_WAITING: usize = 64;
 
 /// A queued membership change.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct QueuedChange {
     /// The caller's token; `None` for automatic promotions.
     pub token: Option<Token>,
     /// The node whose membership changes.
     pub node_id: NodeId,
     /// The change to make.
-    pub kind: WantedKind,
+    pub kind: QueuedChangeKind,
     /// Remove the member even if quorum would be lost.
     pub force: bool,
 }
 
+#[doc(hidden)]
+pub use self::QueuedChange as Wanted;
+
 /// What a membership change does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WantedKind {
+pub enum QueuedChangeKind {
     /// Adds a learner at this address.
     Join(String),
     /// Makes a learner a voter.
@@ -35,6 +38,9 @@ pub enum WantedKind {
     /// Removes a member, and marks its node as leaving the swarm.
     Leave,
 }
+
+#[doc(hidden)]
+pub use self::QueuedChangeKind as WantedKind;
 
 /// A membership change that is in the log but not yet applied.
 #[derive(Clone, Debug)]
@@ -68,7 +74,7 @@ pub struct Transfer {
 #[derive(Debug, Default)]
 pub struct Orders {
     /// Membership changes not yet proposed.
-    pub waiting: VecDeque<Wanted>,
+    pub waiting: VecDeque<QueuedChange>,
     /// The membership change that is in the log.
     pub proposed: Option<Proposed>,
     /// The transfer under way.
@@ -81,7 +87,7 @@ pub struct Orders {
 
 impl Orders {
     /// Queues a membership change. Returns false if the queue is full.
-    pub fn want(&mut self, wanted: Wanted) -> bool {
+    pub fn want(&mut self, wanted: QueuedChange) -> bool {
         if self.waiting.len() >= MAX_WAITING {
             return false;
         }

@@ -197,7 +197,7 @@ pub fn bootstrap(
 pub fn open(snapshots: &Snapshots, segment_bytes: u64, ring_bytes: usize) -> Result<(Wal, Recovery), RecoverError> {
     let (wal, recovered, applier) = opening::open(snapshots, segment_bytes, ring_bytes)?;
     let recovery = match applier {
-        Some(applier) => go_on(applier, &wal.reader(), &recovered),
+        Some(applier) => finish_recovery(applier, &wal.reader(), &recovered),
         None => recover(&wal.reader(), &recovered, snapshots, ring_bytes),
     }?;
     Ok((wal, recovery))
@@ -215,11 +215,11 @@ pub fn recover(
         Some(meta) => snapshots.load(meta.position.index)?,
         None => State::new(snapshots.lineage),
     };
-    go_on(Applier::new(Arc::new(Store::new(state, ring_bytes))), reader, recovered)
+    finish_recovery(Applier::new(Arc::new(Store::new(state, ring_bytes))), reader, recovered)
 }
 
 /// [`recover`] from an applier that has the newest snapshot, and perhaps committed entries after it.
-fn go_on(mut applier: Applier, reader: &LogReader, recovered: &Recovered) -> Result<Recovery, RecoverError> {
+fn finish_recovery(mut applier: Applier, reader: &LogReader, recovered: &Recovered) -> Result<Recovery, RecoverError> {
     let mark = recovered.snapshot.clone().map(SnapshotMark::from).unwrap_or_default();
     let mut applied = recovered.hard_state.commit.max(mark.position.index);
     let mut next = applier.store().view(State::applied).index.next();

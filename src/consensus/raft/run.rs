@@ -80,18 +80,18 @@ pub enum Input {
 
 /// A queued request. The frequent variants need no allocation.
 #[derive(Debug)]
-enum Asked {
+enum QueuedRequest {
     Propose { token: super::Token, command: Bytes },
     Read { token: super::Token },
     Other(Box<Event>),
 }
 
-impl From<Asked> for Event {
-    fn from(asked: Asked) -> Self {
+impl From<QueuedRequest> for Event {
+    fn from(asked: QueuedRequest) -> Self {
         match asked {
-            Asked::Propose { token, command } => Self::Propose { token, command },
-            Asked::Read { token } => Self::Read { token },
-            Asked::Other(event) => *event,
+            QueuedRequest::Propose { token, command } => Self::Propose { token, command },
+            QueuedRequest::Read { token } => Self::Read { token },
+            QueuedRequest::Other(event) => *event,
         }
     }
 }
@@ -101,7 +101,7 @@ const TURN: usize = 1024;
 /// Appends per turn: each may be 256 KiB.
 const APPENDS_PER_TURN: usize = 64;
 /// The maximum number of queued events for which a caller runs the turn inline.
-const FEW_EVENTS: usize = 8;
+const MAX_INLINE_EVENTS: usize = 8;
 
 /// A handle to the raft thread.
 #[derive(Clone, Debug)]
@@ -111,7 +111,7 @@ pub struct Handle {
     internal: Sender<Box<Input>>,
     urgent: Sender<Box<Event>>,
     appends: Sender<Box<Event>>,
-    requests: Sender<Asked>,
+    requests: Sender<QueuedRequest>,
     bell: Bell,
     shared: Arc<Shared>,
 }
@@ -160,9 +160,9 @@ impl Handle {
     /// Queues a proposal, read or order. Returns false if the lane is full. Wakes no thread: see [`Self::turn`].
     pub fn request(&self, event: Event) -> bool {
         let asked = match event {
-            Event::Propose { token, command } => Asked::Propose { token, command },
-            Event::Read { token } => Asked::Read { token },
-            other => Asked::Other(Box::new(other)),
+            Event::Propose { token, command } => QueuedRequest::Propose { token, command },
+            Event::Read { token } => QueuedRequest::Read { token },
+            other => QueuedRequest::Other(Box::new(other)),
         };
         self.requests.put(asked).is_ok()
     }
@@ -183,7 +183,7 @@ impl Handle {
             return false;
         }
         let waiting = self.requests.len() + self.urgent.len() + self.appends.len() + self.internal.len();
-        if waiting > FEW_EVENTS {
+        if waiting > MAX_INLINE_EVENTS {
             self.bell.ring();
             return false;
         }
@@ -257,7 +257,7 @@ pub struct Inbox {
     internal: Receiver<Box<Input>>,
     urgent: Receiver<Box<Event>>,
     appends: Receiver<Box<Event>>,
-    requests: Receiver<Asked>,
+    requests: Receiver<QueuedRequest>,
     waiter: Waiter,
     shared: Arc<Shared>,
 }
@@ -327,13 +327,13 @@ pub fn spawn(
     let back = handle.clone();
     let reader = workers.reader.clone();
     thread::spawn("logread", move || {
-        let mut told = Index(0);
+        let mut warned_upto = Index(0);
         while let Some(fetch) = fetches_in.recv() {
             let fetch: super::Fetch = fetch;
             let entries = reader.read(fetch.low, fetch.high, fetch.max_bytes).unwrap_or_else(|error| {
                 // Warn only once: the read is repeated at every heartbeat.
-                if fetch.high > told {
-                    told = fetch.high;
+                if fetch.high > warned_upto {
+                    warned_upto = fetch.high;
                     warn!("cannot read log entries from {} for a follower: {error}", fetch.low);
                 }
                 if matches!(error, ReadError::Damaged { .. } | ReadError::Io { .. }) {
@@ -387,7 +387,7 @@ struct Lanes {
     internal: Receiver<Box<Input>>,
     urgent: Receiver<Box<Event>>,
     appends: Receiver<Box<Event>>,
-    requests: Receiver<Asked>,
+    requests: Receiver<QueuedRequest>,
     shared: Arc<Shared>,
 }
 
@@ -597,7 +597,7 @@ pub fn on_applied(
 ) -> impl FnMut(apply::Progress, Vec<(u64, Outcome)>) + Send + 'static {
     let mut last = store.view(replicated);
     move |progress, outcomes| {
-        let (now, state_bytes) = store.view(|state| (unless_same(state, &last), state.all_bytes()));
+        let (now, state_bytes) = store.view(|state| (replicated_if_changed(state, &last), state.all_bytes()));
         if let Some(now) = &now {
             last = now.clone();
         }
@@ -634,7 +634,7 @@ pub fn replicated(state: &State) -> Replicated {
 }
 
 /// Returns [`replicated`] if it differs from `last`. Compares without cloning, because this runs after every batch.
-fn unless_same(state: &State, last: &Replicated) -> Option<Replicated> {
+fn replicated_if_changed(state: &State, last: &Replicated) -> Option<Replicated> {
     let settings = state.cluster().map(|cluster| cluster.spec.raft);
     let same = settings.is_none_or(|settings| settings == last.settings)
         && state.next_raft_id() == last.next_raft_id

@@ -16,10 +16,10 @@ use crate::base::types::log::Configuration;
 use crate::base::types::{Index, Position, Term};
 
 /// Bytes of applied and synced entries kept in memory for members that lack them.
-const LACKED_BYTES: u64 = 8 << 20;
+const CATCH_UP_BYTES: u64 = 8 << 20;
 /// Bytes kept in memory of entries that every member has. A follower cannot tell what others lack, and also keeps only
 /// this much. A new leader usually needs only the newest entries. It reads older ones from disk, and then keeps up to
-/// [`LACKED_BYTES`].
+/// [`CATCH_UP_BYTES`].
 const RECENT_BYTES: u64 = 256 << 10;
 /// The in-memory tail never shrinks below this capacity, in entries.
 const KEPT_SLOTS: usize = 1024;
@@ -50,7 +50,7 @@ pub struct Fetch {
 }
 
 #[derive(Debug, Default)]
-struct Asked {
+struct Pending {
     fetches: Vec<Fetch>,
     /// The first index of each read in flight.
     outstanding: Vec<u64>,
@@ -74,7 +74,7 @@ pub struct LogView {
     last: Position,
     snapshot: SnapshotMark,
     configuration: ConfState,
-    asked: RefCell<Asked>,
+    pending: RefCell<Pending>,
 }
 
 /// Payload and overhead of an entry in memory or in flight.
@@ -111,7 +111,7 @@ impl LogView {
             last,
             snapshot,
             configuration: conf_state(configuration),
-            asked: RefCell::default(),
+            pending: RefCell::default(),
         }
     }
 
@@ -126,7 +126,7 @@ impl LogView {
         let lacked = self.last.index.0.saturating_sub(matched.0);
         // Estimate from the average size of the entries in memory.
         let bytes = self.tail_bytes.checked_div(self.tail.len() as u64).map(|each| each.saturating_mul(lacked));
-        matched.next() >= self.first_in_memory() || bytes.is_some_and(|bytes| bytes <= LACKED_BYTES)
+        matched.next() >= self.first_in_memory() || bytes.is_some_and(|bytes| bytes <= CATCH_UP_BYTES)
     }
 
     /// The last entry.
@@ -186,7 +186,7 @@ impl LogView {
         self.tail_bytes = 0;
         self.configuration = conf_state(&snapshot.configuration);
         self.snapshot = snapshot;
-        self.asked.get_mut().fetched = None;
+        self.pending.get_mut().fetched = None;
     }
 
     /// A snapshot of our own state is on disk.
@@ -229,7 +229,7 @@ impl LogView {
     /// Evicts entries up to `done` (applied and synced) while over the memory budget. Entries after `everywhere`, which
     /// some member lacks, have a larger budget.
     pub fn evict(&mut self, done: Index, everywhere: Index) {
-        let budget = |entry: &Entry| if entry.index <= everywhere.0 { RECENT_BYTES } else { LACKED_BYTES };
+        let budget = |entry: &Entry| if entry.index <= everywhere.0 { RECENT_BYTES } else { CATCH_UP_BYTES };
         while self.tail.front().is_some_and(|entry| entry.index <= done.0 && self.tail_bytes > budget(entry)) {
             let entry = self.tail.pop_front().expect("front() was there");
             self.tail_bytes -= entry_bytes(&entry);
@@ -257,25 +257,25 @@ impl LogView {
 
     /// Reads asked for since the last call.
     pub fn take_fetches(&mut self) -> Vec<Fetch> {
-        std::mem::take(&mut self.asked.get_mut().fetches)
+        std::mem::take(&mut self.pending.get_mut().fetches)
     }
 
     /// A read came back. The caller passes the context on to raft, which then asks for the entries again.
     pub fn fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) -> GetEntriesContext {
-        let asked = self.asked.get_mut();
-        asked.outstanding.retain(|low| *low != fetch.low.0);
-        asked.fetched = Some((fetch.low.0, entries));
+        let pending = self.pending.get_mut();
+        pending.outstanding.retain(|low| *low != fetch.low.0);
+        pending.fetched = Some((fetch.low.0, entries));
         fetch.context
     }
 
     /// Forgets a read's result that raft did not take.
     pub fn drop_fetched(&mut self) {
-        self.asked.get_mut().fetched = None;
+        self.pending.get_mut().fetched = None;
     }
 
     /// Takes the request, as (minimum index, follower id), that the last snapshot could not satisfy.
     pub fn take_snapshot_wanted(&mut self) -> Option<(u64, u64)> {
-        self.asked.get_mut().snapshot_wanted.take()
+        self.pending.get_mut().snapshot_wanted.take()
     }
 
     fn tail_range(&self, low: u64, high: u64, max_bytes: Option<u64>) -> Vec<Entry> {
@@ -321,8 +321,8 @@ impl Storage for LogView {
         if self.tail.front().is_some_and(|entry| entry.index <= low) {
             return Ok(self.tail_range(low, high, max_size));
         }
-        let mut asked = self.asked.borrow_mut();
-        if let Some((first, entries)) = &asked.fetched
+        let mut pending = self.pending.borrow_mut();
+        if let Some((first, entries)) = &pending.fetched
             && *first == low
         {
             let entries = entries.iter().take_while(|entry| entry.index < high).cloned();
@@ -331,12 +331,12 @@ impl Storage for LogView {
         assert!(context.can_async(), "entries that raft reads synchronously are unapplied and stay in memory");
         // Deduplicate: raft-rs repeats the read for every append that it tries to send. A second follower that needs
         // the same entries is retried after its next heartbeat.
-        if !asked.outstanding.contains(&low) {
-            asked.outstanding.push(low);
+        if !pending.outstanding.contains(&low) {
+            pending.outstanding.push(low);
             // Read only up to the entries in memory, which may not be durable yet.
             let in_memory = self.first_in_memory().0;
             let (low, high) = (Index(low), Index(high.min(in_memory)));
-            asked.fetches.push(Fetch { low, high, max_bytes: max_size.unwrap_or(1 << 20), context });
+            pending.fetches.push(Fetch { low, high, max_bytes: max_size.unwrap_or(1 << 20), context });
         }
         Err(Error::Store(StorageError::LogTemporarilyUnavailable))
     }
@@ -364,7 +364,7 @@ impl Storage for LogView {
             || planted(Fault::SnapshotWithoutReceiver);
         // A receiver ignores a snapshot whose configuration lacks it, such as one taken before it joined.
         if mark.position.index.0 < request_index.max(1) || !contains || mark.position.index < self.base.index {
-            self.asked.borrow_mut().snapshot_wanted = Some((request_index, to));
+            self.pending.borrow_mut().snapshot_wanted = Some((request_index, to));
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         let mut snapshot = Snapshot::default();

@@ -104,7 +104,8 @@ impl Machine {
         }
         // A voter with a low disk still accepts removals, so it is better than a leader with a full disk.
         let level = self.disk.level;
-        if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= LEADING_LAG) {
+        if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= MAX_LAG_ENTRIES)
+        {
             self.handed_over_at = Some(now);
             let why = if self.disk.is_log_lost() { "the log is lost" } else { "the disk is almost full" };
             warn!("{why}: handing leadership over");
@@ -119,7 +120,7 @@ impl Machine {
 
 /// Whether a voter that lags by `lag` entries is a preferred target for a leadership transfer.
 pub(super) fn is_healthy(peer: &Peer, lag: u64) -> bool {
-    peer.sync_us <= HEALTHY_SYNC_US && peer.disk == DiskLevel::Ok && lag <= LEADING_LAG
+    peer.sync_us <= HEALTHY_SYNC_US && peer.disk == DiskLevel::Ok && lag <= MAX_LAG_ENTRIES
 }
 
 /// Whether a command is a change that removes objects and does nothing else.
@@ -144,12 +145,12 @@ mod tests {
     use crate::base::types::{Change, ChangeId, Expect, Kind, ObjectId, Revision, Timestamp};
 
     /// The only voter of a group, its log empty after a snapshot at index 1.
-    struct Alone {
+    struct SoleVoter {
         machine: Machine,
         now: Instant,
     }
 
-    impl Alone {
+    impl SoleVoter {
         fn new() -> Self {
             let now = Instant::from_nanos(1_000_000_000);
             let mut alone = Self { machine: crate::consensus::raft::machine::tests::machine(now, 1), now };
@@ -199,7 +200,7 @@ mod tests {
 
     #[test]
     fn changes_are_refused_with_numbers_while_the_disk_is_low_and_taken_again_after() {
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         assert_eq!(alone.propose(1, 10), []);
         for level in [DiskLevel::Low, DiskLevel::Full] {
             alone.disk(level);
@@ -227,7 +228,7 @@ mod tests {
     fn a_change_that_only_removes_is_taken_on_a_low_disk_and_not_on_a_full_one() {
         let require = Operation::Require { kind: Kind::Config, id: ObjectId(2), expect: Expect::Present };
         let create = Operation::Create(Config::default().into());
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         let mut check = |level, operations: &[&Operation], taken: bool| {
             alone.disk(level);
             alone.machine.step(alone.now, Event::Propose { token: 5, command: command(operations) });
@@ -296,13 +297,13 @@ mod tests {
         assert_eq!(machine.best_voter(|_, lag| lag == last), Some(nodes[2].1));
         let slow = Peer { sync_us: HEALTHY_SYNC_US + 1, ..Peer::default() };
         let low = Peer { disk: DiskLevel::Low, ..Peer::default() };
-        assert!(is_healthy(&Peer::default(), LEADING_LAG) && !is_healthy(&Peer::default(), LEADING_LAG + 1));
+        assert!(is_healthy(&Peer::default(), MAX_LAG_ENTRIES) && !is_healthy(&Peer::default(), MAX_LAG_ENTRIES + 1));
         assert!(!is_healthy(&slow, 0) && !is_healthy(&low, 0));
     }
 
     #[test]
     fn a_low_disk_is_not_written_on_again_and_again_for_segments_that_cannot_go() {
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         // The first snapshot frees one of three segments. Every round adds an entry to the log.
         for (segments, left, expected) in [(3, 2, true), (2, 2, false), (2, 2, false), (3, 3, true), (3, 3, false)] {
             alone.machine.step(alone.now, Event::Propose { token: 5, command: command(&[&REMOVE]) });
@@ -325,7 +326,7 @@ mod tests {
     #[test]
     fn while_the_log_grows_fast_a_snapshot_waits_until_it_would_halve_that() {
         let check = |state_bytes, after_ms, expected| {
-            let mut alone = Alone::new();
+            let mut alone = SoleVoter::new();
             for token in 0..256 {
                 alone.propose(token, 4 << 10);
             }
@@ -344,7 +345,7 @@ mod tests {
 
     #[test]
     fn a_low_disk_asks_for_a_snapshot_when_that_would_free_a_segment() {
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         alone.propose(1, 10);
         for (level, segments, expected) in [
             (DiskLevel::Ok, 3, false),
@@ -359,7 +360,7 @@ mod tests {
         // A failed snapshot is retried after a backoff.
         alone.machine.step(alone.now, Event::SnapshotFailed);
         assert!(!alone.settle().2);
-        alone.now = alone.now + SNAPSHOT_PAUSE.max(LOW_DISK_PAUSE);
+        alone.now = alone.now + SNAPSHOT_BACKOFF.max(LOW_DISK_PAUSE);
         assert!(alone.settle().2);
         // No snapshot is taken if nothing was applied since the last one.
         let report = alone.machine.report(alone.now);
@@ -372,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_came_before_the_end_of_the_log_was_applied_is_followed_by_one_more() {
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         alone.propose(1, 10);
         for expected in [true, false] {
             let report = alone.machine.report(alone.now);
@@ -388,7 +389,7 @@ mod tests {
 
     #[test]
     fn the_log_kept_for_followers_that_lag_goes_when_the_disk_is_low() {
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         for token in 1..6 {
             alone.propose(token, 400_000);
         }
@@ -406,7 +407,7 @@ mod tests {
 
     #[test]
     fn entries_are_dropped_only_on_a_full_disk_and_nothing_else_is() {
-        let mut alone = Alone::new();
+        let mut alone = SoleVoter::new();
         let mut append = Message::default();
         append.msg_type = MessageType::MsgAppend;
         let empty = append.clone();

@@ -3,7 +3,7 @@
 use super::*;
 
 /// How long a fenced leader waits for another member to take over.
-const FENCE_PATIENCE: Duration = Duration::from_secs(2);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A leader's pending stop, delayed for a leadership transfer.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub(super) struct Fencing {
 
 /// The result of comparing the voters' hashes at one mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Judgement {
+enum HashVerdict {
     /// All reported hashes match the local one.
     Agreement,
     /// A hash differs, but no majority shows that this replica is wrong.
@@ -25,20 +25,20 @@ enum Judgement {
 
 impl Machine {
     /// Takes this replica out of service. A follower stops at once. A leader refuses requests and transfers leadership,
-    /// which saves the others an election timeout. It stops when another member leads, or after [`FENCE_PATIENCE`].
+    /// which saves the others an election timeout. It stops when another member leads, or after [`FENCE_TIMEOUT`].
     pub(super) fn fence(&mut self, now: Instant, stop: Stop) {
         if self.fencing.is_some() {
             return;
         }
         self.stopping = true;
-        self.effects.happened.push(Happened::Fenced);
+        self.effects.happened.push(JournalEvent::Fenced);
         let reads = self.reads.expire(now, Duration::ZERO);
         if !reads.is_empty() {
             self.effects.replies.push(Reply::ReadFailed(reads));
         }
         if self.hand_over() {
             error!("{stop}: handing leadership over before this manager stops");
-            self.fencing = Some(Fencing { stop, until: now + FENCE_PATIENCE });
+            self.fencing = Some(Fencing { stop, until: now + FENCE_TIMEOUT });
         } else {
             self.effects.stop = Some(stop);
         }
@@ -75,11 +75,11 @@ impl Machine {
     pub(super) fn compare_hashes(&mut self) {
         let mut alarm = None;
         for own in &self.marks {
-            match self.judge(own) {
+            match self.compare_at_mark(own) {
                 None => {}
-                Some(Judgement::Agreement) => alarm = None,
-                Some(Judgement::Alarm(text)) => alarm = Some((own.index, text)),
-                Some(Judgement::Outvoted(text)) => {
+                Some(HashVerdict::Agreement) => alarm = None,
+                Some(HashVerdict::Alarm(text)) => alarm = Some((own.index, text)),
+                Some(HashVerdict::Outvoted(text)) => {
                     self.fence_due = Some(Stop::Outvoted(text));
                     return;
                 }
@@ -90,7 +90,7 @@ impl Machine {
                 // Every ping repeats the hash, so log only when the alarm changes.
                 Some((index, text)) => {
                     error!("{text}");
-                    self.effects.happened.push(Happened::HashesDiffer { index: *index });
+                    self.effects.happened.push(JournalEvent::HashesDiffer { index: *index });
                 }
                 None => info!("the replicas' state hashes agree again"),
             }
@@ -99,7 +99,7 @@ impl Machine {
     }
 
     /// Compares the hashes at one mark; `None` if no other voter has reported one.
-    fn judge(&self, own: &StateHash) -> Option<Judgement> {
+    fn compare_at_mark(&self, own: &StateHash) -> Option<HashVerdict> {
         let voters = self.voters().count();
         let majority = voters / 2 + 1;
         let mut sums: BTreeMap<u128, Vec<RaftId>> = BTreeMap::new();
@@ -119,18 +119,18 @@ impl Machine {
         let votes = self.voters().any(|member| member.raft_id == self.raft_id);
         let with_us = ours + usize::from(votes);
         let Some((sum, others)) = sums.iter().max_by_key(|(_, members)| members.len()) else {
-            return Some(Judgement::Agreement);
+            return Some(HashVerdict::Agreement);
         };
         let count = others.len();
         if count >= majority && !planted(Fault::DivergenceUnnoticed) {
-            return Some(Judgement::Outvoted(format!(
+            return Some(HashVerdict::Outvoted(format!(
                 "the state hash {place} is {:032x} here and {sum:032x} at {count} of {voters} voters: this replica is wrong",
                 own.sum
             )));
         }
         let differ: Vec<String> = sums.values().flatten().map(ToString::to_string).collect();
         let differ = differ.join(" and ");
-        Some(Judgement::Alarm(if with_us >= majority {
+        Some(HashVerdict::Alarm(if with_us >= majority {
             format!(
                 "member {differ} has another state hash {place} than {with_us} of {voters} voters: its replica is wrong"
             )

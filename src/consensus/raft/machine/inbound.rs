@@ -3,7 +3,7 @@
 use super::*;
 
 /// How far a message's term may exceed the local term: twelve days of one election per second.
-const MOST_TERMS_AHEAD: u64 = 1 << 20;
+const MAX_TERMS_AHEAD: u64 = 1 << 20;
 
 impl Machine {
     pub(super) fn on_peer(&mut self, now: Instant, from: NodeId, message: Message) {
@@ -21,18 +21,18 @@ impl Machine {
                 return;
             }
             None if is_vote && planted(Fault::StrangersNotHeard) => return,
-            None if !STRANGERS_MAY.contains(&message.msg_type) => return,
+            None if !NON_MEMBER_MESSAGES.contains(&message.msg_type) => return,
             None => {
-                self.strangers.insert(message.from, from);
-                if self.strangers.len() > 64 {
-                    self.strangers.pop_first();
+                self.non_members.insert(message.from, from);
+                if self.non_members.len() > 64 {
+                    self.non_members.pop_first();
                 }
             }
         }
         // A higher term spreads to every member, and lower terms are then ignored. Without this bound, a manager that
         // was removed while this one was down could block all elections by sending a huge term.
         let own_term = self.node.raft.term;
-        if own_term > 0 && message.term > own_term.saturating_add(MOST_TERMS_AHEAD) {
+        if own_term > 0 && message.term > own_term.saturating_add(MAX_TERMS_AHEAD) {
             warn!("dropping a raft message of node {from}: its term {} is far beyond {own_term}", message.term);
             return;
         }
@@ -163,7 +163,7 @@ impl Machine {
         let offered_by = |offered: &Message| (snapshot_position(offered), offered.from);
         if let Some((offered, at)) = &mut self.offered
             && offered_by(offered) == offered_by(&message)
-            && now.since(*at) < SNAPSHOT_PATIENCE
+            && now.since(*at) < SNAPSHOT_FETCH_TIMEOUT
         {
             // The fetch is still running. Keep the newest offer: the sender may have been re-elected, and raft-rs
             // ignores older terms.
@@ -180,7 +180,7 @@ impl Machine {
         };
         let mark = SnapshotMark { position, configuration, bytes: 0 };
         self.offered = Some((message, now));
-        self.effects.happened.push(Happened::SnapshotOffered { index: position.index });
+        self.effects.happened.push(JournalEvent::SnapshotOffered { index: position.index });
         self.effects.fetch_snapshot = Some(FetchSnapshot { from, mark });
     }
 

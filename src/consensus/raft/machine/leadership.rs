@@ -40,9 +40,9 @@ impl Machine {
             return;
         }
         let happened = match state {
-            StateRole::Leader => Happened::BecameLeader { term },
-            _ if leader != 0 => Happened::Follows { leader: RaftId(leader), term },
-            _ => Happened::LostLeader { term },
+            StateRole::Leader => JournalEvent::BecameLeader { term },
+            _ if leader != 0 => JournalEvent::Follows { leader: RaftId(leader), term },
+            _ => JournalEvent::LostLeader { term },
         };
         let same = before.2 == leader && before.1 == term.0 && state != StateRole::Leader;
         if !same {
@@ -70,11 +70,11 @@ impl Machine {
         let serves = self.node.raft.raft_log.term(self.applied.0) == Ok(term.0);
         let settled = self.orders.transfer.take_if(|transfer| transfer.term != term && leader != 0 && serves);
         if let Some(Transfer { token: Some(token), to, .. }) = settled {
-            self.tell_of_transfer(token, to, leader);
+            self.answer_transfer(token, to, leader);
         }
     }
 
-    fn tell_of_transfer(&mut self, token: Token, to: RaftId, leader: u64) {
+    fn answer_transfer(&mut self, token: Token, to: RaftId, leader: u64) {
         let result = match self.node_of(leader) {
             Some(node) if to.0 == leader => OrderResult::Done(Answer::Leader(node)),
             _ => {
@@ -88,14 +88,14 @@ impl Machine {
     /// Times out a transfer that still waits for the next leader to serve. The election may fail, or a full disk may
     /// keep this manager from following the new leader.
     pub(super) fn watch_ended_transfer(&mut self, now: Instant) {
-        let patience = self.tick_interval() * self.timing.election_ticks as u32 * TRANSFER_PATIENCE;
-        let given_up = |transfer: &mut Transfer| transfer.ended.is_some_and(|ended| now.since(ended) > patience);
+        let timeout = self.tick_interval() * self.timing.election_ticks as u32 * TRANSFER_ELECTION_TIMEOUTS;
+        let given_up = |transfer: &mut Transfer| transfer.ended.is_some_and(|ended| now.since(ended) > timeout);
         let Some(Transfer { token: Some(token), to, term, .. }) = self.orders.transfer.take_if(given_up) else {
             return;
         };
         let leader = self.node.raft.leader_id;
         if leader != 0 && Term(self.node.raft.term) != term {
-            return self.tell_of_transfer(token, to, leader);
+            return self.answer_transfer(token, to, leader);
         }
         let message = format!("this manager is no longer the leader, and does not know whether member {to} leads now");
         let status = Status::new(Code::Unknown, message).with_hint("`skep members` on another manager shows who leads");

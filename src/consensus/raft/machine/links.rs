@@ -20,9 +20,9 @@ impl Machine {
             self.elections += 1;
             self.failover.timed_out();
             let term = Term(self.node.raft.term + u64::from(self.node.raft.state == StateRole::PreCandidate));
-            self.effects.happened.push(Happened::Campaigned { term, cause: Cause::Timeout });
+            self.effects.happened.push(JournalEvent::Campaigned { term, cause: Cause::Timeout });
         }
-        let expired = self.reads.expire(now, READ_LIMIT);
+        let expired = self.reads.expire(now, READ_TIMEOUT);
         if !expired.is_empty() {
             self.effects.replies.push(Reply::ReadFailed(expired));
         }
@@ -66,7 +66,7 @@ impl Machine {
         // disks may have stalled at once, and this leader still serves reads.
         if self.transfer_to_healthy() || stall > 3 * DISK_STALL && self.hand_over() {
             self.handed_over_at = Some(now);
-            self.effects.happened.push(Happened::DiskStalled);
+            self.effects.happened.push(JournalEvent::DiskStalled);
             warn!("the disk has not finished a write for {DISK_STALL:?}: handing leadership over");
         }
     }
@@ -97,7 +97,7 @@ impl Machine {
                 continue;
             }
             let since = *peer.snapshot.get_or_insert(now);
-            if now.since(since) > SNAPSHOT_PATIENCE || !peer.up {
+            if now.since(since) > SNAPSHOT_FETCH_TIMEOUT || !peer.up {
                 peer.snapshot = None;
                 // raft-rs never offers a snapshot again by itself.
                 if !planted(Fault::SnapshotFailureUntold) {
@@ -110,7 +110,7 @@ impl Machine {
     pub(super) fn on_link(&mut self, now: Instant, node: NodeId, up: bool, refused: bool) {
         let peer = self.peers.entry(node).or_default();
         if peer.up != up {
-            let happened = if up { Happened::LinkUp { node } } else { Happened::LinkDown { node, refused } };
+            let happened = if up { JournalEvent::LinkUp { node } } else { JournalEvent::LinkDown { node, refused } };
             self.effects.happened.push(happened);
         }
         peer.up = up;
@@ -184,7 +184,7 @@ mod tests {
             loop {
                 let effects = machine.finish(now);
                 for happened in &effects.happened {
-                    if let Happened::Campaigned { cause, .. } = happened {
+                    if let JournalEvent::Campaigned { cause, .. } = happened {
                         stayed_candidate += u32::from(was_candidate && *cause == Cause::Timeout);
                         causes.push(*cause);
                     }

@@ -65,7 +65,7 @@ impl Machine {
             return Some(OrderResult::Refused(status.with_hint("add one with `skep run --join`")));
         };
         self.node.transfer_leader(to.0);
-        self.effects.happened.push(Happened::HandsOver { to });
+        self.effects.happened.push(JournalEvent::HandsOver { to });
         self.orders.transfer = Some(Transfer { token: Some(token), to, term: Term(self.node.raft.term), ended: None });
         None
     }
@@ -99,10 +99,10 @@ impl Machine {
             ));
             return Some(OrderResult::Refused(status));
         }
-        self.want(Wanted { token: Some(token), node_id, kind: WantedKind::Join(addr), force: false })
+        self.want(QueuedChange { token: Some(token), node_id, kind: QueuedChangeKind::Join(addr), force: false })
     }
 
-    pub(super) fn want(&mut self, wanted: Wanted) -> Option<OrderResult> {
+    pub(super) fn want(&mut self, wanted: QueuedChange) -> Option<OrderResult> {
         if let Some(status) = self.others_without_room().filter(|_| wanted.token.is_some()) {
             return Some(OrderResult::Refused(status));
         }
@@ -137,11 +137,11 @@ impl Machine {
                  data directory",
             )));
         }
-        if let Some(status) = self.would_strand(node_id).filter(|_| !force) {
+        if let Some(status) = self.would_lose_quorum(node_id).filter(|_| !force) {
             return Some(OrderResult::Refused(status));
         }
-        let kind = if for_good { WantedKind::Leave } else { WantedKind::Remove };
-        let wanted = Wanted { token: Some(token), node_id, kind, force };
+        let kind = if for_good { QueuedChangeKind::Leave } else { QueuedChangeKind::Remove };
+        let wanted = QueuedChange { token: Some(token), node_id, kind, force };
         if member.raft_id == self.raft_id {
             // A removed leader would keep sending heartbeats for ever, so hand over and let the next leader remove it.
             if self.node.raft.lead_transferee.is_none() && !self.hand_over() {
@@ -157,7 +157,7 @@ impl Machine {
 
     /// An error if removing this voter would lose quorum. A majority of the remaining voters must be reachable and have
     /// disk space.
-    fn would_strand(&self, node_id: NodeId) -> Option<Status> {
+    fn would_lose_quorum(&self, node_id: NodeId) -> Option<Status> {
         let left = self.voters().filter(|member| member.node_id != node_id).count();
         let needed = left / 2 + 1;
         let left_with = |is_fit: &dyn Fn(&Member) -> bool| {
@@ -224,13 +224,13 @@ impl Machine {
         if !free {
             return;
         }
-        if self.orders.waiting.front().is_some_and(|next| self.knows_too_little(next)) {
+        if self.orders.waiting.front().is_some_and(|next| self.removal_must_wait(next)) {
             return;
         }
         let Some(wanted) = self.orders.waiting.pop_front() else { return };
         // Check quorum again: voters may have left or failed while the order was queued.
-        let goes = matches!(wanted.kind, WantedKind::Remove | WantedKind::Leave) && !wanted.force;
-        if let Some(status) = self.would_strand(wanted.node_id).filter(|_| goes) {
+        let goes = matches!(wanted.kind, QueuedChangeKind::Remove | QueuedChangeKind::Leave) && !wanted.force;
+        if let Some(status) = self.would_lose_quorum(wanted.node_id).filter(|_| goes) {
             if let Some(token) = wanted.token {
                 self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));
             }
@@ -238,21 +238,21 @@ impl Machine {
         }
         let member = self.replicated.members.iter().find(|member| member.node_id == wanted.node_id);
         let (kind, id, change) = match (wanted.kind, member) {
-            (WantedKind::Join(addr), None) => {
+            (QueuedChangeKind::Join(addr), None) => {
                 let raft_id = self.replicated.next_raft_id;
                 let change = MemberChange::AddLearner { raft_id, node_id: wanted.node_id, addr };
                 (ConfChangeType::AddLearnerNode, raft_id, change)
             }
-            (WantedKind::Promote(raft_id), Some(member))
+            (QueuedChangeKind::Promote(raft_id), Some(member))
                 if member.role == MemberRole::Learner && self.is_up(member.node_id) =>
             {
                 (ConfChangeType::AddNode, raft_id, MemberChange::Promote { raft_id })
             }
-            (WantedKind::Remove, Some(member)) if member.raft_id != self.raft_id => {
+            (QueuedChangeKind::Remove, Some(member)) if member.raft_id != self.raft_id => {
                 let raft_id = member.raft_id;
                 (ConfChangeType::RemoveNode, raft_id, MemberChange::Remove { raft_id })
             }
-            (WantedKind::Leave, Some(member)) if member.raft_id != self.raft_id => {
+            (QueuedChangeKind::Leave, Some(member)) if member.raft_id != self.raft_id => {
                 let raft_id = member.raft_id;
                 (ConfChangeType::RemoveNode, raft_id, MemberChange::Leave { raft_id })
             }
@@ -284,8 +284,8 @@ impl Machine {
 
     /// Whether `next` removes the other of two voters before that voter knows that the two-voter configuration is
     /// committed. It could then still be elected with the vote of a former member. See [`Self::conclude_removal`].
-    fn knows_too_little(&self, next: &Wanted) -> bool {
-        let removes = matches!(next.kind, WantedKind::Remove | WantedKind::Leave);
+    fn removal_must_wait(&self, next: &QueuedChange) -> bool {
+        let removes = matches!(next.kind, QueuedChangeKind::Remove | QueuedChangeKind::Leave);
         let other = self.voters().find(|member| member.node_id == next.node_id && member.raft_id != self.raft_id);
         let Some(other) = other.filter(|_| removes && self.voters().count() == 2) else { return false };
         let known = self.node.raft.prs().get(other.raft_id.0).map_or(0, |progress| progress.committed_index);
@@ -299,7 +299,7 @@ impl Machine {
     ///
     /// This is safe because, with two voters, every election and commit needs both. So no other entry was committed at
     /// that index, and this member rejects any candidate that lacks the entry. The other voter knew the two-voter
-    /// configuration before the entry was written ([`Self::knows_too_little`]). A leader never removes itself, so no
+    /// configuration before the entry was written ([`Self::removal_must_wait`]). A leader never removes itself, so no
     /// entry can have removed this member meanwhile.
     pub(super) fn conclude_removal(&mut self) {
         let voters: Vec<u64> = self.voters().map(|member| member.raft_id.0).collect();
@@ -364,14 +364,14 @@ impl Machine {
                     is_following
                         && progress.recent_active
                         && progress.matched > 0
-                        && progress.matched + LEADING_LAG >= last
-                        && self.bytes_after(Index(progress.matched)) <= LEARNING_BYTES
+                        && progress.matched + MAX_LAG_ENTRIES >= last
+                        && self.bytes_after(Index(progress.matched)) <= MAX_LEARNER_LAG_BYTES
                 })
         });
         if let Some(member) = candidate {
-            let kind = WantedKind::Promote(member.raft_id);
+            let kind = QueuedChangeKind::Promote(member.raft_id);
             let node_id = member.node_id;
-            self.orders.want(Wanted { token: None, node_id, kind, force: false });
+            self.orders.want(QueuedChange { token: None, node_id, kind, force: false });
         }
     }
 
@@ -382,7 +382,7 @@ impl Machine {
         }
         let Some(to) = self.best_voter(is_fit) else { return false };
         self.node.transfer_leader(to.0);
-        self.effects.happened.push(Happened::HandsOver { to });
+        self.effects.happened.push(JournalEvent::HandsOver { to });
         if self.orders.transfer.is_none() {
             self.orders.transfer = Some(Transfer { token: None, to, term: Term(self.node.raft.term), ended: None });
         }

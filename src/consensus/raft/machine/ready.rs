@@ -4,7 +4,7 @@ use super::*;
 
 impl Machine {
     pub(super) fn run_ready_loop(&mut self, now: Instant) {
-        self.spare_readys(now);
+        self.bypass_ready_while_stalled(now);
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             let number = ready.number();
@@ -32,7 +32,7 @@ impl Machine {
                 self.effects.install = Some(position);
                 // The snapshot makes all earlier segments obsolete.
                 self.effects.compact = Some(position.index.next());
-                self.effects.happened.push(Happened::SnapshotInstalled { index: position.index });
+                self.effects.happened.push(JournalEvent::SnapshotInstalled { index: position.index });
                 persist_snapshot = Some(wal::SnapshotMark::Installed(position));
             }
             let entries = ready.take_entries();
@@ -66,7 +66,7 @@ impl Machine {
     /// While the disk is stalled, handles messages without creating a Ready for them. raft-rs keeps every Ready until
     /// the oldest is durable, and this machine keeps the messages that wait for it. A log that waits days for space
     /// would thus accumulate heartbeats. Messages that need a sync are dropped instead, and Raft retransmits.
-    fn spare_readys(&mut self, now: Instant) {
+    fn bypass_ready_while_stalled(&mut self, now: Instant) {
         if self.in_flight.front().is_none_or(|oldest| now.since(oldest.since) <= DISK_STALL) {
             return;
         }
@@ -110,7 +110,7 @@ impl Machine {
             if granted {
                 self.failover.cancel();
             }
-            let hasty = matches!(
+            let needs_only_term = matches!(
                 message.msg_type,
                 MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex | MessageType::MsgReadIndexResp
             );
@@ -118,7 +118,7 @@ impl Machine {
             let too_early = planted(Fault::AppendAnsweredBeforeSync)
                 && message.msg_type == MessageType::MsgAppendResponse
                 || planted(Fault::VoteAnsweredBeforeSync) && message.msg_type == MessageType::MsgRequestVoteResponse;
-            if hasty && durable || too_early {
+            if needs_only_term && durable || too_early {
                 self.send(message);
             } else if let Some(outgoing) = self.address(message) {
                 held.push(outgoing);
@@ -180,7 +180,7 @@ impl Machine {
         let Some(since) = done.find(|flight| flight.sync).map(|flight| flight.since) else { return };
         let took = now.since(since);
         if took > Duration::from_micros(HEALTHY_SYNC_US) {
-            self.effects.happened.push(Happened::SlowSync { ms: took.as_millis() as u64, times: 1 });
+            self.effects.happened.push(JournalEvent::SlowSync { ms: took.as_millis() as u64, times: 1 });
         }
     }
 

@@ -61,22 +61,22 @@ impl Machine {
         let committed = Index(self.node.raft.raft_log.committed);
         self.node.step(message).ok()?;
         // The appends carry the commit index.
-        self.commit_told = committed;
+        self.commit_sent = committed;
         Some((first, Term(self.node.raft.term)))
     }
 
     /// Sends the commit index to the followers if no append has carried it in time. By default raft-rs broadcasts every
     /// commit, which doubles the messages for a single write. Later appends, heartbeats and read rounds carry the index
     /// anyway.
-    pub(super) fn tell_commit(&mut self, now: Instant) {
+    pub(super) fn broadcast_commit(&mut self, now: Instant) {
         let committed = Index(self.node.raft.raft_log.committed);
         if !self.is_leader() {
-            (self.commit_told, self.commit_due) = (Index(0), None);
-        } else if committed <= self.commit_told {
+            (self.commit_sent, self.commit_due) = (Index(0), None);
+        } else if committed <= self.commit_sent {
             self.commit_due = None;
-        } else if *self.commit_due.get_or_insert(now + COMMIT_PATIENCE) <= now {
+        } else if *self.commit_due.get_or_insert(now + COMMIT_BROADCAST_DELAY) <= now {
             self.node.raft.bcast_append();
-            (self.commit_told, self.commit_due) = (committed, None);
+            (self.commit_sent, self.commit_due) = (committed, None);
         }
     }
 
@@ -89,8 +89,8 @@ impl Machine {
             let (term, leader) = (self.node.raft.term, self.node.raft.leader_id);
             let before = std::mem::replace(&mut self.reads_sent_to, (term, leader));
             // A leader drops pending rounds when its term ends, so retry them at once.
-            let patience = if before == (term, leader) { READ_RETRY } else { Duration::ZERO };
-            for context in self.reads.begin(now, patience) {
+            let retry_after = if before == (term, leader) { READ_RETRY } else { Duration::ZERO };
+            for context in self.reads.begin(now, retry_after) {
                 self.node.read_index(context);
             }
         }

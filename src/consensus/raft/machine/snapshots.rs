@@ -8,7 +8,7 @@ pub(super) struct Retiring {
     /// The last entry to remove.
     upto: Index,
     /// A snapshot was already in progress at the time of the request, and may be sealed with the old key.
-    another_first: bool,
+    skip_next_snapshot: bool,
     /// The replacement snapshot is on disk.
     written: bool,
 }
@@ -18,8 +18,8 @@ impl Machine {
         match &mut self.retiring {
             Some(retiring) if !retiring.written => retiring.upto = retiring.upto.max(upto),
             _ => {
-                let another_first = self.creating_snapshot;
-                self.retiring = Some(Retiring { upto, another_first, written: false });
+                let skip_next_snapshot = self.creating_snapshot;
+                self.retiring = Some(Retiring { upto, skip_next_snapshot, written: false });
             }
         }
     }
@@ -46,7 +46,7 @@ impl Machine {
     /// Whether the new snapshot at `position` is the replacement that [`Retiring`] waits for. If so, records that.
     fn retires_log(&mut self, position: Position) -> bool {
         let Some(retiring) = self.retiring.as_mut().filter(|retiring| !retiring.written) else { return false };
-        if std::mem::take(&mut retiring.another_first) || position.index < retiring.upto {
+        if std::mem::take(&mut retiring.skip_next_snapshot) || position.index < retiring.upto {
             return false;
         }
         retiring.written = true;
@@ -97,7 +97,7 @@ impl Machine {
         // Stagger by rank, so that the managers do not all write snapshots at once.
         let due = size + size / 8 * u64::from(self.rank_without(RaftId(0)));
         let wanted = self.node.mut_store().take_snapshot_wanted();
-        if self.snapshot_pause.is_some_and(|(until, _)| now < until) {
+        if self.snapshot_backoff.is_some_and(|(until, _)| now < until) {
             return;
         }
         self.retire();
@@ -129,9 +129,9 @@ impl Machine {
 
     pub(super) fn on_snapshot_created(&mut self, now: Instant, mark: SnapshotMark) {
         self.creating_snapshot = false;
-        self.snapshot_pause = None;
+        self.snapshot_backoff = None;
         let position = mark.position;
-        self.effects.happened.push(Happened::SnapshotWritten { index: position.index, bytes: mark.bytes });
+        self.effects.happened.push(JournalEvent::SnapshotWritten { index: position.index, bytes: mark.bytes });
         let answer = Answer::SnapshotWritten { position, bytes: mark.bytes };
         self.finish_snapshot_orders(OrderResult::Done(answer));
         if self.node.raft.raft_log.unstable_snapshot().is_some() {

@@ -18,7 +18,7 @@ use crate::consensus::store::{State, Store};
 use crate::consensus::wal::{self, Record, Recovered, Wal, WalError, list_snapshots};
 
 /// Entry bytes decoded per batch. The entries and their objects fit in one core's cache.
-const TOGETHER_BYTES: usize = 128 << 10;
+const BATCH_BYTES: usize = 128 << 10;
 /// An entry's size, excluding its payload.
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
@@ -57,17 +57,17 @@ pub(super) fn open(
         })
     });
     let (wal, recovered) = opened?;
-    let is_won = is_decoded
-        && !committed.is_lost
+    let is_usable = is_decoded
+        && !committed.has_failed
         && recovered.snapshot.as_ref().is_some_and(|recorded| recorded.position == snapshot)
         && applier.store().view(State::applied).index <= recovered.hard_state.commit.max(snapshot.index);
-    if !is_won {
+    if !is_usable {
         info!(
             "reading the log again: it does not continue directly from the newest snapshot, at index {}",
             snapshot.index
         );
     }
-    Ok((wal, recovered, is_won.then_some(applier)))
+    Ok((wal, recovered, is_usable.then_some(applier)))
 }
 
 /// Extracts from a log's records the committed entries after a snapshot, in order.
@@ -80,27 +80,27 @@ struct Committed {
     bytes: usize,
     /// Entries after `last`, not yet committed.
     waiting: VecDeque<Entry>,
-    is_lost: bool,
+    has_failed: bool,
 }
 
 impl Committed {
     fn after(snapshot: Position) -> Self {
         let (ready, waiting) = (Vec::new(), VecDeque::new());
-        Self { snapshot: snapshot.index, last: snapshot, ready, bytes: 0, waiting, is_lost: false }
+        Self { snapshot: snapshot.index, last: snapshot, ready, bytes: 0, waiting, has_failed: false }
     }
 
     /// Takes the next record. Passes each full batch of entries to `give`, which returns false on failure.
     fn take(&mut self, record: Record, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
         match record {
-            _ if self.is_lost => {}
+            _ if self.has_failed => {}
             Record::Entry(entry) if entry.index == self.last.index.0 + 1 + self.waiting.len() as u64 => {
                 self.waiting.push_back(entry);
             }
             Record::Entry(_) | Record::Created(_) => {}
-            Record::Truncate(from) => self.void(from),
-            Record::Installed(_) => self.void(Index(0)),
+            Record::Truncate(from) => self.truncate(from),
+            Record::Installed(_) => self.truncate(Index(0)),
             Record::HardState(hard_state) => {
-                while !self.is_lost && self.last.index < hard_state.commit {
+                while !self.has_failed && self.last.index < hard_state.commit {
                     let Some(entry) = self.waiting.pop_front() else { break };
                     self.commit(entry, give);
                 }
@@ -109,24 +109,24 @@ impl Committed {
     }
 
     /// Discards the entries from index `from` on.
-    fn void(&mut self, from: Index) {
-        self.is_lost |= from <= self.last.index && self.last.index > self.snapshot;
+    fn truncate(&mut self, from: Index) {
+        self.has_failed |= from <= self.last.index && self.last.index > self.snapshot;
         self.waiting.retain(|entry| entry.index < from.0);
     }
 
     fn commit(&mut self, entry: Entry, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
         // A falling term means that the snapshot belongs to another log. The store would panic on this entry.
-        self.is_lost |= Term(entry.term) < self.last.term;
+        self.has_failed |= Term(entry.term) < self.last.term;
         self.last = Position { term: Term(entry.term), index: Index(entry.index) };
         self.bytes += ENTRY_BYTES + entry.data.len();
         self.ready.push(entry);
-        if self.bytes >= TOGETHER_BYTES {
+        if self.bytes >= BATCH_BYTES {
             self.hand_over(give);
         }
     }
 
     fn hand_over(&mut self, give: &mut impl FnMut(&mut Vec<Entry>) -> bool) {
-        self.is_lost = self.is_lost || !give(&mut self.ready);
+        self.has_failed = self.has_failed || !give(&mut self.ready);
         self.ready.clear();
         self.bytes = 0;
     }
