@@ -10,10 +10,10 @@ use crate::base::types::{ObjectId, Timestamp};
 
 /// A resource's creation time and id. New keys go to the end of the set, which is in the CPU cache. Random ids alone
 /// would each touch a different leaf.
-pub(super) type Place = (Timestamp, ObjectId);
+pub(super) type AgeKey = (Timestamp, ObjectId);
 
 /// The number of buffered insertions: few enough for a linear search.
-const YOUNG: usize = 64;
+const BUFFER_KEYS: usize = 64;
 /// The maximum keys per run. Every change to a run copies it.
 const RUN: usize = 64;
 
@@ -21,61 +21,62 @@ const RUN: usize = 64;
 #[derive(Clone, Default)]
 pub(super) struct ByAge {
     /// Sorted, disjoint runs of short keys, each stored under its first key.
-    settled: OrdMap<Short, Arc<[Short]>>,
+    settled: OrdMap<ShortKey, Arc<[ShortKey]>>,
     /// The number of short keys in `settled`.
     shorts: usize,
     /// Keys whose short key was already taken, which is rare because ids are random. A key stays here even after its
     /// short key becomes free again.
-    doubles: OrdSet<Place>,
+    collisions: OrdSet<AgeKey>,
     /// The unsorted insertion buffer.
-    young: Vec<Place>,
+    buffered: Vec<AgeKey>,
 }
 
-/// A [`Place`] in two thirds of the space: 48 bits of the time and the first 80 bits of the id. A range lookup in the
+/// A [`AgeKey`] in two thirds of the space: 48 bits of the time and the first 80 bits of the id. A range lookup in the
 /// table recovers the full id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Short(u128);
+struct ShortKey(u128);
 
 /// The low bits of an id that a short key omits.
-const LEFT_OUT: u32 = 48;
+const OMITTED_BITS: u32 = 48;
 
-impl Short {
-    const fn of((time, id): Place) -> Self {
-        Self((time.0 as u128) << 80 | id.0 >> LEFT_OUT)
+impl ShortKey {
+    const fn of((time, id): AgeKey) -> Self {
+        Self((time.0 as u128) << 80 | id.0 >> OMITTED_BITS)
     }
 
     /// The ids that match this short key.
     const fn ids(self) -> RangeInclusive<u128> {
-        let first = self.0 << LEFT_OUT;
-        first..=first | ((1 << LEFT_OUT) - 1)
+        let first = self.0 << OMITTED_BITS;
+        first..=first | ((1 << OMITTED_BITS) - 1)
     }
 }
 
 impl ByAge {
     /// `place` must not be in the set.
-    pub fn insert(&mut self, place: Place) {
-        self.young.push(place);
-        if self.young.len() == YOUNG {
-            let mut young = std::mem::take(&mut self.young);
-            self.settle(&mut young);
-            young.clear();
-            self.young = young;
+    pub fn insert(&mut self, place: AgeKey) {
+        self.buffered.push(place);
+        if self.buffered.len() == BUFFER_KEYS {
+            let mut buffered = std::mem::take(&mut self.buffered);
+            self.settle(&mut buffered);
+            buffered.clear();
+            self.buffered = buffered;
         }
     }
 
     /// Inserts many keys directly into the tree.
-    pub fn settle(&mut self, places: &mut [Place]) {
-        places.sort_unstable_by_key(|place| Short::of(*place));
+    pub fn settle(&mut self, places: &mut [AgeKey]) {
+        places.sort_unstable_by_key(|place| ShortKey::of(*place));
         let mut places = &*places;
         while let Some(last) = places.last() {
-            let run = self.take_run(Short::of(*last));
-            let (earlier, joining) = places.split_at(places.partition_point(|it| Some(&Short::of(*it)) < run.first()));
+            let run = self.take_run(ShortKey::of(*last));
+            let (earlier, joining) =
+                places.split_at(places.partition_point(|it| Some(&ShortKey::of(*it)) < run.first()));
             let (mut merged, mut old) = (Vec::with_capacity(run.len() + joining.len()), run.iter().copied().peekable());
             for place in joining {
-                let short = Short::of(*place);
+                let short = ShortKey::of(*place);
                 merged.extend(std::iter::from_fn(|| old.next_if(|old| *old <= short)));
                 if merged.last() == Some(&short) {
-                    self.doubles.insert(*place);
+                    self.collisions.insert(*place);
                 } else {
                     merged.push(short);
                 }
@@ -87,7 +88,7 @@ impl ByAge {
     }
 
     /// Removes and returns the run that `short` belongs in. The run is empty if `short` precedes all runs.
-    fn take_run(&mut self, short: Short) -> Arc<[Short]> {
+    fn take_run(&mut self, short: ShortKey) -> Arc<[ShortKey]> {
         let first = self.settled.get_prev(&short).map(|(first, _)| *first);
         let run = first.and_then(|first| self.settled.remove(&first)).unwrap_or_default();
         self.shorts -= run.len();
@@ -96,21 +97,21 @@ impl ByAge {
 
     /// Stores the keys in runs of equal length. Splitting into a full run and a remainder would create a one-key run at
     /// each later insertion into the full run.
-    fn put_runs(&mut self, shorts: &[Short]) {
+    fn put_runs(&mut self, shorts: &[ShortKey]) {
         if !shorts.is_empty() {
             let length = shorts.len().div_ceil(shorts.len().div_ceil(RUN));
-            self.settled.extend(shorts.chunks(length).map(|run| (run[0], Arc::<[Short]>::from(run))));
+            self.settled.extend(shorts.chunks(length).map(|run| (run[0], Arc::<[ShortKey]>::from(run))));
             self.shorts += shorts.len();
         }
     }
 
     /// `place` must be in the set.
-    pub fn remove(&mut self, place: Place) {
-        if let Some(position) = self.young.iter().position(|young| *young == place) {
-            self.young.swap_remove(position);
-        } else if self.doubles.remove(&place).is_none() {
-            let mut run = self.take_run(Short::of(place)).to_vec();
-            run.retain(|short| *short != Short::of(place));
+    pub fn remove(&mut self, place: AgeKey) {
+        if let Some(position) = self.buffered.iter().position(|buffered| *buffered == place) {
+            self.buffered.swap_remove(position);
+        } else if self.collisions.remove(&place).is_none() {
+            let mut run = self.take_run(ShortKey::of(place)).to_vec();
+            run.retain(|short| *short != ShortKey::of(place));
             self.put_runs(&run);
         }
     }
@@ -120,20 +121,25 @@ impl ByAge {
     }
 
     pub fn len(&self) -> usize {
-        self.young.len() + self.shorts + self.doubles.len()
+        self.buffered.len() + self.shorts + self.collisions.len()
     }
 
     /// The ids, unordered and possibly repeated. Most ids before `from` are omitted. `place_of` must return `None` for
     /// objects of other kinds, whose ids may share a prefix with ids in this set.
-    pub fn ids(&self, objects: &Objects, from: ObjectId, place_of: impl Fn(&Stored) -> Option<Place>) -> Vec<ObjectId> {
+    pub fn ids(
+        &self,
+        objects: &Objects,
+        from: ObjectId,
+        place_of: impl Fn(&Stored) -> Option<AgeKey>,
+    ) -> Vec<ObjectId> {
         let settled = self.settled.values().flat_map(|run| run.iter().copied());
         let mut shorts: Vec<_> = settled.filter(|short| *short.ids().end() >= from.0).collect();
         // Sort by id, so that consecutive lookups touch neighbouring leaves.
         shorts.sort_unstable_by_key(|short| *short.ids().start());
-        let mut ids: Vec<_> = self.doubles.iter().chain(&self.young).map(|(_, id)| *id).collect();
+        let mut ids: Vec<_> = self.collisions.iter().chain(&self.buffered).map(|(_, id)| *id).collect();
         for short in shorts {
             let begin_so = objects.range(short.ids());
-            let has_it = begin_so.filter(|(_, stored)| place_of(stored).map(Short::of) == Some(short));
+            let has_it = begin_so.filter(|(_, stored)| place_of(stored).map(ShortKey::of) == Some(short));
             ids.extend(has_it.map(|(id, _)| ObjectId(id)));
         }
         ids
@@ -155,19 +161,19 @@ mod tests {
         Arc::new(Stored::new(resource.into()))
     }
 
-    fn place(stored: &Stored) -> Option<Place> {
+    fn place(stored: &Stored) -> Option<AgeKey> {
         Some((stored.object.meta().created_at, stored.object.id()))
     }
 
     #[test]
     fn what_was_put_in_and_not_taken_out_is_there() {
         let (mut set, mut expected, mut entropy) = (ByAge::default(), BTreeSet::new(), SeededEntropy::new(1));
-        let (mut objects, mut doubles) = (Objects::default(), 0);
+        let (mut objects, mut collisions) = (Objects::default(), 0);
         for step in 0..2000 {
             // Times repeat and sometimes go backwards, as a leader's clock may. Ids share prefixes, to force
             // collisions.
             let created = step / 3 + entropy.next_u64() % 5;
-            let id = u128::from(step) | u128::from(entropy.next_u64() % 4) << LEFT_OUT;
+            let id = u128::from(step) | u128::from(entropy.next_u64() % 4) << OMITTED_BITS;
             let stored = resource(id, created);
             let of_it = place(&stored).expect("it is one of them");
             objects.insert(id, stored);
@@ -181,15 +187,15 @@ mod tests {
                 expected.remove(&gone);
             }
             assert_eq!(set.len(), expected.len());
-            doubles = doubles.max(set.doubles.len());
+            collisions = collisions.max(set.collisions.len());
             if step % 20 == 0 {
                 let found: BTreeSet<_> = set.ids(&objects, ObjectId(0), place).into_iter().collect();
                 assert_eq!(found, expected.iter().map(|(_, id)| *id).collect(), "after {step}");
                 // A short key does not match objects of another kind.
-                assert!(set.ids(&objects, ObjectId(0), |_| None).len() <= set.doubles.len() + set.young.len());
+                assert!(set.ids(&objects, ObjectId(0), |_| None).len() <= set.collisions.len() + set.buffered.len());
             }
         }
-        assert!(doubles > 50, "{doubles} shared a short");
+        assert!(collisions > 50, "{collisions} shared a short");
         for place in expected {
             assert!(!set.is_empty());
             set.remove(place);
@@ -199,11 +205,11 @@ mod tests {
 
     #[test]
     fn a_place_is_the_first_of_another_only_if_time_and_id_begin_alike() {
-        let short = |time, id| Short::of((Timestamp(time), ObjectId(id)));
+        let short = |time, id| ShortKey::of((Timestamp(time), ObjectId(id)));
         let id = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
         assert_eq!(short(9, id), short(9, id | 0x8888_8888_8888));
-        assert!(short(9, id) < short(10, 0) && short(9, id) < short(9, id + (1 << LEFT_OUT)));
-        assert!(short(9, id).ids().contains(&id) && !short(9, id).ids().contains(&(id + (1 << LEFT_OUT))));
+        assert!(short(9, id) < short(10, 0) && short(9, id) < short(9, id + (1 << OMITTED_BITS)));
+        assert!(short(9, id).ids().contains(&id) && !short(9, id).ids().contains(&(id + (1 << OMITTED_BITS))));
         assert_eq!(*short(u64::MAX, u128::MAX).ids().end(), u128::MAX);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::state::{State, Stored};
-use super::table::{New, Taken};
+use super::table::{Conflict, New};
 use super::watch::{Event, EventBatch, Events};
 use crate::base::sys::faults::{Fault, planted};
 use crate::base::sys::time;
@@ -164,8 +164,8 @@ fn create(state: &mut State, new: New) -> Result<Event, Refusal> {
     let (kind, id) = (new.kind, new.id);
     check_shape(&new.stored.object)?;
     match state.create(&new) {
-        Err(Taken::Id) => return Err(Refusal::Exists { kind, id }),
-        Err(Taken::Name(holder)) => return Err(Refusal::NameConflict { kind, holder }),
+        Err(Conflict::Id) => return Err(Refusal::Exists { kind, id }),
+        Err(Conflict::Name(holder)) => return Err(Refusal::NameConflict { kind, holder }),
         Ok(()) => {}
     }
     Ok(Event { action: Action::Create, object: new.stored, old: None })

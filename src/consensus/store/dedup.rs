@@ -24,12 +24,12 @@ use crate::base::types::{ChangeId, Outcome, Refusal, Revision};
 #[derive(Clone)]
 pub(super) struct Ring {
     /// The records, indexed by [`slot`].
-    records: Pages<Remembered>,
+    records: Pages<PackedRecord>,
     len: u64,
     /// The head of each [`chain`].
     heads: Pages<Head>,
     /// The outcomes of refused changes. They are stored separately because they are rare and larger than commits.
-    refused: OrdMap<Place, Arc<(Revision, Outcome)>>,
+    refused: OrdMap<Sequence, Arc<(Revision, Outcome)>>,
     /// The number of evicted records, which is also the sequence number of the oldest remaining one.
     forgotten: u64,
     bytes: u64,
@@ -74,24 +74,25 @@ pub(super) struct Record {
 /// A record in 28 bytes.
 #[derive(Clone, Copy, Default)]
 #[repr(Rust, packed(4))]
-struct Remembered {
+struct PackedRecord {
     id: [u64; 2],
     /// The revision of the commit, which is `Record::at` plus one. Zero if the outcome is in `Ring::refused`.
     committed: u64,
     /// The next older record in the same chain.
-    older: Place,
+    older: Sequence,
 }
 
 /// The low 32 bits of a record's sequence number, unique among the records in the ring.
-type Place = u32;
+type Sequence = u32;
 
-/// A chain's table entry. The low bits are those of the newest record's [`Place`]. The high bits are a Bloom filter
+/// A chain's table entry. The low bits are those of the newest record's [`Sequence`]. The high bits are a Bloom filter
 /// with one bit (*mark*) per id. An empty chain's head may hold any value: at worst it points to other ids.
 type Head = u32;
 
-/// The bits of a [`Head`] that hold a [`Place`]. Three more than a slot needs, so that a stale head rarely looks live.
-const PLACE_BITS: u32 = MAX_REMEMBERED_CHANGES.ilog2() + 3;
-const MARKS: Head = Head::MAX << PLACE_BITS;
+/// The bits of a [`Head`] that hold a [`Sequence`]. Three more than a slot needs, so that a stale head rarely looks
+/// live.
+const SEQUENCE_BITS: u32 = MAX_REMEMBERED_CHANGES.ilog2() + 3;
+const MARKS: Head = Head::MAX << SEQUENCE_BITS;
 
 /// Twice the number of records, so that most new ids find an empty chain. The table takes at most 1 MiB.
 const CHAINS: u64 = 2 * MAX_REMEMBERED_CHANGES as u64;
@@ -103,12 +104,12 @@ const CHAINS: u64 = 2 * MAX_REMEMBERED_CHANGES as u64;
 fn chain(id: ChangeId) -> (usize, Head) {
     static SEED: LazyLock<u64> = LazyLock::new(|| OsEntropy.next_u64());
     let hash = xxh3_64_with_seed(&id.0.to_le_bytes(), *SEED);
-    ((hash % CHAINS) as usize, 1 << (PLACE_BITS + (hash >> 32) as u32 % MARKS.count_ones()))
+    ((hash % CHAINS) as usize, 1 << (SEQUENCE_BITS + (hash >> 32) as u32 % MARKS.count_ones()))
 }
 
-const fn slot(place: Place) -> usize {
-    const { assert!(MAX_REMEMBERED_CHANGES.is_power_of_two(), "places begin again at zero after 2^32") };
-    place as usize % MAX_REMEMBERED_CHANGES
+const fn slot(sequence: Sequence) -> usize {
+    const { assert!(MAX_REMEMBERED_CHANGES.is_power_of_two(), "sequence numbers wrap at 2^32") };
+    sequence as usize % MAX_REMEMBERED_CHANGES
 }
 
 const REFUSED: &str = "what was not committed was refused";
@@ -136,22 +137,22 @@ impl Ring {
     }
 
     pub fn get(&self, id: ChangeId) -> Option<Outcome> {
-        self.find(id).map(|(place, remembered)| self.unpack(place, remembered).expect(REFUSED).outcome)
+        self.find(id).map(|(sequence, remembered)| self.unpack(sequence, remembered).expect(REFUSED).outcome)
     }
 
-    fn find(&self, id: ChangeId) -> Option<(Place, Remembered)> {
+    fn find(&self, id: ChangeId) -> Option<(Sequence, PackedRecord)> {
         let (chain, mark) = chain(id);
         let head = self.heads.get(chain);
         if head & mark == 0 {
             return None;
         }
-        let (mut place, mut before) = (self.newest(head), self.len);
-        while self.position(place) < before {
-            let found = self.records.get(slot(place));
+        let (mut sequence, mut before) = (self.newest(head), self.len);
+        while self.position(sequence) < before {
+            let found = self.records.get(slot(sequence));
             if found.id() == id {
-                return Some((place, found));
+                return Some((sequence, found));
             }
-            (place, before) = (found.older, self.position(place));
+            (sequence, before) = (found.older, self.position(sequence));
         }
         None
     }
@@ -163,24 +164,24 @@ impl Ring {
     }
 
     /// The record that `head` points to.
-    const fn newest(&self, head: Head) -> Place {
-        self.place(self.position(head & !MARKS) % (1 << PLACE_BITS))
+    const fn newest(&self, head: Head) -> Sequence {
+        self.sequence(self.position(head & !MARKS) % (1 << SEQUENCE_BITS))
     }
 
     /// A record's offset from the oldest record; at least `len` if it was evicted.
-    const fn position(&self, place: Place) -> u64 {
-        place.wrapping_sub(self.forgotten as Place) as u64
+    const fn position(&self, sequence: Sequence) -> u64 {
+        sequence.wrapping_sub(self.forgotten as Sequence) as u64
     }
 
     /// The inverse of [`Self::position`].
-    const fn place(&self, position: u64) -> Place {
-        (self.forgotten + position) as Place
+    const fn sequence(&self, position: u64) -> Sequence {
+        (self.forgotten + position) as Sequence
     }
 
     /// Expands a packed record. Returns `None` if a refusal is missing from `refused`, which means memory corruption.
-    fn unpack(&self, place: Place, remembered: Remembered) -> Option<Record> {
+    fn unpack(&self, sequence: Sequence, remembered: PackedRecord) -> Option<Record> {
         let (at, outcome) = match Revision(remembered.committed) {
-            Revision(0) => (**self.refused.get(&place)?).clone(),
+            Revision(0) => (**self.refused.get(&sequence)?).clone(),
             revision => (Revision(revision.0 - 1), Outcome::Committed(revision)),
         };
         Some(Record { id: remembered.id(), at, outcome })
@@ -203,12 +204,12 @@ impl Ring {
     /// Remembers the outcome of a change that is not remembered yet; forgets the oldest ones that no longer fit.
     pub fn push(&mut self, record: &Record) {
         debug_assert!(self.find(record.id).is_none(), "a change is judged once");
-        let (place, (chain, mark)) = (self.place(self.len), chain(record.id));
+        let (sequence, (chain, mark)) = (self.sequence(self.len), chain(record.id));
         let head = self.heads.get(chain);
-        let remembered = Remembered::new(record, self.newest(head));
+        let remembered = PackedRecord::new(record, self.newest(head));
         // Clear the Bloom filter once all of the chain's records are evicted.
         let kept = if self.position(remembered.older) < self.len { MARKS } else { 0 };
-        self.heads.set(chain, (head & kept) | mark | (place & !MARKS));
+        self.heads.set(chain, (head & kept) | mark | (sequence & !MARKS));
         let most = if planted(Fault::ChangeForgottenEarly) { 8 } else { self.limits.records };
         // Evict first: in a full ring the oldest record occupies the new record's slot.
         while self.len > 0 && (self.len >= most || self.bytes + remembered.bytes() > self.limits.bytes) {
@@ -218,9 +219,9 @@ impl Ring {
             self.hash = self.hash.wrapping_add(hash::change(self.forgotten + self.len, record));
         }
         if remembered.committed == 0 {
-            self.refused.insert(place, Arc::new((record.at, record.outcome.clone())));
+            self.refused.insert(sequence, Arc::new((record.at, record.outcome.clone())));
         }
-        self.records.set(slot(place), remembered);
+        self.records.set(slot(sequence), remembered);
         self.bytes += remembered.bytes();
         self.len += 1;
     }
@@ -250,11 +251,11 @@ impl Ring {
     }
 
     fn pop(&mut self) {
-        let place = self.place(0);
-        let remembered = self.records.get(slot(place));
-        let record = self.unpack(place, remembered).expect(REFUSED);
+        let sequence = self.sequence(0);
+        let remembered = self.records.get(slot(sequence));
+        let record = self.unpack(sequence, remembered).expect(REFUSED);
         if remembered.committed == 0 {
-            self.refused.remove(&place);
+            self.refused.remove(&sequence);
         }
         self.len -= 1;
         self.bytes -= remembered.bytes();
@@ -274,34 +275,35 @@ impl Ring {
     }
 
     pub fn get_at(&self, position: u64) -> Option<Record> {
-        let place = (position < self.len).then(|| self.place(position))?;
-        self.unpack(place, self.records.get(slot(place)))
+        let sequence = (position < self.len).then(|| self.sequence(position))?;
+        self.unpack(sequence, self.records.get(slot(sequence)))
     }
 
     /// The digest of the record at `position`; zero if the record is missing or a lookup of its id does not find it.
     pub fn digest_at(&self, position: u64) -> u128 {
-        let is_found = |record: &Record| self.find(record.id).is_some_and(|(place, _)| place == self.place(position));
+        let is_found =
+            |record: &Record| self.find(record.id).is_some_and(|(sequence, _)| sequence == self.sequence(position));
         self.get_at(position).filter(is_found).map_or(0, |record| hash::change(self.forgotten + position, &record))
     }
 
     /// Corrupts a record without updating the hash.
     #[cfg(test)]
-    pub fn rot(&mut self, id: ChangeId) {
-        let (place, remembered) = self.find(id).expect("a test rots what is there");
-        self.records.set(slot(place), Remembered { committed: 1 << 40, ..remembered });
+    pub fn corrupt(&mut self, id: ChangeId) {
+        let (sequence, remembered) = self.find(id).expect("a test rots what is there");
+        self.records.set(slot(sequence), PackedRecord { committed: 1 << 40, ..remembered });
     }
 
     /// Corrupts a committed record so that it looks refused.
     #[cfg(test)]
-    pub fn rot_outcome(&mut self, id: ChangeId) {
-        let (place, remembered) = self.find(id).expect("a test rots what is there");
-        self.records.set(slot(place), Remembered { committed: 0, ..remembered });
+    pub fn corrupt_outcome(&mut self, id: ChangeId) {
+        let (sequence, remembered) = self.find(id).expect("a test rots what is there");
+        self.records.set(slot(sequence), PackedRecord { committed: 0, ..remembered });
     }
 
     /// Corrupts the chain head that points to a record.
     #[cfg(test)]
-    pub fn rot_place(&mut self, id: ChangeId) {
-        self.heads.set(chain(id).0, MARKS | self.place(self.len));
+    pub fn corrupt_head(&mut self, id: ChangeId) {
+        self.heads.set(chain(id).0, MARKS | self.sequence(self.len));
     }
 
     pub fn len(&self) -> u64 {
@@ -350,8 +352,8 @@ impl Ring {
     }
 }
 
-impl Remembered {
-    fn new(record: &Record, older: Place) -> Self {
+impl PackedRecord {
+    fn new(record: &Record, older: Sequence) -> Self {
         let committed = match record.outcome {
             Outcome::Committed(revision) if revision.0.checked_sub(1) == Some(record.at.0) => revision.0,
             _ => 0,
@@ -425,7 +427,7 @@ mod tests {
         let ids: Vec<_> = (0..).map(ChangeId).filter(|id| chain(*id).0 < 8).take(80).collect();
         let mut entropy = SeededEntropy::new(3);
         // Sequence numbers wrap after 2^32 records, and sooner in chain heads.
-        for forgotten in [0, (1 << PLACE_BITS) - 9, (1 << 32) - 9] {
+        for forgotten in [0, (1 << SEQUENCE_BITS) - 9, (1 << 32) - 9] {
             for limits in [Limits { records: 40, bytes: 1 << 20 }, Limits { records: 1000, bytes: 600 }] {
                 let mut ring = Ring::resume(limits, forgotten, Horizons::default());
                 let (mut expected, mut revision) = (VecDeque::<Record>::new(), 1);

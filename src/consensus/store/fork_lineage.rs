@@ -44,7 +44,7 @@ impl State {
             lineage,
             applied: Position { term: term.max(voted).next(), index: index.next() },
             revision: Revision(self.revision.0 + era),
-            membership: Arc::new(self.membership.succeed(node_id, addr.into())),
+            membership: Arc::new(self.membership.for_new_lineage(node_id, addr.into())),
             ring,
             ..self
         }

@@ -10,7 +10,7 @@ use std::sync::atomic::{
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::state::State;
-use super::watch::{Cursor, EVENT_OVERHEAD_BYTES, EventBatch, News, WatchError};
+use super::watch::{Cursor, EVENT_OVERHEAD_BYTES, EventBatch, RecentChanges, WatchError};
 use crate::base::sys::faults::{Fault, planted};
 use crate::base::sys::heavy::Heavy;
 use crate::base::types::{Lineage, Revision};
@@ -154,7 +154,7 @@ impl Store {
 
     /// The changes after revision `from`, limited to the newest `max_bytes`. Many selective watchers can share the
     /// result instead of each locking the store for the same batches.
-    pub fn news(&self, from: Revision, max_bytes: u64) -> News {
+    pub fn news(&self, from: Revision, max_bytes: u64) -> RecentChanges {
         let inner = self.lock();
         let (lineage, ring) = (inner.state.lineage(), &inner.ring);
         let mut bytes = 0;
@@ -164,7 +164,11 @@ impl Store {
         };
         let count = ring.batches.len();
         let first = count - ring.batches.range(ring.place_after(from).min(count)..).rev().take_while(fits).count();
-        News::new(lineage, Revision(ring.base.0 + first as u64), ring.batches.range(first..).cloned().collect())
+        RecentChanges::new(
+            lineage,
+            Revision(ring.base.0 + first as u64),
+            ring.batches.range(first..).cloned().collect(),
+        )
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -195,7 +199,7 @@ impl Inner {
 const POLL_BYTES: u64 = 256 << 10;
 
 /// The number of batches prefetched together before their eviction.
-const TOGETHER: u64 = 8;
+const PREFETCH_BATCHES: u64 = 8;
 
 impl WatchRing {
     /// The batches that the cursor has not seen.
@@ -213,14 +217,14 @@ impl WatchRing {
         assert_eq!(batch.revision, Revision(self.base.0 + self.batches.len() as u64).next(), "revisions are dense");
         self.bytes += batch.bytes;
         self.batches.push_back(Arc::new(batch));
-        let (mut evicted, group) = (Vec::new(), self.base.0 / TOGETHER);
+        let (mut evicted, group) = (Vec::new(), self.base.0 / PREFETCH_BATCHES);
         while self.bytes > self.capacity && self.batches.len() > 1 {
             let oldest = self.batches.pop_front().expect("there are two");
             self.bytes -= oldest.bytes;
             self.base = oldest.revision;
             evicted.push(oldest);
         }
-        if self.base.0 / TOGETHER != group {
+        if self.base.0 / PREFETCH_BATCHES != group {
             self.fetch_oldest();
         }
         evicted
@@ -228,7 +232,7 @@ impl WatchRing {
 
     /// Prefetches the next batches to be evicted, so that their CPU cache misses overlap.
     fn fetch_oldest(&self) {
-        let oldest = || self.batches.iter().take(TOGETHER as usize);
+        let oldest = || self.batches.iter().take(PREFETCH_BATCHES as usize);
         let events = || oldest().filter_map(|batch| batch.events.first());
         oldest().for_each(|batch| {
             black_box(Arc::strong_count(batch));

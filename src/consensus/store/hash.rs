@@ -21,7 +21,7 @@ const COUNTERS: u64 = 1;
 
 /// An object's digest, and the length of its encoding.
 pub fn object(object: &Object) -> (u128, usize) {
-    share(OBJECT, object)
+    digest(OBJECT, object)
 }
 
 /// The digest of an already encoded object.
@@ -31,16 +31,16 @@ pub fn encoded_object(bytes: &[u8]) -> u128 {
 
 /// The digest of the remembered change with this sequence number.
 pub fn change(number: u64, record: &Record) -> u128 {
-    share(!number, record).0
+    digest(!number, record).0
 }
 
 /// The digest of the state's counters and membership.
 pub fn counters(counters: &impl Serialize) -> u128 {
-    share(COUNTERS, counters).0
+    digest(COUNTERS, counters).0
 }
 
 /// Returns a value's digest and encoded length. Reuses a buffer, because this runs several times per log entry.
-fn share(seed: u64, value: &impl Serialize) -> (u128, usize) {
+fn digest(seed: u64, value: &impl Serialize) -> (u128, usize) {
     thread_local! {
         static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }

@@ -31,13 +31,13 @@ impl Membership {
 
     /// The single-member group that starts a new lineage. All former Raft ids count as removed, including this node's.
     /// The floors are cleared, because the logs that they describe are gone.
-    pub fn succeed(&self, node_id: NodeId, addr: String) -> Self {
+    pub fn for_new_lineage(&self, node_id: NodeId, addr: String) -> Self {
         let raft_id = self.next_raft_id;
         let member = Member { raft_id, node_id, addr, role: MemberRole::Voter };
         let members = BTreeMap::from([(raft_id, member)]);
         let mut revoked = self.revoked.clone();
         // This node may have been removed before the other managers were lost.
-        revoked.pardon(node_id);
+        revoked.unrevoke(node_id);
         Self { members, next_raft_id: raft_id.next(), floors: BTreeMap::new(), revoked }
     }
 

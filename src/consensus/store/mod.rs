@@ -78,4 +78,7 @@ pub use snapshot::{SNAPSHOT_CHUNK_BYTES, SnapshotDecoder, SnapshotEncoder, Snaps
 pub use state::{MAX_CANDIDATES, ResolveError, State, Stored};
 use table::Objects;
 pub use table::Search;
-pub use watch::{Cursor, Event, EventBatch, News, WatchError};
+pub use watch::{Cursor, Event, EventBatch, RecentChanges, WatchError};
+
+#[doc(hidden)]
+pub use watch::RecentChanges as News;

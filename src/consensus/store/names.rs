@@ -76,7 +76,7 @@ impl NameKey {
 
 impl Names {
     /// Adds this key's path to a prefetch.
-    pub fn add_way<'a>(&'a self, key: NameKey, paths: &mut Paths<'a, Arc<Stored>>) {
+    pub fn add_path<'a>(&'a self, key: NameKey, paths: &mut Paths<'a, Arc<Stored>>) {
         paths.add(&self.first, key.0);
     }
 

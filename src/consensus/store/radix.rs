@@ -1,8 +1,9 @@
 //! A persistent radix tree with 128-bit keys, for the indexes by id and by name.
 //!
-//! Each branch selects a child by one six-bit digit of the key. Each leaf holds up to [`ROOM`] unsorted entries. A
-//! lookup reads one table entry per branch, then scans a one-byte tag per key in the leaf instead of comparing keys. A
-//! million random keys need four levels. Other keys may need a few more, and at most 21, the number of digits.
+//! Each branch selects a child by one six-bit digit of the key. Each leaf holds up to [`LEAF_CAPACITY`] unsorted
+//! entries. A lookup reads one table entry per branch, then scans a one-byte tag per key in the leaf instead of
+//! comparing keys. A million random keys need four levels. Other keys may need a few more, and at most 21, the number
+//! of digits.
 
 use std::cmp::Reverse;
 use std::hint::black_box;
@@ -11,10 +12,10 @@ use std::ops::RangeInclusive;
 use triomphe::Arc;
 
 /// Entries per leaf. Larger leaves make the tree shallower, but cost more to copy at the first write after a clone.
-const ROOM: usize = 24;
-const _: () = assert!(ROOM.is_multiple_of(8), "tags are looked at eight at a time");
+const LEAF_CAPACITY: usize = 24;
+const _: () = assert!(LEAF_CAPACITY.is_multiple_of(8), "tags are looked at eight at a time");
 /// After a removal, adjacent leaves are merged if they have at most this many entries in total.
-const FEW: usize = ROOM / 2;
+const MERGE_THRESHOLD: usize = LEAF_CAPACITY / 2;
 /// Bits of a key that a branch looks at.
 const DIGIT_BITS: u32 = 6;
 /// The shift of the lowest digit. Keys that differ only in the bits below it always fit in one leaf.
@@ -40,12 +41,12 @@ enum Node<V> {
 struct Leaf<V> {
     len: usize,
     /// A one-byte hash of each key, parallel to `keys`. Placed next to `len` to share its cache line.
-    tags: [u8; ROOM],
-    keys: [u128; ROOM],
-    values: [Option<V>; ROOM],
+    tags: [u8; LEAF_CAPACITY],
+    keys: [u128; LEAF_CAPACITY],
+    values: [Option<V>; LEAF_CAPACITY],
 }
 
-/// The field order matters to [`Paths::go`], which prefetches the struct's start, middle and end.
+/// The field order matters to [`Paths::prefetch`], which prefetches the struct's start, middle and end.
 #[derive(Clone)]
 #[repr(C)]
 struct Branch<V> {
@@ -140,35 +141,35 @@ impl<V: Clone> Radix<V> {
 /// overlap.
 pub(super) struct Paths<'a, V> {
     /// The paths that have not reached a leaf.
-    going: Vec<(&'a Node<V>, u128)>,
+    active: Vec<(&'a Node<V>, u128)>,
     leaves: Vec<(&'a Arc<Leaf<V>>, u128)>,
 }
 
 impl<'a, V: Clone> Paths<'a, V> {
     pub fn with_capacity(paths: usize) -> Self {
-        Self { going: Vec::with_capacity(paths), leaves: Vec::with_capacity(paths) }
+        Self { active: Vec::with_capacity(paths), leaves: Vec::with_capacity(paths) }
     }
 
     pub fn add(&mut self, map: &'a Radix<V>, key: u128) {
         if let Some(root) = &map.root {
-            self.going.push((root, key));
+            self.active.push((root, key));
         }
     }
 
     /// Brings into the processor's cache what a `get` or `insert` of these keys will read.
-    pub fn go(&mut self) {
+    pub fn prefetch(&mut self) {
         // Each load has its own short loop that does not branch on the loaded value. The CPU's lookahead is limited,
         // and ends at a mispredicted branch.
-        while !self.going.is_empty() {
-            for (node, _) in &self.going {
+        while !self.active.is_empty() {
+            for (node, _) in &self.active {
                 black_box(match node {
                     Node::Branch(branch) => {
                         Arc::strong_count(branch) as u8 ^ branch.places[16] ^ (branch.lowest >> 120) as u8
                     }
-                    Node::Leaf(leaf) => Arc::strong_count(leaf) as u8 ^ leaf.tags[ROOM - 1],
+                    Node::Leaf(leaf) => Arc::strong_count(leaf) as u8 ^ leaf.tags[LEAF_CAPACITY - 1],
                 });
             }
-            self.going.retain_mut(|(node, key)| match *node {
+            self.active.retain_mut(|(node, key)| match *node {
                 Node::Branch(branch) => {
                     *node = &branch.children[branch.child(*key)];
                     true
@@ -178,13 +179,13 @@ impl<'a, V: Clone> Paths<'a, V> {
                     false
                 }
             });
-            for (node, _) in &self.going {
+            for (node, _) in &self.active {
                 black_box(std::mem::discriminant(*node));
             }
         }
         for (leaf, _) in &self.leaves {
             // The slot that an insertion will use.
-            let free = leaf.len.min(ROOM - 1);
+            let free = leaf.len.min(LEAF_CAPACITY - 1);
             black_box((leaf.keys[free] as u64, leaf.values[free].is_some()));
         }
     }
@@ -209,14 +210,14 @@ impl<'a, V> Range<'a, V> {
     fn enter(&mut self, mut node: &'a Node<V>) {
         while let Node::Branch(branch) = node {
             let first = match branch.place(*self.keys.start()) {
-                Place::Before => 0,
-                Place::Below => branch.child(*self.keys.start()),
-                Place::After => return,
+                KeyPosition::Before => 0,
+                KeyPosition::Within => branch.child(*self.keys.start()),
+                KeyPosition::After => return,
             };
             let last = match branch.place(*self.keys.end()) {
-                Place::Before => return,
-                Place::Below => branch.child(*self.keys.end()),
-                Place::After => branch.children.len() - 1,
+                KeyPosition::Before => return,
+                KeyPosition::Within => branch.child(*self.keys.end()),
+                KeyPosition::After => branch.children.len() - 1,
             };
             self.above.push(&branch.children[first + 1..=last]);
             node = &branch.children[first];
@@ -277,7 +278,7 @@ impl<V: Clone> Node<V> {
                     let belongs = last.is_none_or(|(lowest, shift)| (key ^ lowest) >> shift >> DIGIT_BITS == 0);
                     return match leaf.find(key) {
                         Some(place) => Ok(Arc::make_mut(leaf).values[place].replace(value)),
-                        None if belongs && leaf.len < ROOM => {
+                        None if belongs && leaf.len < LEAF_CAPACITY => {
                             Arc::make_mut(leaf).push(key, value);
                             Ok(None)
                         }
@@ -290,7 +291,9 @@ impl<V: Clone> Node<V> {
 
     fn insert(&mut self, key: u128, value: V) -> Option<V> {
         match self {
-            Self::Branch(branch) if branch.place(key) == Place::Below => Arc::make_mut(branch).insert(key, value),
+            Self::Branch(branch) if branch.place(key) == KeyPosition::Within => {
+                Arc::make_mut(branch).insert(key, value)
+            }
             Self::Branch(branch) => {
                 let (lowest, shift) = (branch.lowest, digit_between(key, branch.lowest));
                 let (own, other) = (digit(lowest, shift), digit(key, shift));
@@ -306,7 +309,7 @@ impl<V: Clone> Node<V> {
                 if let Some(place) = leaf.find(key) {
                     return leaf.values[place].replace(value);
                 }
-                if leaf.len < ROOM {
+                if leaf.len < LEAF_CAPACITY {
                     leaf.push(key, value);
                     return None;
                 }
@@ -342,9 +345,9 @@ impl<V: Clone> Node<V> {
 
 /// A key's position relative to the range that a branch covers.
 #[derive(PartialEq)]
-enum Place {
+enum KeyPosition {
     Before,
-    Below,
+    Within,
     After,
 }
 
@@ -354,12 +357,12 @@ impl<V> Branch<V> {
         self.places[digit(key, self.shift) as usize].into()
     }
 
-    fn place(&self, key: u128) -> Place {
+    fn place(&self, key: u128) -> KeyPosition {
         let above = |key: u128| key >> self.shift >> DIGIT_BITS;
         match above(key).cmp(&above(self.lowest)) {
-            std::cmp::Ordering::Less => Place::Before,
-            std::cmp::Ordering::Equal => Place::Below,
-            std::cmp::Ordering::Greater => Place::After,
+            std::cmp::Ordering::Less => KeyPosition::Before,
+            std::cmp::Ordering::Equal => KeyPosition::Within,
+            std::cmp::Ordering::Greater => KeyPosition::After,
         }
     }
 }
@@ -382,20 +385,20 @@ impl<V: Clone> Branch<V> {
     fn insert(&mut self, key: u128, value: V) -> Option<V> {
         let (place, other) = (self.child(key), digit(key, self.shift));
         let own = match &mut self.children[place] {
-            Node::Leaf(leaf) if leaf.len == ROOM && leaf.find(key).is_none() => {
+            Node::Leaf(leaf) if leaf.len == LEAF_CAPACITY && leaf.find(key).is_none() => {
                 // If the leaf's keys differ in this digit, split it here rather than adding a level.
                 if let Some((second, from)) = Arc::make_mut(leaf).split(self.shift) {
                     self.add(place + 1, from, Node::Leaf(Arc::new(second)));
                     let old = self.insert(key, value);
                     // Without this merge, sequential keys would leave a row of half-empty leaves.
                     if place > 0 {
-                        self.join(place - 1, ROOM);
+                        self.join(place - 1, LEAF_CAPACITY);
                     }
                     return old;
                 }
                 digit(leaf.keys[0], self.shift)
             }
-            Node::Branch(branch) if branch.place(key) != Place::Below => digit(branch.lowest, self.shift),
+            Node::Branch(branch) if branch.place(key) != KeyPosition::Within => digit(branch.lowest, self.shift),
             _ => other,
         };
         if own != other {
@@ -410,11 +413,11 @@ impl<V: Clone> Branch<V> {
         let child = &mut self.children[place];
         let old = child.remove(key);
         child.shorten();
-        let left = if let Node::Leaf(leaf) = child { leaf.len } else { ROOM };
+        let left = if let Node::Leaf(leaf) = child { leaf.len } else { LEAF_CAPACITY };
         if left == 0 {
             self.drop_child(place);
-        } else if left <= FEW && !self.join(place, FEW) && place > 0 {
-            self.join(place - 1, FEW);
+        } else if left <= MERGE_THRESHOLD && !self.join(place, MERGE_THRESHOLD) && place > 0 {
+            self.join(place - 1, MERGE_THRESHOLD);
         }
         old
     }
@@ -445,7 +448,7 @@ impl<V: Clone> Branch<V> {
 
 impl<V: Clone> Leaf<V> {
     const fn new() -> Self {
-        Self { len: 0, tags: [0; ROOM], keys: [0; ROOM], values: [const { None }; ROOM] }
+        Self { len: 0, tags: [0; LEAF_CAPACITY], keys: [0; LEAF_CAPACITY], values: [const { None }; LEAF_CAPACITY] }
     }
 
     fn find(&self, key: u128) -> Option<usize> {
@@ -491,7 +494,7 @@ impl<V: Clone> Leaf<V> {
     /// Splits the leaf about in half by the digit at `shift`. Returns the upper half and the digit where it starts.
     /// Returns `None` and changes nothing if all keys have the same digit.
     fn split(&mut self, shift: u32) -> Option<(Self, u32)> {
-        let mut digits = [u8::MAX; ROOM];
+        let mut digits = [u8::MAX; LEAF_CAPACITY];
         digits.iter_mut().zip(&self.keys[..self.len]).for_each(|(it, key)| *it = digit(*key, shift) as u8);
         // Count instead of sorting, to avoid branch mispredictions.
         let below = |from: u8| digits.iter().map(|digit| u8::from(*digit < from)).sum::<u8>();
@@ -612,7 +615,7 @@ mod tests {
         (0..10_000).for_each(|number| assert_eq!(map.insert(number << LOWEST_SHIFT, ()), None));
         let root = map.root.expect("it has entries");
         assert_eq!(check_shape(&root, 0..=u128::MAX, u128::BITS), 10_000);
-        assert!(leaves(&root) * ROOM * 3 / 4 < 10_000, "{} leaves", leaves(&root));
+        assert!(leaves(&root) * LEAF_CAPACITY * 3 / 4 < 10_000, "{} leaves", leaves(&root));
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl Revocations {
     }
 
     /// Lifts a node's revocation.
-    pub fn pardon(&mut self, node: NodeId) {
+    pub fn unrevoke(&mut self, node: NodeId) {
         if let Some(until) = self.by_node.remove(&node) {
             self.by_end.remove(&(until, node));
         }

@@ -30,7 +30,7 @@ use crate::base::types::{Kind, ObjectId};
 
 /// Memory corruption found by the scrubber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rot {
+pub enum Corruption {
     /// An object no longer matches the digest taken when it was written.
     #[error("the {kind} {id} in memory is not what was written there")]
     Object {
@@ -66,6 +66,9 @@ pub enum Rot {
         found: u128,
     },
 }
+
+#[doc(hidden)]
+pub use self::Corruption as Rot;
 
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +116,7 @@ const OVERHEAD_BYTES: u64 = 256;
 impl Scrubber {
     /// Checks about `budget_bytes` of `state`, which may differ between calls. The final walk of a pass is not charged
     /// to the budget.
-    pub fn step(&mut self, state: &State, budget_bytes: u64) -> Result<Progress, Rot> {
+    pub fn step(&mut self, state: &State, budget_bytes: u64) -> Result<Progress, Corruption> {
         let mut left = budget_bytes;
         loop {
             self.next = match std::mem::take(&mut self.next) {
@@ -136,7 +139,7 @@ impl Scrubber {
         self.checked
     }
 
-    fn objects(&mut self, state: &State, kind: Kind, from: ObjectId, left: &mut u64) -> Result<Next, Rot> {
+    fn objects(&mut self, state: &State, kind: Kind, from: ObjectId, left: &mut u64) -> Result<Next, Corruption> {
         let mut encoded = Vec::new();
         for (key, stored) in state.table(kind).entries_since(from) {
             if *left == 0 {
@@ -145,10 +148,10 @@ impl Scrubber {
             encoded.clear();
             envelope::encode_into(&stored.object, &mut encoded);
             if hash::encoded_object(&encoded) != stored.hash {
-                return Err(Rot::Object { kind, id: key });
+                return Err(Corruption::Object { kind, id: key });
             }
             if stored.object.id() != key {
-                return Err(Rot::Place { kind, key, found: stored.object.id() });
+                return Err(Corruption::Place { kind, key, found: stored.object.id() });
             }
             self.checked += 1;
             *left = left.saturating_sub(encoded.len() as u64 + OVERHEAD_BYTES);
@@ -160,7 +163,7 @@ impl Scrubber {
         })
     }
 
-    fn changes(&mut self, ring: Box<Ring>, mut place: u64, mut sum: u128, left: &mut u64) -> Result<Next, Rot> {
+    fn changes(&mut self, ring: Box<Ring>, mut place: u64, mut sum: u128, left: &mut u64) -> Result<Next, Corruption> {
         while place < ring.len() {
             if *left == 0 {
                 return Ok(Next::Changes { ring, place, sum });
@@ -171,17 +174,17 @@ impl Scrubber {
             *left = left.saturating_sub(OVERHEAD_BYTES);
         }
         if sum != ring.hash() {
-            return Err(Rot::Changes { expected: ring.hash(), found: sum });
+            return Err(Corruption::Changes { expected: ring.hash(), found: sum });
         }
         Ok(Next::Sum)
     }
 }
 
-fn sum(state: &State) -> Result<(), Rot> {
+fn sum(state: &State) -> Result<(), Corruption> {
     let objects = Kind::ALL.into_iter().flat_map(|kind| state.iter(kind));
     let found = objects.fold(0, |sum: u128, stored| sum.wrapping_add(stored.hash));
     let expected = state.objects_hash;
-    if found == expected { Ok(()) } else { Err(Rot::Sum { expected, found }) }
+    if found == expected { Ok(()) } else { Err(Corruption::Sum { expected, found }) }
 }
 
 #[cfg(test)]
@@ -286,16 +289,16 @@ mod tests {
                     Err(rot) => break rot,
                 }
             };
-            assert!(matches!(rot, Rot::Sum { .. }), "{rot}");
+            assert!(matches!(rot, Corruption::Sum { .. }), "{rot}");
         }
         check(|state| state.objects_hash ^= 1 << 100, Some("the objects in memory add up"));
     }
 
     #[test]
     fn a_remembered_change_that_differs_is_found() {
-        check(|state| state.ring.rot(ChangeId(9)), Some("the remembered changes"));
-        check(|state| state.ring.rot_outcome(ChangeId(9)), Some("the remembered changes"));
-        check(|state| state.ring.rot_place(ChangeId(9)), Some("the remembered changes"));
+        check(|state| state.ring.corrupt(ChangeId(9)), Some("the remembered changes"));
+        check(|state| state.ring.corrupt_outcome(ChangeId(9)), Some("the remembered changes"));
+        check(|state| state.ring.corrupt_head(ChangeId(9)), Some("the remembered changes"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::hash;
 use super::membership::Membership;
 use super::names::NameKey;
 use super::radix::Paths;
-use super::table::{New, Search, Table, Taken};
+use super::table::{Conflict, New, Search, Table};
 use super::watch::EventBatch;
 use crate::base::codec::digest128;
 use crate::base::sys::faults::{Fault, planted};
@@ -373,13 +373,13 @@ impl State {
             };
             let table = self.table(kind);
             if table.len() > CACHED {
-                table.add_ways(id, name, &mut paths);
+                table.add_paths(id, name, &mut paths);
                 meets_old |= matches!(step, Step::AsGiven(_));
             }
         }
         // In a replay, the new objects were prepared on another core.
         touch(&created);
-        paths.go();
+        paths.prefetch();
         if meets_old {
             touch(&paths.found());
         }
@@ -435,7 +435,7 @@ impl State {
     }
 
     /// Inserts an object unless its id or name is taken.
-    pub(super) fn create(&mut self, new: &New) -> Result<(), Taken> {
+    pub(super) fn create(&mut self, new: &New) -> Result<(), Conflict> {
         let (kind, hash) = (new.kind, new.stored.hash);
         let unique = kind.has_unique_names() && !planted(Fault::NameUnchecked);
         self.tables[kind as usize].create(new, unique)?;

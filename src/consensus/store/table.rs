@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::Stored;
-use super::by_age::{ByAge, Place};
+use super::by_age::{AgeKey, ByAge};
 use super::names::{NameKey, Names};
 use super::radix::{Paths, Radix};
 use crate::base::sys::faults::{Fault, planted};
@@ -54,7 +54,7 @@ impl New {
 
 /// Why an object was not inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum Conflict {
     /// Another object has the same id.
     Id,
     /// The given object has the same name.
@@ -67,10 +67,10 @@ impl Table {
     }
 
     /// Adds an object's paths in the id and name indexes to a prefetch.
-    pub fn add_ways<'a>(&'a self, id: ObjectId, name: Option<NameKey>, paths: &mut Paths<'a, Arc<Stored>>) {
+    pub fn add_paths<'a>(&'a self, id: ObjectId, name: Option<NameKey>, paths: &mut Paths<'a, Arc<Stored>>) {
         paths.add(&self.objects, id.0);
         if let Some(key) = name {
-            self.names.add_way(key, paths);
+            self.names.add_path(key, paths);
         }
     }
 
@@ -106,12 +106,12 @@ impl Table {
     }
 
     /// Inserts an object. Fails if its id is taken, or if `unique` is set and its name is taken.
-    pub fn create(&mut self, new: &New, unique: bool) -> Result<(), Taken> {
+    pub fn create(&mut self, new: &New, unique: bool) -> Result<(), Conflict> {
         // Conflicts are rare, so insert first and undo on conflict. Each tree is then traversed once.
         let &New { ref stored, id, name, .. } = new;
         if let Some(before) = self.objects.insert(id.0, stored.clone()) {
             self.objects.insert(id.0, before);
-            return Err(Taken::Id);
+            return Err(Conflict::Id);
         }
         if let Some(key) = name
             && let Err(stored) = self.names.claim(key, stored.clone())
@@ -119,7 +119,7 @@ impl Table {
             // The key may belong to a different name.
             if let Some(holder) = self.holder(&stored.object).filter(|_| unique) {
                 self.objects.remove(id.0);
-                return Err(Taken::Name(holder));
+                return Err(Conflict::Name(holder));
             }
             self.names.add(key, stored);
         }
@@ -221,7 +221,7 @@ fn lower(text: &[u8]) -> Arc<[u8]> {
 }
 
 /// A resource's key in the index of its kind.
-fn place(object: &Object) -> Place {
+fn place(object: &Object) -> AgeKey {
     (object.meta().created_at, object.id())
 }
 
@@ -235,7 +235,7 @@ fn resource_kind(object: &Object) -> Option<(&[u8], &Object)> {
 #[cfg(test)]
 pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::load::MANY;
+    use super::load::PARALLEL_LOAD_OBJECTS;
     use super::*;
     use crate::base::types::Selector;
     use crate::base::types::object::Resource;
@@ -294,12 +294,12 @@ pub(super) mod tests {
 
     #[test]
     fn many_go_into_the_trees_side_by_side() {
-        let count = MANY as u128 + 1;
+        let count = PARALLEL_LOAD_OBJECTS as u128 + 1;
         let table = loaded((0..count).rev().map(|number| stored(number, &format!("r{number}"))));
         assert!(table.iter().map(|stored| stored.object.id().0).eq(0..count));
         assert_eq!(
             (table.names.len(), table.find(&[Selector::Kind("k".to_owned())], usize::MAX).len()),
-            (MANY + 1, MANY + 1)
+            (PARALLEL_LOAD_OBJECTS + 1, PARALLEL_LOAD_OBJECTS + 1)
         );
         assert_eq!(ids(table.named(b"R77")), [77]);
     }
@@ -314,8 +314,8 @@ pub(super) mod tests {
         }
         for table in [&mut built, &mut loaded] {
             let (bytes, taken) = (table.bytes(), stored(9, &one.to_ascii_uppercase()));
-            assert_eq!(table.create(&New::of(taken), true), Err(Taken::Name(ObjectId(2))));
-            assert_eq!(table.create(&New::of(stored(2, "new")), true), Err(Taken::Id));
+            assert_eq!(table.create(&New::of(taken), true), Err(Conflict::Name(ObjectId(2))));
+            assert_eq!(table.create(&New::of(stored(2, "new")), true), Err(Conflict::Id));
             assert_eq!((table.bytes(), table.len(), table.named(b"new").count()), (bytes, 4, 0));
             assert_eq!((ids(table.named(one.as_bytes())), ids(table.named(other.as_bytes()))), (vec![2, 3], vec![1]));
             assert_eq!(ids(table.find(&[Selector::NamePrefix(one[..17].to_owned())], usize::MAX).into_iter()), [2, 3]);

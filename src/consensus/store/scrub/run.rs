@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Progress, Rot, Scrubber};
+use super::{Corruption, Progress, Scrubber};
 use crate::base::sys::metrics::{Counter, Gauge, Metrics};
 use crate::base::sys::queue::{Received, Receiver, Sender, bounded};
 use crate::base::sys::thread::{self, Thread};
@@ -38,12 +38,13 @@ pub struct Pass;
 /// A handle to the scrub thread. Dropping it stops the thread.
 pub type Scrub = Sender<Pass>;
 
-/// Starts the thread. It ends when the [`Scrub`] is dropped, or after it reports the first corruption to `on_rot`.
+/// Starts the thread. It ends when the [`Scrub`] is dropped, or after it reports the first corruption to
+/// `on_corruption`.
 pub fn spawn(
     store: Arc<Store>,
     pace: Pace,
     metrics: &Metrics,
-    on_rot: impl FnOnce(Rot) + Send + 'static,
+    on_corruption: impl FnOnce(Corruption) + Send + 'static,
 ) -> io::Result<(Scrub, Thread)> {
     let (sender, inbox) = bounded(1, metrics.queue("scrub"));
     let scrub = Runner {
@@ -57,7 +58,7 @@ pub fn spawn(
     };
     let thread = thread::spawn_background("scrub", move || {
         if let Some(rot) = scrub.run() {
-            on_rot(rot);
+            on_corruption(rot);
         }
     })?;
     Ok((sender, thread))
@@ -77,7 +78,7 @@ struct Runner {
 
 impl Runner {
     /// Returns the first corruption found, or `None` when the handle is dropped.
-    fn run(mut self) -> Option<Rot> {
+    fn run(mut self) -> Option<Corruption> {
         loop {
             let begin = monotonic() + self.pace.every;
             if let Received::Closed = self.inbox.recv_until(begin) {
@@ -92,7 +93,7 @@ impl Runner {
     }
 
     /// Runs one pass. Returns false if the handle was dropped.
-    fn pass(&mut self) -> Result<bool, Rot> {
+    fn pass(&mut self) -> Result<bool, Corruption> {
         let begin = monotonic();
         loop {
             let (slice_begin, checked) = (monotonic(), self.scrubber.checked());
@@ -161,7 +162,7 @@ mod tests {
             (assert!(rotted), None)
         });
         scrub.try_send(Pass).unwrap();
-        assert_eq!(finds.recv_timeout(SOON).unwrap(), Rot::Object { kind: Kind::Config, id: ObjectId(17) });
+        assert_eq!(finds.recv_timeout(SOON).unwrap(), Corruption::Object { kind: Kind::Config, id: ObjectId(17) });
         assert!(thread.join(SOON));
 
         let (scrub, thread) = spawn(store, pace, &metrics, |rot| panic!("no pass was due: {rot}")).unwrap();

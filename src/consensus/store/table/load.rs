@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
 
-use super::{NameKey, Place, Stored, Table, lower, place, resource_kind};
+use super::{AgeKey, NameKey, Stored, Table, lower, place, resource_kind};
 
 /// From this many objects on, the name index is built on a second thread.
-pub(super) const MANY: usize = 10_000;
+pub(super) const PARALLEL_LOAD_OBJECTS: usize = 10_000;
 
 /// A table being bulk-loaded. Each object is read once, while it is in the CPU cache. The id, name and kind indexes are
 /// each filled in key order, so insertions hit cached nodes. A million objects load in one second instead of ten.
@@ -15,7 +15,7 @@ pub(super) const MANY: usize = 10_000;
 pub struct Loading {
     table: Table,
     names: Vec<(NameKey, Arc<Stored>)>,
-    kinds: BTreeMap<Arc<[u8]>, Vec<Place>>,
+    kinds: BTreeMap<Arc<[u8]>, Vec<AgeKey>>,
 }
 
 impl std::fmt::Debug for Loading {
@@ -44,7 +44,7 @@ impl Loading {
     /// Builds the name and kind indexes.
     pub fn finish(self) -> Table {
         let Self { mut table, mut names, kinds } = self;
-        let many = table.len() >= MANY;
+        let many = table.len() >= PARALLEL_LOAD_OBJECTS;
         let mut load_names = || table.names.load(std::mem::take(&mut names));
         let names_are_loaded = thread::scope(|scope| {
             // Use a second thread for a large table, if one can be spawned.

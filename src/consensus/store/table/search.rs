@@ -11,7 +11,7 @@ use crate::consensus::store::by_age::ByAge;
 use crate::consensus::store::names::NameKey;
 
 /// The maximum number of kind selectors for which a scan is preferred. A scan tests each against every object.
-const FEW: usize = 8;
+const MAX_SCAN_SELECTORS: usize = 8;
 /// If the indexes yield more candidates than this, scan the table instead. Indexes are not in id order, so every page
 /// must collect all candidates. That takes 1 ms at this limit, or up to 10 ms for resources of a rare kind, which need
 /// one lookup each.
@@ -61,7 +61,7 @@ impl Table {
                 Some((first, last)) => Search::Range(ObjectId(first), ObjectId(last)),
                 None => Search::Few(Vec::new()),
             },
-            _ if any_of.contains(&Selector::All) || self.are_kinds_of_many(any_of) => everything,
+            _ if any_of.contains(&Selector::All) || self.are_common_kinds(any_of) => everything,
             _ => self.few_ids(any_of, from, few).map_or(everything, Search::Few),
         }
     }
@@ -86,12 +86,12 @@ impl Table {
     ///
     /// If `m` of `n` objects match, a scan visits `1000 n / m` objects for a page of 1000. The index needs `m` lookups,
     /// each costing about four visits. The costs are equal at `m * m = 250 n`.
-    fn are_kinds_of_many(&self, any_of: &[Selector]) -> bool {
+    fn are_common_kinds(&self, any_of: &[Selector]) -> bool {
         let sizes = any_of.iter().map(|selector| match selector {
             Selector::Kind(kind) => Some(self.of_kind(kind).map_or(0, ByAge::len)),
             _ => None,
         });
-        any_of.len() <= FEW
+        any_of.len() <= MAX_SCAN_SELECTORS
             && sizes.sum::<Option<usize>>().is_some_and(|many| many > (250 * self.objects.len()).isqrt())
     }
 
@@ -198,7 +198,7 @@ mod tests {
             (vec![kind("many")], true),
             (vec![kind("one"), kind("Many")], true),
             (vec![kind("many"), Selector::Name("one-0".to_owned())], false),
-            (vec![kind("many"); FEW + 1], false),
+            (vec![kind("many"); MAX_SCAN_SELECTORS + 1], false),
             (vec![Selector::NamePrefix("m".to_owned())], false),
             (vec![prefix("0")], false),
             (vec![prefix("00")], false),
@@ -208,9 +208,9 @@ mod tests {
             (vec![], false),
         ];
         for (any_of, are_many) in asked {
-            assert_eq!(table.are_kinds_of_many(&any_of), are_many, "{any_of:?}");
+            assert_eq!(table.are_common_kinds(&any_of), are_many, "{any_of:?}");
             let by_index = !are_many
-                && any_of.len() <= FEW
+                && any_of.len() <= MAX_SCAN_SELECTORS
                 && !any_of.contains(&Selector::All)
                 && any_of != [prefix("0")]
                 && any_of != [prefix("00")];

@@ -120,7 +120,7 @@ impl Cursor {
 
 /// The newest changes, read from the ring once and shared by many watchers.
 #[derive(Debug)]
-pub struct News {
+pub struct RecentChanges {
     lineage: Lineage,
     /// The revision before the first batch.
     base: Revision,
@@ -130,7 +130,10 @@ pub struct News {
     names: OnceCell<Vec<(Vec<u8>, usize)>>,
 }
 
-impl News {
+#[doc(hidden)]
+pub use self::RecentChanges as News;
+
+impl RecentChanges {
     pub(super) const fn new(lineage: Lineage, base: Revision, batches: Vec<Arc<EventBatch>>) -> Self {
         Self { lineage, base, batches, names: OnceCell::new() }
     }
@@ -173,10 +176,10 @@ impl News {
     }
 }
 
-/// The part of [`News`] that one watcher has not seen.
+/// The part of [`RecentChanges`] that one watcher has not seen.
 #[derive(Clone, Copy, Debug)]
 pub struct Unseen<'a> {
-    news: &'a News,
+    news: &'a RecentChanges,
     /// The index of the first unseen batch; may be past the end.
     first: usize,
 }
