@@ -150,7 +150,7 @@ impl Applier {
         while let count @ 1.. = decoded.commands.heads.len().min(AHEAD) {
             self.carry_out_together(count, &mut decoded.commands, drop);
         }
-        decoded.led_to(self.store.revision());
+        decoded.report_revision(self.store.revision());
     }
 
     /// Prefetches and applies the first `count` commands. `count` should be small.
@@ -188,7 +188,7 @@ impl Applier {
             match command {
                 Command::Change(change) => {
                     let (outcome, events) = state.apply_operations(&change, operations, position.term);
-                    departed.extend(events.iter().flat_map(|batch| &*batch.events).filter_map(gone));
+                    departed.extend(events.iter().flat_map(|batch| &*batch.events).filter_map(departed_node));
                     (Effect::Outcome(outcome), events)
                 }
                 Command::SetAddress { raft_id, node_id, addr } => {
@@ -224,7 +224,7 @@ impl Applier {
 }
 
 /// The node that the event removes or demotes, if any.
-fn gone(event: &Event) -> Option<NodeId> {
+fn departed_node(event: &Event) -> Option<NodeId> {
     let Object::Node(node) = &event.object.object else { return None };
     let was_manager =
         || matches!(event.old.as_ref().map(|old| &old.object), Some(Object::Node(old)) if old.role == Role::Manager);

@@ -57,7 +57,7 @@ pub struct Decoded {
 
 impl Decoded {
     /// Reports the store's revision after these entries, so that the decoder can correct its guesses.
-    pub(super) fn led_to(&self, revision: Revision) {
+    pub(super) fn report_revision(&self, revision: Revision) {
         self.excess.store(self.counted.wrapping_sub(revision.0), Relaxed);
     }
 }
