@@ -1,4 +1,4 @@
-//! Letting connections in, and keeping those that have not said who they are from disturbing the others.
+//! Accepts connections, and limits unauthenticated ones so that they cannot starve the others.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -20,12 +20,12 @@ use crate::base::sys::time::Instant;
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{Caller, NodeId};
 
-/// Bytes not yet on the wire that the kernel takes of one connection.
+/// The most unsent bytes that the kernel may buffer for one connection (`TCP_NOTSENT_LOWAT`).
 const UNSENT: u32 = 128 << 10;
-/// After the process ran out of descriptors or memory, accepting begins again so much later.
+/// How long accepting pauses after the process has run out of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// That nothing can be accepted is logged so often.
+/// The minimum interval between log lines about failed accepts.
 const COMPLAINTS: Duration = Duration::from_secs(60);
 
 /// The listening sockets.
@@ -34,11 +34,11 @@ pub(super) struct Listeners {
     tcp: Option<TcpListener>,
     unix: Option<UnixListener>,
     http: Option<TcpListener>,
-    /// Listeners with connections that wait, as far as is known: listen, unix, http.
+    /// Which listeners may have pending connections, in the order TCP, Unix, HTTP.
     pending: [bool; 3],
     /// Out of descriptors: nothing is accepted until the timer fires.
     paused: bool,
-    /// When that was last logged.
+    /// When a failed accept was last logged.
     complained: Option<Instant>,
 }
 
@@ -69,7 +69,7 @@ impl Listeners {
         Ok(Self { tcp, unix, http, ..Self::default() })
     }
 
-    /// Connections wait at a listener.
+    /// Records that a listener has pending connections.
     pub(super) fn readable(&mut self, token: Token) {
         let place = if token == LISTEN { 0 } else { 1 + usize::from(token == HTTP) };
         self.pending[place] = true;
@@ -86,15 +86,15 @@ impl Listeners {
         self.pending = [true; 3];
     }
 
-    /// Accepts nothing any more.
+    /// Closes all listeners.
     pub(super) fn close(&mut self) {
         *self = Self::default();
     }
 }
 
 impl<H: Handler> Net<H> {
-    /// Accepts what waits, a bounded number at a time. Whoever looks after this manager comes first: when nodes take all
-    /// descriptors, accepting pauses with the first of them.
+    /// Accepts a bounded number of connections from each listener. The local socket and HTTP come first: when nodes
+    /// have used up their descriptors, the next node pauses all accepting.
     pub(super) fn accept(&mut self) {
         for place in [1, 2, 0] {
             for _ in 0..self.settings.limits.accept_burst {
@@ -111,7 +111,7 @@ impl<H: Handler> Net<H> {
         self.settle();
     }
 
-    /// False when nothing waits.
+    /// Returns false if no connection is pending.
     fn accept_one(&mut self, place: usize) -> io::Result<bool> {
         let accepted = match place {
             0 => self
@@ -129,7 +129,7 @@ impl<H: Handler> Net<H> {
         if let Some(Ok(accepted)) = &accepted
             && accepted.descriptor() as u64 >= most_connected(matches!(accepted, Accepted::Tcp(..)))
         {
-            // The newcomer may be a peer.
+            // Make room for the new connection, because it may be from a peer.
             match self.oldest_stranger(None, ConnectionId(u64::MAX)) {
                 Some(oldest) => self.evict(oldest),
                 None => return Err(rustix::io::Errno::MFILE.into()),
@@ -159,12 +159,12 @@ impl<H: Handler> Net<H> {
         if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted) {
             return;
         }
-        // One stranger more or less makes room for one connection and none for the next: no end to be told of each time.
+        // At the open-file limit accept keeps failing, so rate-limit this log line.
         if self.listeners.complained.is_none_or(|at| self.now.since(at) >= COMPLAINTS) {
             self.listeners.complained = Some(self.now);
             error!("cannot accept connections for now: {error} (raise the limit of open files)");
         }
-        // One descriptor fewer in the hands of a stranger is one more for a peer.
+        // Evict an unauthenticated connection to free a descriptor for a peer.
         if let Some(oldest) = self.oldest_stranger(None, ConnectionId(u64::MAX)) {
             self.evict(oldest);
         }
@@ -194,8 +194,8 @@ impl<H: Handler> Net<H> {
         self.make_room(id, source(addr.ip()));
     }
 
-    /// Closes the oldest of those who have not authenticated, as long as there are too many. The newcomer stays: a peer
-    /// that connects while somebody holds all places gets one.
+    /// Closes the oldest unauthenticated connection if a limit is exceeded. The new connection always stays, so a peer
+    /// can connect even during a connection flood.
     fn make_room(&mut self, newcomer: ConnectionId, source: IpAddr) {
         let limits = self.settings.limits;
         let of_source = |net: &Self| {
@@ -215,8 +215,8 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// The oldest connection, except `but`, that has not authenticated. Whether it waits for an answer does not count: a
-    /// request that nobody can answer now would keep its place against everybody who comes later.
+    /// Returns the oldest unauthenticated connection other than `but`. Connections with an open request are included:
+    /// otherwise a request that cannot be answered now would lock out later callers.
     fn oldest_stranger(&self, source: Option<IpAddr>, but: ConnectionId) -> Option<ConnectionId> {
         self.unauthenticated
             .iter()
@@ -231,8 +231,8 @@ impl<H: Handler> Net<H> {
         self.close(id);
     }
 
-    /// Closes a worker's connection if it has one of the last descriptors, and returns whether it did. The worker tries another
-    /// manager, whereas a manager that finds no descriptor may cost the quorum.
+    /// Closes a worker's connection if it uses a reserved descriptor, and returns whether it did. A worker can try
+    /// another manager, whereas a manager that cannot connect may cost the quorum.
     pub(super) fn turns_worker_away(&mut self, id: ConnectionId) -> bool {
         let socket = self.connections.get(id).map(|connection| connection.link.socket());
         if !matches!(socket, Some(Socket::Tcp(socket)) if is_kept_back(socket)) {
@@ -364,7 +364,7 @@ impl<H: Handler> Net<H> {
         Some(exchange)
     }
 
-    /// Takes a connection into the table and has its socket watched.
+    /// Inserts a connection into the table and registers its socket with the poller.
     pub(super) fn admit(&mut self, connection: Connection) -> Option<ConnectionId> {
         let (class, connecting) = (connection.class, connection.stage == Stage::Connecting);
         let id = self.connections.insert(Entry::Frames(Box::new(connection)));
@@ -380,7 +380,7 @@ impl<H: Handler> Net<H> {
         Some(id)
     }
 
-    /// Shows a connection under another class.
+    /// Changes a connection's class and updates the gauges.
     pub(super) fn reclassify(&mut self, id: ConnectionId, class: Class) {
         if let Some(connection) = self.connections.get_mut(id) {
             self.meters.open(connection.class).sub(1);
@@ -389,10 +389,10 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Warns of a peer's trouble, but not again and again of the same.
+    /// Logs a warning about a peer. Repeats within [`WARN_AGAIN`] are logged at debug level.
     pub(super) fn warn_of_peer(&mut self, peer: NodeId, message: &str, hint: &str) {
         let hint = if hint.is_empty() { String::new() } else { format!(" (hint: {hint})") };
-        // A message may have the time in it, and a peer several troubles in turn.
+        // Deduplicate by hint, because a message may contain a time. Keep a list, because problems may alternate.
         let kind = if hint.is_empty() { message } else { &hint };
         let warned = self.warned.entry(peer).or_default();
         warned.retain(|(when, _)| self.now.since(*when) < WARN_AGAIN);
@@ -405,30 +405,30 @@ impl<H: Handler> Net<H> {
     }
 }
 
-/// Between two warnings of one kind about a peer.
+/// The minimum interval between two warnings of the same kind about one peer.
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 
-/// Sets what makes a connection quick and a dead one noticed. Where the system refuses, it works all the same.
+/// Sets the socket options for low latency and dead-peer detection. They are optional, so errors are ignored.
 pub(super) fn tune(socket: &TcpStream) {
     let _ = socket.set_nodelay(true);
     let socket = socket2::SockRef::from(socket);
-    // Nodes that only ask now and then are not pinged; the kernel finds out when they are gone, and that within 20 seconds: a worker
-    // without power is not to be taken for one that is there. It asks nobody who says something more often.
+    // Only managers are pinged. TCP keepalive detects other dead nodes within 20 seconds, so that a worker that lost
+    // power does not count as connected. The kernel probes only idle connections.
     let (idle, again) = (Duration::from_secs(10), Duration::from_secs(3));
     let keepalive = socket2::TcpKeepalive::new().with_time(idle).with_interval(again).with_retries(3);
     let _ = socket.set_tcp_keepalive(&keepalive);
-    // The kernel would take megabytes of appends on a slow line, and no heartbeat can overtake what it has taken.
+    // On a slow link the kernel would buffer megabytes of appends, and a heartbeat cannot overtake buffered data.
     let _ = socket.set_tcp_notsent_lowat(UNSENT);
 }
 
-/// So many local clients, and as many probes, may use the descriptors that are kept back.
+/// This many local clients, and as many probes, may use reserved descriptors.
 const OPERATORS: u64 = 16;
 
-/// Descriptors that nodes leave to everything else: without one for the next file of its log a manager ends.
+/// Descriptors that connections from nodes may not use. A manager stops if it cannot open its next log segment.
 const SPARE_FILES: u64 = 64;
 
-/// The first descriptor that is not for a connection. Some are for the local socket and probes alone, or a manager full of
-/// nodes could not be looked at.
+/// Returns the lowest descriptor number that a connection may not use. The limit is higher for the local socket and
+/// probes, so that an operator can still inspect a manager that accepts no more nodes.
 fn most_connected(from_node: bool) -> u64 {
     let allowed = allow_open_files(0);
     let spare = SPARE_FILES.min(allowed / 4);
@@ -442,7 +442,7 @@ enum Accepted {
 }
 
 impl Accepted {
-    /// The system gives the lowest that is free: so many are open, or more.
+    /// The kernel assigns the lowest free descriptor, so this is a lower bound on the number of open files.
     fn descriptor(&self) -> RawFd {
         match self {
             Self::Tcp(socket, _) | Self::Http(socket) => socket.as_raw_fd(),
@@ -451,7 +451,7 @@ impl Accepted {
     }
 }
 
-/// Whom an address counts for: with IPv6 a /64, which is what one host gets.
+/// Returns the key for per-source limits: the IPv4 address, or the IPv6 /64, since one host gets a whole /64.
 fn source(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),

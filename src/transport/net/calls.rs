@@ -1,4 +1,4 @@
-//! Calls that this side makes, and answers that it gives: streams, credit, budgets.
+//! Outgoing calls, answers and Raft messages, with their flow control and queue limits.
 
 use std::time::Duration;
 
@@ -18,23 +18,24 @@ use crate::base::types::api::{Call, Forwarded};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 
-/// Bytes of answers that wait to be sent on a connection that has not authenticated.
+/// The most bytes of answers queued on an unauthenticated connection.
 const STRANGERS_QUEUE_BYTES: usize = 256 << 10;
-/// Of frames that overtake others: pongs, for which nobody has to ask much.
+/// The most bytes of urgent frames queued on an unauthenticated connection. These are pongs, which are cheap to
+/// request.
 const STRANGERS_URGENT_BYTES: usize = 4 << 10;
-/// The same on one of a worker, whose answers are short.
+/// The most bytes of answers queued on a worker's connection. Answers to workers are short.
 const WORKERS_QUEUE_BYTES: usize = 1 << 20;
 
-/// A call that has no answer yet, or not all of it.
+/// A call whose answer is not complete yet.
 #[derive(Debug)]
 pub(super) struct OutgoingCall {
-    /// Where it goes; `None` while a connection is made for it.
+    /// The request's connection, stream and queue position; `None` while connecting.
     place: Option<(ConnectionId, u32, Serial)>,
-    /// The request, while a connection is made for it.
+    /// The encoded request, kept only while connecting.
     request: Bytes,
-    /// What the other side may still send; `None` when the answer is a single frame.
+    /// The bytes that the callee may still send; `None` when the answer is a single frame.
     window: Option<u32>,
-    /// The other side's time, for the whole answer or from one part of a stream to the next.
+    /// The timeout for the whole answer, or between two parts of a stream.
     patience: Duration,
     deadline: Instant,
     /// The connection was made for this call.
@@ -42,7 +43,6 @@ pub(super) struct OutgoingCall {
 }
 
 impl<H: Handler> Net<H> {
-    /// Makes a call.
     pub(super) fn make_call(
         &mut self,
         token: u64,
@@ -103,7 +103,7 @@ impl<H: Handler> Net<H> {
         Some((id, stream, serial))
     }
 
-    /// The connection that was made for a call is up.
+    /// Sends a call's request once its dedicated connection is up.
     pub(super) fn send_waiting_call(&mut self, id: ConnectionId, token: u64) {
         let Some(outgoing) = self.calls.get_mut(&token) else { return self.close(id) };
         let request = std::mem::take(&mut outgoing.request);
@@ -113,7 +113,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// An answer, or a part of one.
+    /// Handles an incoming answer, or one part of a streamed answer.
     pub(super) fn answered(&mut self, token: u64, body: Bytes, end: bool) {
         let now = self.now;
         let Some(outgoing) = self.calls.get_mut(&token) else { return };
@@ -130,7 +130,7 @@ impl<H: Handler> Net<H> {
         if end {
             self.end_call(token);
         } else {
-            // A long answer may take its time as long as it goes on.
+            // Each part restarts the timeout.
             self.timers.remove(&(outgoing.deadline, Timer::Call(token)));
             outgoing.deadline = now + outgoing.patience;
             self.timers.insert((outgoing.deadline, Timer::Call(token)));
@@ -145,7 +145,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// The connection of a call closed.
+    /// Fails a call whose connection has closed.
     pub(super) fn lose_call(&mut self, id: ConnectionId, token: u64) {
         let serial = self.calls.get(&token).and_then(|outgoing| outgoing.place).map(|(_, _, serial)| serial);
         let sent = match (self.connections.get(id), serial) {
@@ -155,7 +155,7 @@ impl<H: Handler> Net<H> {
         self.fail_call(token, Reply::Lost { sent });
     }
 
-    /// Forgets a call; false when there is none.
+    /// Removes a call. Returns false if the token is unknown.
     fn end_call(&mut self, token: u64) -> bool {
         let Some(outgoing) = self.calls.remove(&token) else { return false };
         self.timers.remove(&(outgoing.deadline, Timer::Call(token)));
@@ -170,7 +170,7 @@ impl<H: Handler> Net<H> {
         true
     }
 
-    /// The other side of a call took too long.
+    /// Fails a call that has timed out.
     pub(super) fn call_expired(&mut self, token: u64) {
         if self.calls.contains_key(&token) {
             let sent = self.abandon(token);
@@ -178,14 +178,14 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Drops a call and tells the other side; false when nothing of it has left, and so never will.
+    /// Cancels a call. Returns false if its request was not sent; in that case it never will be.
     pub(super) fn abandon(&mut self, token: u64) -> bool {
         let place = self.calls.get(&token).and_then(|outgoing| outgoing.place);
         let sent = place.is_some_and(|(id, stream, serial)| {
             let Some(connection) = self.connections.get_mut(id) else { return true };
             let taken_back = connection.link.lanes.take_back(serial, stream);
             if !taken_back {
-                // Not in the urgent lane: what was sent of its own request comes first.
+                // Use the bulk lane, so that the cancellation cannot overtake its request.
                 connection.link.lanes.push(FrameKind::Cancel, 0, stream, Bytes::new());
                 self.mark_dirty(id);
             }
@@ -195,7 +195,7 @@ impl<H: Handler> Net<H> {
         sent
     }
 
-    /// Lets the other side of a call send more.
+    /// Grants the callee credit for `bytes` more.
     pub(super) fn grant(&mut self, token: u64, bytes: u32) {
         let Some(outgoing) = self.calls.get_mut(&token) else { return };
         let (Some((id, stream, serial)), Some(window)) = (outgoing.place, &mut outgoing.window) else { return };
@@ -242,13 +242,13 @@ impl<H: Handler> Net<H> {
         if connection.incoming.remove(&to.stream).is_none() {
             return;
         }
-        // Without the room that an encoder keeps: refusals cost their caller nothing, and may wait by the thousand.
+        // Drop the encoder's spare capacity: refusals are cheap to provoke, and thousands may be queued.
         let body = Bytes::from(envelope::encode(status).into_boxed_slice());
         connection.link.lanes.push(FrameKind::Error, END, to.stream, body);
         self.answer_queued(to.connection, true);
     }
 
-    /// Something was queued for a caller: it must be sent, and there must not be too much.
+    /// Schedules a flush after a frame was queued for a caller. Closes the connection if its queue is over the limit.
     pub(super) fn answer_queued(&mut self, id: ConnectionId, end: bool) {
         self.mark_dirty(id);
         let limits = self.settings.limits;
@@ -262,7 +262,7 @@ impl<H: Handler> Net<H> {
             connection.link.lanes.bulk_bytes() > bulk || connection.link.lanes.urgent_bytes() > urgent
         };
         if is_over(connection) {
-            // Perhaps it was only a busy turn: what the socket takes now does not count.
+            // The excess may come from one busy turn, so flush and check again.
             self.flush_one(id);
         }
         let Some(connection) = self.connections.get(id) else { return };
@@ -280,7 +280,8 @@ impl<H: Handler> Net<H> {
     pub(super) fn send_raft(&mut self, to: NodeId, body: Bytes, urgent: bool) {
         let limits = self.settings.limits;
         let best = self.peers.best(to);
-        // Nothing overtakes what is on its way on the same connection, and on a slow line one long append may be for seconds.
+        // An urgent frame cannot overtake an append in flight, which may take seconds on a slow link. So prefer the
+        // peer's other connection while the best one is blocked.
         let beside =
             best.filter(|best| urgent && self.waits_for_room(*best)).and_then(|best| self.peers.beside(to, best));
         let id = beside.filter(|beside| !self.waits_for_room(*beside)).or(best);
@@ -310,7 +311,8 @@ impl<H: Handler> Net<H> {
         self.connections.get(id).is_some_and(|connection| connection.link.waits_for_room())
     }
 
-    /// Raft goes on as if appends had arrived until it is told otherwise, and repeats votes and heartbeats by itself.
+    /// Counts a dropped frame. Only appends are reported to the handler: Raft assumes that they arrive, whereas it
+    /// resends votes and heartbeats by itself.
     fn drop_raft(&mut self, to: NodeId, urgent: bool) {
         if urgent {
             self.meters.dropped_urgent.add(1);

@@ -1,4 +1,4 @@
-//! What the loop knows of one connection, and the table of all of them.
+//! The state of a connection, and the table of all connections.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,36 +15,35 @@ use crate::base::sys::time::Instant;
 use crate::base::types::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 use crate::base::types::{Caller, NodeId};
 
-/// How far a connection is.
+/// The lifecycle stage of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// TCP is being set up.
     Connecting,
     /// TLS is being set up.
     Handshaking,
-    /// A manager's hello is awaited, and nothing else is heard.
+    /// Waiting for a manager's hello. Requests are not accepted yet.
     Greeting,
     /// Requests and answers flow.
     Open,
-    /// The last frames leave; what arrives is forgotten.
+    /// The last frames are being sent, and input is discarded.
     Closing,
 }
 
 /// What a dialled connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// To be kept; the attempt's number.
+    /// A long-lived link to a peer. Holds the number of the dial attempt.
     Peer(u64),
-    /// For the one call with this token.
+    /// A single call. Holds the call's token.
     Call(u64),
 }
 
 /// A dialled connection, or one that is being made.
 #[derive(Clone, Debug)]
 pub(super) struct Dial {
-    /// Who must answer.
+    /// The node expected at the address.
     pub peer: NodeId,
-    /// What for.
     pub purpose: Purpose,
     /// `host:port` as it was given.
     pub addr: String,
@@ -52,14 +51,14 @@ pub(super) struct Dial {
     pub candidates: Vec<SocketAddr>,
 }
 
-/// A request of the other side that is not answered yet.
+/// An incoming request that is not fully answered yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Open {
-    /// What the caller still takes; `None` when the answer is a single frame.
+    /// The caller's remaining credit in bytes; `None` when the answer is a single frame.
     pub credit: Option<u32>,
 }
 
-/// A connection that speaks frames.
+/// A connection that uses the frame protocol.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub id: ConnectionId,
@@ -70,47 +69,47 @@ pub(super) struct Connection {
     pub caller: Option<Caller>,
     /// The other end's `host:port`; empty on the local socket.
     pub addr: String,
-    /// For the limit per source, of accepted connections.
+    /// The key for the per-source limit. Set on accepted TCP connections.
     pub source: Option<IpAddr>,
     /// Set on connections that this side made.
     pub dial: Option<Dial>,
-    /// The other side proved who it is: its limits are those of a member.
+    /// The other side has authenticated, so the higher limits for members apply.
     pub authenticated: bool,
-    /// Both hellos were accepted and either side may send what it likes.
+    /// This is a link between managers: both hellos were accepted, and either side may send any frame.
     pub is_peer_link: bool,
-    /// By what it is a manager, if it is one.
+    /// The other side's claim to be a manager, if it makes one.
     pub shown: Shown,
-    /// Requests of the other side.
+    /// Open incoming requests, by stream.
     pub incoming: FxHashMap<u32, Open>,
     /// Tokens of our calls, by stream.
     pub outgoing: HashMap<u32, u64>,
     /// The number of the stream that our next call opens, if it is free.
     pub next_stream: u32,
-    /// When the loop looks at it again, whatever happens.
+    /// When the connection's timer fires.
     pub deadline: Option<Instant>,
-    /// While its socket takes nothing: since when.
+    /// When writes last made progress; `None` unless the socket is blocked.
     pub full_since: Option<Instant>,
-    /// Pings sent since anything arrived, or was taken after the socket had been full.
+    /// Pings sent since the last sign of life: incoming data, or write progress on a blocked socket.
     pub missed: u32,
-    /// When anything arrived last.
+    /// When data last arrived.
     pub heard: Instant,
-    /// When the newest ping was sent that was answered, by this process's clock; zero before the first.
+    /// The send time of the newest answered ping, on our monotonic clock; zero before the first pong.
     pub answered_ns: u64,
-    /// When the first ping was sent; a pong that claims an older one is made up.
+    /// The send time of the first ping. A pong with an earlier time is forged.
     pub first_ping_ns: Option<u64>,
-    /// It is in the list of those to be flushed.
+    /// The connection is in `Net::dirty`, to be flushed.
     pub dirty: bool,
-    /// It is in the list of those to be read.
+    /// The connection is in `Net::ready`, to be read.
     pub readable: bool,
-    /// Its other side may have ended it: it is read until it says so, not only until a read comes back short.
+    /// The other side may have closed, so keep reading after a short read to find the end of the stream.
     pub eager: bool,
-    /// Writing failed: what can still be read may say why, then it is closed.
+    /// A write failed. The remaining input may hold the reason, so it is read before the connection is closed.
     pub doomed: bool,
-    /// When the other side's certificate ends, milliseconds since 1970.
+    /// When the other side's certificate expires, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// The `Credentials::changes` whose settings the handshake used.
+    /// The value of `Credentials::changes` when the handshake began.
     pub credentials: u64,
-    /// All output has left and the socket's sending side is shut.
+    /// All output was sent, and the socket is shut down for writing.
     pub output_ended: bool,
 }
 
@@ -147,12 +146,12 @@ impl Connection {
         }
     }
 
-    /// The node at the other end, if it has proved to be one.
+    /// The node at the other end, if it presented a certificate.
     pub(super) fn node(&self) -> Option<NodeId> {
         self.caller.as_ref().and_then(Caller::node_id)
     }
 
-    /// The other side is a worker with a stream of answers: it pings, and is gone when it does not.
+    /// Whether the other side is a worker with an open answer stream. Such a worker pings, so silence means it is gone.
     pub(super) fn keeps_session(&self) -> bool {
         self.class == Class::Worker && self.incoming.values().any(|open| open.credit.is_some())
     }
@@ -162,23 +161,23 @@ impl Connection {
         if self.authenticated { MAX_FRAME_BYTES } else { MAX_UNAUTHENTICATED_FRAME_BYTES }
     }
 
-    /// The other side is a peer although its certificate had expired when the connection was made.
+    /// Whether the other side's certificate had already expired at the handshake.
     pub(super) const fn is_lent(&self) -> bool {
         matches!(self.caller, Some(Caller::Node { expired: true, .. }))
     }
 
-    /// Whether the other side may open this stream: its own parity, and not open already.
+    /// Whether the other side may open this stream: the number must have that side's parity and be unused.
     pub(super) fn may_open(&self, stream: u32) -> bool {
         let parity = if self.dial.is_some() { 0 } else { 1 };
         stream != 0 && stream % 2 == parity && !self.incoming.contains_key(&stream)
     }
 
-    /// Takes a number for a stream of ours.
+    /// Allocates a stream number for an outgoing call.
     pub(super) fn open_stream(&mut self, token: u64) -> u32 {
         loop {
             let stream = self.next_stream;
             self.next_stream = stream.wrapping_add(2);
-            // Numbers come round after 2^31 calls; an old watch may still hold one.
+            // Stream numbers wrap after 2^31 calls, and an old watch may still use this one.
             if stream != 0 && !self.outgoing.contains_key(&stream) {
                 self.outgoing.insert(stream, token);
                 return stream;
@@ -193,15 +192,15 @@ impl Open {
     }
 }
 
-/// Something with a socket.
+/// An entry of the connection table.
 #[derive(Debug)]
 pub(super) enum Entry {
     Frames(Box<Connection>),
     Http(Box<Exchange>),
 }
 
-/// Bits of a [`ConnectionId`] that say where in the table it is; the rest is a sequence number, so that ids are never
-/// used again and are in order of age.
+/// The number of low bits of a [`ConnectionId`] that index the table. The other bits are a sequence number, so ids are
+/// never reused and sort by age.
 const SLOT_BITS: u32 = 16;
 
 /// Every connection, by id and by the event loop's token.
@@ -213,12 +212,11 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Whether there is no room.
     pub(super) fn is_full(&self) -> bool {
         self.free.is_empty() && self.slots.len() >= 1 << SLOT_BITS
     }
 
-    /// Takes in a connection; it must not be full.
+    /// Inserts a connection. The table must not be full.
     pub(super) fn insert(&mut self, entry: Entry) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -240,7 +238,7 @@ impl Connections {
         place.take().map(|(_, entry)| entry)
     }
 
-    /// A connection that speaks frames.
+    /// Looks up a frame connection.
     pub(super) fn get(&self, id: ConnectionId) -> Option<&Connection> {
         match self.slots.get(slot(id))? {
             Some((found, Entry::Frames(connection))) if *found == id => Some(connection),
@@ -248,7 +246,6 @@ impl Connections {
         }
     }
 
-    /// A connection that speaks frames.
     pub(super) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         match self.slots.get_mut(slot(id))? {
             Some((found, Entry::Frames(connection))) if *found == id => Some(connection),
@@ -256,7 +253,7 @@ impl Connections {
         }
     }
 
-    /// A connection that speaks HTTP.
+    /// Looks up an HTTP connection.
     pub(super) fn http_mut(&mut self, id: ConnectionId) -> Option<&mut Exchange> {
         match self.slots.get_mut(slot(id))? {
             Some((found, Entry::Http(exchange))) if *found == id => Some(exchange),
@@ -264,12 +261,12 @@ impl Connections {
         }
     }
 
-    /// Whose token an event carries.
+    /// Returns the connection that a poll token belongs to.
     pub(super) fn by_token(&self, token: Token) -> Option<ConnectionId> {
         self.slots.get(token.0)?.as_ref().map(|(id, _)| *id)
     }
 
-    /// Connections that speak frames, oldest first within nothing in particular.
+    /// Iterates over the frame connections, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Connection> {
         self.slots.iter().flatten().filter_map(|(_, entry)| match entry {
             Entry::Frames(connection) => Some(&**connection),

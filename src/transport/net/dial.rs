@@ -1,4 +1,4 @@
-//! Making connections: names to addresses, addresses to sockets, sockets to TLS.
+//! Outgoing connections: name resolution, TCP connect, and the start of TLS.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,20 +24,20 @@ use crate::base::sys::{queue, thread};
 use crate::base::types::NodeId;
 use crate::base::types::error::{Code, Status};
 
-/// Names that are looked up at a time. A lookup blocks its thread for as long as the system's resolver likes.
+/// The most concurrent name lookups. A lookup blocks its thread until the system's resolver returns.
 const LOOKUPS: usize = 16;
 
 type Found = (String, io::Result<Vec<SocketAddr>>);
 
-/// Looks names up on threads of their own, one for each name while it is asked for.
+/// Resolves host names, with one short-lived thread for each name.
 #[derive(Debug)]
 pub(super) struct Resolver {
     bell: Arc<Wakeup>,
     results: queue::Receiver<Found>,
     sender: queue::Sender<Found>,
-    /// Dials that wait for a name.
+    /// The dials that wait for each lookup.
     waiting: BTreeMap<String, Vec<Dial>>,
-    /// What each name last meant: used when there is no time to ask, or no answer.
+    /// The last result for each name. Used for urgent redials, and when a lookup fails.
     known: BTreeMap<String, Vec<SocketAddr>>,
 }
 
@@ -47,12 +47,12 @@ impl Resolver {
         Self { bell, results, sender, waiting: BTreeMap::new(), known: BTreeMap::new() }
     }
 
-    /// Whether a name was found, or not.
+    /// Whether any lookup has finished.
     pub(super) fn has_results(&self) -> bool {
         !self.results.is_empty()
     }
 
-    /// Begins to look a dial's name up.
+    /// Starts resolving the dial's host name.
     fn look_up(&mut self, dial: Dial) -> Result<(), (Dial, io::Error)> {
         let name = dial.addr.clone();
         if let Some(others) = self.waiting.get_mut(&name) {
@@ -65,7 +65,7 @@ impl Resolver {
         let (bell, sender, asked) = (self.bell.clone(), self.sender.clone(), name.clone());
         let started = thread::spawn("resolve", move || {
             let found = asked.to_socket_addrs().map(Iterator::collect);
-            // There is room for as many results as there are threads.
+            // The queue cannot be full: it has one slot for each thread.
             let _ = sender.try_send((asked, found));
             bell.ring();
         });
@@ -80,7 +80,7 @@ impl Resolver {
 }
 
 impl<H: Handler> Net<H> {
-    /// Carries out a decision of the peers' machine.
+    /// Executes an effect of the `Peers` state machine.
     pub(super) fn peer_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Dial { peer, attempt, addr, hurried } => {
@@ -122,7 +122,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Goes on with dials whose names were looked up.
+    /// Continues the dials whose lookups have finished.
     pub(super) fn take_resolved(&mut self) {
         while let Some((name, found)) = self.resolver.results.try_recv() {
             let waiting = self.resolver.waiting.remove(&name).unwrap_or_default();
@@ -194,12 +194,12 @@ impl<H: Handler> Net<H> {
         Ok(())
     }
 
-    /// How long one address may take to be connected to: one that swallows everything leaves time for the others.
+    /// The connect timeout for one address. The total is split, so an unresponsive address leaves time for the others.
     fn share(&self, dial: &Dial) -> Duration {
         self.settings.limits.handshake / u32::try_from(dial.candidates.len() + 1).unwrap_or(u32::MAX)
     }
 
-    /// A dial came to nothing.
+    /// Reports a failed dial to the `Peers` state machine, or fails the call that needed the connection.
     pub(super) fn dial_failed(&mut self, dial: &Dial, failure: Failure, message: &str, hint: &str) {
         self.meters.failed_dials.add(1);
         debug!("dialling manager {}: {message}", dial.peer);
@@ -215,7 +215,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Something happened at a socket.
+    /// Handles a readiness event of a connection's socket.
     pub(super) fn socket_event(&mut self, token: Token, event: &Event) {
         let Some(id) = self.connections.by_token(token) else { return };
         let Some(connection) = self.connections.get_mut(id) else {
@@ -237,7 +237,8 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Whether a connection that is being made is made by now.
+    /// Checks whether a non-blocking connect has finished. Starts TLS on success, and tries the next address on
+    /// failure.
     fn check_connect(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let Socket::Tcp(socket) = connection.link.socket() else { return };
@@ -261,7 +262,7 @@ impl<H: Handler> Net<H> {
         self.next_address(id, &error);
     }
 
-    /// An address cannot be connected to.
+    /// Drops a connection that could not be established, and tries the dial's next address.
     pub(super) fn next_address(&mut self, id: ConnectionId, error: &io::Error) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let Some(dial) = connection.dial.take() else { return };

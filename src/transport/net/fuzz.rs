@@ -1,4 +1,4 @@
-//! For `tests/fuzz`: the decoders of this folder that nobody outside may call.
+//! Exposes this module's private decoders to `tests/fuzz`.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use super::wire::Parser;
 use crate::base::codec::DecodeError;
 use crate::base::codec::frame::Header;
 
-/// The path of an HTTP GET, `None` while more must arrive, or the status that refuses the request.
+/// Returns the path of an HTTP GET, `None` if the head is incomplete, or the status code that refuses the request.
 pub fn http_head(head: &[u8]) -> Result<Option<String>, u16> {
     match http::parse(head) {
         Parsed::Incomplete => Ok(None),
@@ -16,12 +16,12 @@ pub fn http_head(head: &[u8]) -> Result<Option<String>, u16> {
     }
 }
 
-/// Takes frames out of a stream of bytes that arrives in pieces.
+/// An incremental frame parser.
 #[derive(Debug, Default)]
 pub struct Frames(Parser);
 
 impl Frames {
-    /// The next frame, once it is complete; takes what it uses off `input`.
+    /// Returns the next frame once it is complete, and advances `input` past the consumed bytes.
     pub fn next(&mut self, input: &mut &[u8], limit: usize) -> Result<Option<(Header, Bytes)>, DecodeError> {
         self.0.next(input, limit)
     }

@@ -1,7 +1,7 @@
-//! The seam between the socket loop and whoever decides.
+//! The interface between the socket loop and the node's request logic.
 //!
-//! The loop owns sockets, TLS, frames and flow control; a [`Handler`] owns requests. The loop calls the handler on its
-//! own thread with what arrived, and carries out the [`Command`]s it leaves in the [`Outbox`]. Neither blocks.
+//! The loop owns sockets, TLS, frames and flow control; a [`Handler`] owns requests. The loop passes each input to the
+//! handler on the net thread, then executes the [`Command`]s that the handler put in the [`Outbox`]. Neither blocks.
 
 use bytes::Bytes;
 
@@ -9,54 +9,54 @@ use crate::base::sys::time::Instant;
 use crate::base::types::api::{Call, Forwarded, Hello};
 use crate::base::types::{Caller, NodeId, RaftId, Standing, Status};
 
-/// By what a node says that it is a manager.
+/// The evidence with which a node claims to be a manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// The end of its certificate, which is proof.
+    /// When the node's certificate expires, in milliseconds since 1970. TLS has verified this value.
     pub certificate_ends_ms: u64,
-    /// Its place, which is its own word.
+    /// The Raft id from the node's hello. This value is not verified.
     pub raft_id: Option<RaftId>,
 }
 
-/// Whether a manager was demoted. A store that lags may not know yet that the node manages again, or at all, and then that
-/// one may be the very leader from whom it is to learn this.
+/// Whether a manager was demoted. A lagging store may not know yet that the node was promoted, and that node may be the
+/// very leader from which the store must catch up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demotion {
-    /// Its certificate is newer than what the store knows: it is a manager.
+    /// The node's certificate is newer than the store's record, so the node is a manager.
     None,
-    /// Its certificate is one from before, and its place one that the store does not know: it is no peer here, and is not
-    /// told that it has lost its place.
+    /// The certificate is old, but the store does not know the Raft id. The node is refused as a peer, but is not told
+    /// that it was demoted.
     Perhaps,
-    /// It was, and gives up its place when it hears so.
+    /// The node was demoted. It gives up its Raft membership when it is told.
     Certain,
 }
 
-/// A connection; never used again within a process.
+/// Identifies a connection. Ids are never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
 /// Where an answer goes: a stream of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
-    /// The connection.
+    /// The connection that carries the stream.
     pub connection: ConnectionId,
-    /// The stream's number on it.
+    /// The stream's number within the connection.
     pub stream: u32,
 }
 
-/// A request that arrived whole and passed the route table: this caller may make it here. Its `Debug` form shows the
-/// length of the body, which may be secret.
+/// A complete request that the route table has authorized. Its `Debug` form shows only the length of the body, which
+/// may be secret.
 #[derive(Clone)]
 pub struct Incoming {
     /// Where the answer goes.
     pub stream: StreamId,
-    /// Who asks; for a forwarded call, the original caller.
+    /// The caller; for a forwarded call, the original caller.
     pub caller: Caller,
     /// Where the caller connected from, `host:port`; empty for the local socket.
     pub addr: String,
-    /// A manager passed this on: it must not be passed on again.
+    /// Another manager forwarded this request, so it must not be forwarded again.
     pub forwarded: bool,
-    /// What is asked.
+    /// The kind of call.
     pub call: Call,
     /// When the caller stops waiting.
     pub deadline: Instant,
@@ -78,21 +78,21 @@ impl std::fmt::Debug for Incoming {
     }
 }
 
-/// What became of a call that the handler made with [`Command::Call`]. Its `Debug` form shows the length of the answer.
+/// The result of a call made with [`Command::Call`]. Its `Debug` form shows only the length of the answer.
 #[derive(Clone)]
 pub enum Reply {
     /// An answer, or a part of a stream of answers; `end` on the last.
     Answer {
         /// The envelope (or raw bytes, for a snapshot).
         body: Bytes,
-        /// Nothing follows.
+        /// Whether this is the last part.
         end: bool,
     },
     /// Refused by the other side.
     Refused(Status),
-    /// The connection broke, or none is up: the call may or may not have been carried out. `sent` tells whether it left.
+    /// The connection broke, none was up, or the call timed out. If it was `sent`, the call may have been executed.
     Lost {
-        /// It was written to a connection.
+        /// Whether the request was written to a connection.
         sent: bool,
     },
 }
@@ -109,20 +109,21 @@ impl std::fmt::Debug for Reply {
     }
 }
 
-/// Decides about what arrives. Called on the net thread only; must not block.
+/// Handles the input of the socket loop. Called on the net thread only; must not block.
 pub trait Handler: Send {
-    /// What other threads send to the net thread.
+    /// A message from another thread to the handler.
     type Completion: Send + 'static;
 
-    /// The hello this node sends on a connection that begins now.
+    /// Returns the hello that this node sends on a new connection.
     fn hello(&mut self) -> Hello;
-    /// A manager's hello arrived; its protocol number, swarm and node id were checked against this node's and the
-    /// certificate. Refusing closes the connection after the status was sent; nothing else of the connection is looked at
-    /// before this returns. The side that was dialled sends its own hello only after this one was accepted. `is_heard`: there
-    /// is another link with this manager, and it has answered one of the last pings there.
+    /// Accepts or refuses a manager's hello. The loop has already checked its protocol number, swarm and node id.
+    ///
+    /// An error is sent to the manager and closes the connection. No other frame of the connection is processed before
+    /// this returns, and the dialled side sends its own hello only after accepting this one. `is_heard` is true if the
+    /// manager has answered a recent ping on another link.
     fn greeted(&mut self, caller: &Caller, hello: &Hello, is_heard: bool) -> Result<(), Status>;
-    /// Whether the hello's member belongs to this node's history. Asked before anything else of it: what the store of another
-    /// history says of a node, removed or demoted, is none of its business.
+    /// Checks that the hello's sender has this node's lineage. This check comes first, because a removal or demotion in
+    /// one lineage does not apply to a member of another.
     fn same_history(&self, hello: &Hello) -> Result<(), Status> {
         let _ = hello;
         Ok(())
@@ -131,146 +132,149 @@ pub trait Handler: Send {
     fn worker_connected(&mut self, _worker: NodeId) {}
     /// A peer refused this node's hello, or ended the connection with a reason.
     fn turned_away(&mut self, peer: Option<NodeId>, status: &Status, out: &mut Outbox);
-    /// A request.
+    /// Handles an incoming request.
     fn request(&mut self, now: Instant, request: Incoming, out: &mut Outbox);
-    /// The caller of a stream lost interest, or its connection closed.
+    /// The caller cancelled a request, or its connection closed.
     fn cancelled(&mut self, stream: StreamId, out: &mut Outbox);
-    /// The receiver of a stream takes more; `available` is what it takes in all now. At first it takes
+    /// The receiver of a stream granted credit. `available` is the new total in bytes. A stream starts with
     /// `codec::frame::INITIAL_CREDIT`.
     fn credit(&mut self, stream: StreamId, available: u32, out: &mut Outbox);
     /// The reply to a call made with this token.
     fn replied(&mut self, now: Instant, token: u64, reply: Reply, out: &mut Outbox);
-    /// A frame of Raft messages from a greeted manager.
+    /// Handles a frame of Raft messages from a manager whose hello was accepted.
     fn raft(&mut self, from: NodeId, body: Bytes, out: &mut Outbox);
-    /// Appends for a manager were dropped: no connection was up, or too much waited to be sent on it. Called for each
-    /// frame, which may be thousands of times in a turn.
+    /// Appends for a manager were dropped, because no connection was up or the send queue was full. Called once for
+    /// each frame, possibly thousands of times in a turn.
     fn raft_dropped(&mut self, peer: NodeId);
     /// The first usable connection to a manager came up, whoever dialled.
     fn connected(&mut self, peer: NodeId, out: &mut Outbox);
-    /// The last usable connection to a manager closed and there is another, within milliseconds: what was on its way is lost.
+    /// The last connection to a manager closed, and was replaced within milliseconds. Messages in flight were lost.
     fn reconnected(&mut self, peer: NodeId) {
         let _ = peer;
     }
-    /// The last usable connection to a manager closed. `refused`: its address refused the redial too (its process is
-    /// gone), which is known within milliseconds; that it did not is told 300 ms after the loss. A redial that succeeds
-    /// within this time means that only [`Handler::reconnected`] is told.
+    /// The last usable connection to a manager closed.
+    ///
+    /// `refused` means that the redial was refused, so the process is gone; this is reported within milliseconds. Any
+    /// other loss is reported after 300 ms. If a redial succeeds before that, only [`Handler::reconnected`] is called.
     fn disconnected(&mut self, peer: NodeId, refused: bool, out: &mut Outbox);
-    /// A pong: round trip and the peer's clock minus ours, and what the peer reports of itself.
+    /// A pong arrived. Gives the round-trip time, the peer's clock minus ours, and the peer's own status.
     fn measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: crate::base::codec::request::Ping);
-    /// What this node reports of itself in its pings and pongs (`sent_ns` and `wall_ms` are filled in by the loop).
+    /// Returns this node's status for its pings and pongs. The loop fills in `sent_ns` and `wall_ms`.
     fn ping(&mut self) -> crate::base::codec::request::Ping;
-    /// Other threads sent these, in order.
+    /// Handles completions from other threads, in the order sent.
     fn completed(&mut self, now: Instant, completions: Vec<Self::Completion>, out: &mut Outbox);
-    /// Called after every turn of the loop, when all that arrived has been handed over: the place to act once for many.
+    /// Called in every turn of the loop after all input has been delivered. Batched work belongs here.
     fn turn_ended(&mut self, now: Instant, out: &mut Outbox);
-    /// Called when everything of a turn is written and the loop is about to wait: what was queued for other threads since
-    /// [`Handler::turn_ended`] must be known to them by the end of this.
+    /// Called after the turn's output is written, just before the loop waits. The handler must now notify other threads
+    /// of any work queued for them since [`Handler::turn_ended`].
     fn turn_written(&mut self) {}
-    /// When to call [`Handler::turn_ended`] at the latest though nothing arrives; `None` when nothing is pending.
+    /// The latest time at which to call [`Handler::turn_ended`], even without input; `None` when nothing is pending.
     fn next_deadline(&self) -> Option<Instant>;
-    /// An HTTP GET on the `--http` listener: status code, content type, body.
+    /// Answers a GET on the `--http` listener with a status code, a content type and a body.
     fn http(&mut self, path: &str) -> (u16, &'static str, String);
-    /// What the store says of a node now. Asked for every connection that is made and every request; when it changes for
-    /// the worse, [`Command::Judge`] has it asked for the connections that are open.
+    /// Returns a node's current standing in the store. Called for every new connection and every request. After a
+    /// removal or demotion, [`Command::Judge`] makes the loop recheck open connections.
     fn standing(&self, node: NodeId) -> Standing;
-    /// What to think of a node that the store calls a worker, and that comes as a manager.
+    /// Classifies a node that connects as a manager although the store lists it as a worker.
     fn demotion(&self, node: NodeId, shown: Shown) -> Demotion {
         let _ = (node, shown);
         Demotion::Certain
     }
-    /// Whether a manager whose certificate has expired may be a peer all the same, for as long as a link of such a one lives:
-    /// managers that were all off past the end of their certificates find no leader, who alone can renew them, unless they
-    /// take each other as they are. It may ask for nothing but a certificate.
+    /// Whether to accept a short-lived link with a manager whose certificate has expired.
+    ///
+    /// Only a leader renews certificates. Managers that were all off until their certificates expired must therefore
+    /// accept each other to elect one. Such a peer may request nothing but a certificate.
     fn admits_expired(&self, node: NodeId) -> bool;
 }
 
-/// Something for the loop to do. Its `Debug` form shows lengths where bodies are.
+/// An action that the handler asks of the loop. Its `Debug` form shows only the lengths of bodies.
 #[derive(Clone)]
 pub enum Command {
-    /// Send an answer, or a part of one; `end` closes the stream. The parts of a call that is a stream must stay within
-    /// its credit; any other answer is one part, with `end`.
+    /// Send an answer, or a part of one; `end` closes the stream. The parts of a streaming call must stay within its
+    /// credit. Any other answer is a single part with `end` set.
     Answer {
-        /// Where to.
+        /// The stream of the request.
         stream: StreamId,
-        /// The body.
+        /// The encoded answer.
         body: Bytes,
-        /// Nothing follows.
+        /// Whether this is the last part.
         end: bool,
     },
-    /// As a [`Command::Answer`] without `end` for each body: a thousand watchers get several changes each in one turn.
+    /// Send each body as a [`Command::Answer`] without `end`. Batched, because a thousand watchers may each get several
+    /// changes in one turn.
     Parts {
-        /// Where to.
+        /// The stream of the request.
         stream: StreamId,
-        /// In order.
+        /// The parts, in order.
         bodies: Vec<Bytes>,
     },
     /// Refuse a request.
     Refuse {
-        /// Where to.
+        /// The stream of the request.
         stream: StreamId,
-        /// Why.
+        /// The reason for the refusal.
         status: Status,
     },
-    /// Call another manager over any live connection; replies come back under `token`, never before the next turn. With
-    /// [`Target::Address`] a connection is made for this call alone, and one that cannot be made is a
-    /// [`Reply::Refused`] with `Unavailable`, or with what the other side said.
+    /// Call another manager. Replies carry `token`, and are never delivered while this command runs.
+    /// [`Target::Address`] opens a connection for this call alone. If connecting fails, the reply is [`Reply::Refused`]
+    /// with `Unavailable` or with the other side's status.
     Call {
-        /// Chosen by the handler.
+        /// Identifies the call. Chosen by the handler.
         token: u64,
-        /// Whom.
+        /// The manager to call.
         to: Target,
-        /// What.
+        /// The kind of call.
         call: Call,
-        /// How long the other side may take, milliseconds: for the answer, or from one part of a stream to the next.
-        /// After that the reply is [`Reply::Lost`].
+        /// The timeout in milliseconds, for the answer or between two parts of a stream. When it expires, the reply is
+        /// [`Reply::Lost`].
         deadline_ms: u32,
-        /// On whose behalf.
+        /// The original caller, if the call is forwarded.
         forwarded: Option<Forwarded>,
         /// The call's envelope.
         body: Bytes,
     },
-    /// Take more of a stream of replies.
+    /// Grant more credit to a streaming call.
     Grant {
         /// The call's token.
         token: u64,
-        /// Bytes more.
+        /// The additional credit in bytes.
         bytes: u32,
     },
-    /// Drop a call made before.
+    /// Cancel an earlier call.
     Abandon {
         /// The call's token.
         token: u64,
     },
-    /// Send Raft messages over any live connection; dropped when none is up, which [`Handler::disconnected`] has told,
-    /// or when too much waits to be sent on it. `urgent` ones overtake appends. Other threads use `NetHandle::send_raft`.
+    /// Send Raft messages over any live connection. They are dropped if the send queue is full, or if no connection is
+    /// up (see [`Handler::disconnected`]). Other threads use `NetHandle::send_raft`.
     Raft {
-        /// To whom.
+        /// The receiving manager.
         to: NodeId,
         /// Messages as `codec::raft_message` encodes them.
         body: Vec<u8>,
-        /// Votes, heartbeats and their answers.
+        /// Set for votes, heartbeats and their responses, which overtake appends.
         urgent: bool,
     },
-    /// Keep a connection to each of these, and to nobody else.
+    /// Set the managers, with their addresses, to which the loop keeps an outgoing connection.
     Peers(Vec<(NodeId, String)>),
-    /// Dial those at once whose turn has not come yet: why they turned this node away is over.
+    /// Dial all peers in backoff at once, because their reason for refusing this node no longer applies.
     Redial,
-    /// Close every connection of a node, without a word.
+    /// Close every connection of a node without sending a reason.
     Disconnect(NodeId),
-    /// End the links with a node that it has as this member, with the reason, and leave it whatever else it has open.
+    /// Close the peer links that a node has under this Raft id. Its other connections stay open.
     TurnOut {
-        /// Whose.
+        /// The node whose links are closed.
         node: NodeId,
-        /// The place that it lost.
+        /// The Raft id that is no longer a member.
         raft_id: RaftId,
-        /// Why.
+        /// The reason sent to the node.
         status: Status,
     },
-    /// These nodes were removed, or are managers no more: end the connections that they may not have, in both directions,
-    /// with the reason. `None`: it is not known of whom that is true.
+    /// These nodes were removed or demoted. Close the incoming and outgoing connections that they may no longer have,
+    /// and send the reason. `None` rechecks every node.
     Judge(Option<Vec<NodeId>>),
-    /// Accept and make no connections any more, refuse requests, and end the loop once what is queued is written, or
-    /// after a second.
+    /// Stop accepting and dialling, and refuse new requests. The loop ends once queued output is written, or after a
+    /// second.
     Shutdown,
 }
 
@@ -318,7 +322,7 @@ impl std::fmt::Debug for Command {
     }
 }
 
-/// Whom a [`Command::Call`] reaches.
+/// The destination of a [`Command::Call`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A known manager, over any live connection.
@@ -330,7 +334,7 @@ pub enum Target {
 /// Commands collected while the handler runs.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// In order.
+    /// The commands, in order of execution.
     pub commands: Vec<Command>,
 }
 

@@ -12,18 +12,18 @@ use time::macros::format_description;
 use crate::base::sys::queue::Sender;
 use crate::base::sys::time::{Instant, wall_ms};
 
-/// A request head is no longer than this.
+/// The maximum size of a request head, in bytes.
 const HEAD: usize = 8 << 10;
-/// Header lines in it.
+/// The maximum number of header lines.
 const LINES: usize = 64;
 
-/// Takes the requests for `/` and `/ui/...`.
+/// The queue of status page requests (`/` and `/ui/...`).
 pub(crate) type Pages = Sender<PageRequest>;
 
 /// A request for the status page, whose head has been read.
 #[derive(Debug)]
 pub(crate) struct PageRequest {
-    /// Non-blocking.
+    /// The client's socket, in non-blocking mode.
     pub socket: std::net::TcpStream,
     pub path: String,
     /// False for `HEAD`.
@@ -34,18 +34,18 @@ pub(super) fn is_page(path: &str) -> bool {
     path == "/" || path.starts_with("/ui/")
 }
 
-/// What a request amounts to.
+/// The result of parsing a request head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
-    /// More must arrive.
+    /// More bytes are needed.
     Incomplete,
     /// A GET of this path, without its query.
     Get(String),
-    /// Anything else, with the status that answers it.
+    /// An invalid or unsupported request, with the status code to send.
     Refused(u16),
 }
 
-/// One exchange.
+/// One HTTP request and its response.
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub socket: TcpStream,
@@ -55,14 +55,14 @@ pub(super) struct Exchange {
     sent: usize,
 }
 
-/// What became of an exchange when its socket was looked at.
+/// The result of [`Exchange::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing to do until the socket or the deadline says so.
+    /// Wait for the next socket event or the deadline.
     Wait,
-    /// The request is complete and wants [`Exchange::answer`].
+    /// The request is complete; call [`Exchange::answer`].
     Answer(Parsed),
-    /// It is over.
+    /// The exchange has ended; close the connection.
     Done,
 }
 
@@ -71,7 +71,7 @@ impl Exchange {
         Self { socket, deadline, head: Vec::new(), answer: Vec::new(), sent: 0 }
     }
 
-    /// Reads what has arrived, writes what there is.
+    /// Reads the request or writes the response, as far as possible without blocking.
     pub(super) fn step(&mut self, buffer: &mut [u8]) -> Step {
         self.try_step(buffer).unwrap_or(Step::Done)
     }

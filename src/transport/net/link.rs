@@ -1,4 +1,4 @@
-//! One socket with what lies between it and frames: TLS, the parser, the lanes.
+//! A socket with its TLS session, frame parser and send queues.
 
 use std::io::{self, IoSlice, Read, Write};
 
@@ -10,23 +10,21 @@ use super::wire::{Lanes, Parser};
 
 /// Bytes read from a socket with one system call.
 pub(super) const READ: usize = 64 << 10;
-/// Plain bytes that one such read can amount to: what TLS held back of a record may come on top.
+/// The most plaintext bytes that one read can yield, including a partial record that TLS had buffered.
 pub(super) const PLAIN: usize = READ + (32 << 10);
-/// Bytes handed to a socket at once. What is urgent waits behind at most so much, and behind one frame.
+/// The target size of one write. An urgent frame waits behind at most this many bytes plus one frame.
 const WRITE: usize = 128 << 10;
-/// A buffer for writing keeps no more than this when it has been emptied.
+/// The capacity that the write buffer may keep after a flush.
 const KEEP: usize = 1 << 20;
 
 /// A connected stream socket.
 #[derive(Debug)]
 pub(super) enum Socket {
-    /// From or to another machine.
     Tcp(TcpStream),
-    /// From this machine.
     Unix(UnixStream),
 }
 
-/// Why a link is of no use any more.
+/// Why a link failed.
 #[derive(Debug)]
 pub(super) enum Broken {
     /// The socket failed.
@@ -41,29 +39,29 @@ impl From<io::Error> for Broken {
     }
 }
 
-/// What one read brought.
+/// The result of one read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Received {
-    /// Bytes from the socket.
+    /// Bytes read from the socket.
     pub raw: usize,
-    /// Plain bytes now in the buffer.
+    /// Plaintext bytes now in the buffer.
     pub plain: usize,
-    /// Nothing more is to be read until the socket says so.
+    /// The socket is empty until its next readiness event.
     pub drained: bool,
-    /// The other side sends no more.
+    /// The other side has closed its sending half.
     pub ended: bool,
 }
 
 /// What a flush did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sent {
-    /// Bytes to the socket.
+    /// Bytes written to the socket.
     pub raw: usize,
     /// Frames taken from the lanes.
     pub frames: u64,
-    /// System calls.
+    /// The number of system calls made.
     pub calls: u64,
-    /// The socket takes no more for now.
+    /// The socket's send buffer is full.
     pub blocked: bool,
 }
 
@@ -72,14 +70,14 @@ pub(super) struct Sent {
 pub(super) struct Link {
     socket: Socket,
     tls: Option<Box<rustls::Connection>>,
-    /// Frames that arrive.
     pub parser: Parser,
     /// Frames that wait to be sent.
     pub lanes: Lanes,
-    /// Plain bytes that the socket did not take, and how many of them it took since. TLS keeps its own.
+    /// The rest of a short write; the bytes before `unsent_start` have been sent since. Unused with TLS, which has its
+    /// own buffer.
     unsent: Vec<u8>,
     unsent_start: usize,
-    /// The loop is told when the socket takes more.
+    /// The socket is registered for writable events.
     waits_for_room: bool,
 }
 
@@ -88,7 +86,7 @@ impl Link {
         Self {
             socket,
             tls: tls.map(|mut tls| {
-                // What goes in is bounded by `flush`, which hands over no more while something waits.
+                // `flush` bounds the buffer instead: it adds no data while TLS has unsent output.
                 tls.set_buffer_limit(None);
                 Box::new(tls)
             }),
@@ -109,35 +107,33 @@ impl Link {
         self.tls.as_deref()
     }
 
-    /// Whether frames cannot flow yet.
     pub(super) fn is_handshaking(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
     }
 
-    /// Whether the handshake needs one more message from the other side.
+    /// Whether the first TLS message was processed, so that the handshake needs only one more from the other side.
     pub(super) fn has_answered(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.protocol_version().is_some())
     }
 
-    /// Whether something waits to be sent.
     pub(super) fn has_output(&self) -> bool {
         !self.lanes.is_empty() || !self.unsent.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
-    /// Whether the socket took less than there was to send when it was last asked.
+    /// Whether the last flush blocked on a full socket.
     pub(super) const fn waits_for_room(&self) -> bool {
         self.waits_for_room
     }
 
-    /// Asks to be told when the socket is readable, and writable if `room` is wanted: a unix socket reports room after
-    /// every read of the other side, so that asking always would double the wake-ups.
+    /// Registers for readable events, and for writable events if `room` is set. A Unix socket reports writable after
+    /// every read by the other side, so always registering for both would double the wake-ups.
     pub(super) fn register(&mut self, registry: &Registry, token: Token, room: bool) -> io::Result<()> {
         self.waits_for_room = room;
         let interest = if room { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
         registry.register(&mut self.socket, token, interest)
     }
 
-    /// Adjusts what [`Link::register`] asked for.
+    /// Turns writable events on or off.
     pub(super) fn want_room(&mut self, registry: &Registry, token: Token, room: bool) -> io::Result<()> {
         if room == self.waits_for_room {
             return Ok(());
@@ -165,7 +161,7 @@ impl Link {
             match tls.process_new_packets() {
                 Ok(state) => received.ended |= state.peer_has_closed(),
                 Err(error) => {
-                    // The alert that tells the other side why.
+                    // Send the TLS alert, so that the other side learns the reason.
                     let _ = tls.write_tls(&mut self.socket);
                     return Err(Broken::Tls(error));
                 }
@@ -182,9 +178,9 @@ impl Link {
         Ok(received)
     }
 
-    /// Reads and forgets what has arrived; true once the other side sends no more.
+    /// Reads and discards input. Returns true at the end of the stream or on an error.
     pub(super) fn discard(&mut self, raw: &mut [u8]) -> bool {
-        // A bound, so that somebody who sends without end keeps nobody busy; the rest waits for the deadline.
+        // Bounded, so that an endless sender cannot stall the loop. The deadline closes such a connection.
         for _ in 0..16 {
             match read_some(&mut self.socket, raw) {
                 Ok(Some(0)) | Err(_) => return true,
@@ -222,7 +218,7 @@ impl Link {
                     }
                 }
             }
-            // Idle connections hold no memory for writing.
+            // Free the buffer, so that idle connections hold no write memory.
             (self.unsent, self.unsent_start) = (Vec::new(), 0);
             staging.clear();
             sent.frames += self.lanes.fill(staging, WRITE);
@@ -260,12 +256,12 @@ impl Link {
             if staging.is_empty() {
                 return Ok(());
             }
-            // One call for many frames: few records, few seals.
+            // Write many frames at once, so that TLS encrypts few records.
             tls.writer().write_all(staging)?;
         }
     }
 
-    /// Tells the other side that nothing follows, and sends no more after what waits. Output that does not fit is lost.
+    /// Sends TLS `close_notify`, flushes once, and shuts the socket down for writing. Output that does not fit is lost.
     pub(super) fn end_output(&mut self, staging: &mut Vec<u8>) {
         if let Some(tls) = self.tls.as_mut() {
             tls.send_close_notify();
@@ -277,14 +273,13 @@ impl Link {
         };
     }
 
-    /// Stops watching the socket.
     pub(super) fn deregister(&mut self, registry: &Registry) {
-        // Closing the socket does the same; nothing is lost when this fails.
+        // Closing the socket also deregisters it, so an error is harmless.
         let _ = registry.deregister(&mut self.socket);
     }
 }
 
-/// Reads; `None` when nothing is there.
+/// Returns `None` if the read would block.
 fn read_some(socket: &mut Socket, buffer: &mut [u8]) -> io::Result<Option<usize>> {
     loop {
         match socket.read(buffer) {
@@ -296,7 +291,7 @@ fn read_some(socket: &mut Socket, buffer: &mut [u8]) -> io::Result<Option<usize>
     }
 }
 
-/// Writes; `None` when there is no room.
+/// Returns `None` if the write would block.
 fn write_some(socket: &mut Socket, bytes: &[u8]) -> io::Result<Option<usize>> {
     loop {
         match socket.write(bytes) {

@@ -1,36 +1,33 @@
-//! What the socket loop counts.
+//! The metrics of the socket loop.
 
 use crate::base::sys::metrics::{Counter, Gauge, Metrics};
 
-/// Whose a connection is, for the gauge of open connections.
+/// The kind of caller on a connection. Labels the gauge of open connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
-    /// Dialled or accepted, not yet known whose.
+    /// The other side is not identified yet.
     Handshaking,
     /// On the local socket.
     Local,
-    /// On TLS without a certificate in force.
+    /// On TLS without a valid certificate.
     Anonymous,
-    /// A worker's.
     Worker,
-    /// A manager's.
     Manager,
-    /// HTTP.
     Http,
 }
 
-/// Why bytes were refused.
+/// Why input was rejected as malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Malformed {
-    /// The frame's header.
+    /// The frame's header is invalid.
     Header,
     /// The frame is too long.
     Length,
-    /// The frame's body.
+    /// The frame's body is invalid.
     Body,
-    /// The frame does not belong here or now.
+    /// The frame is not allowed on this stream, from this caller, or at this stage.
     Order,
-    /// HTTP.
+    /// The HTTP request is invalid.
     Http,
 }
 
@@ -49,14 +46,14 @@ pub(super) struct Meters {
     pub failed_handshakes: Counter,
     pub dials: Counter,
     pub failed_dials: Counter,
-    /// Raft frames that found no connection or a full queue.
+    /// Raft frames dropped because no connection was up or the queue was full.
     pub dropped_appends: Counter,
     pub dropped_urgent: Counter,
     /// Connections closed because their other side does not read.
     pub slow_readers: Counter,
-    /// Connections closed to make room, or because their time was over before they authenticated.
+    /// Connections closed to make room, or because they did not authenticate in time.
     pub evicted: Counter,
-    /// Stream parts beyond credit: a mistake of the handler's or of the other side.
+    /// Stream parts that exceeded their credit, which is a bug in the handler or on the other side.
     pub over_credit: Counter,
     /// Requests that did not pass the route table or a limit.
     pub refused_requests: Counter,

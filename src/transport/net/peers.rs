@@ -1,12 +1,11 @@
 //! Which managers to dial and when, and which connection reaches them: decisions only, no sockets, no clock.
 //!
-//! Every manager dials every other, so that between two of them there are two connections, and either end notices by
-//! itself when the other is gone. Whoever has to send takes the connection it dialled if that is up, else the one it was
-//! dialled over.
+//! Every manager dials every other. Each pair therefore has two connections, and each side detects the other's failure
+//! independently. A sender uses its outbound connection if that is up, and otherwise the inbound one.
 //!
-//! When the last connection to a manager closes, its address is dialled at once, before anyone is told: a refusal means
-//! that the process is gone, which lets its followers elect another leader without waiting for a timeout. Silence means
-//! nothing, and is reported as such after [`PROBE`].
+//! When the last connection to a manager closes, its address is redialled at once, before the loss is reported. This
+//! redial is the probe. A refused connection means that the process is gone, so its followers can elect a new leader
+//! without waiting for a timeout. An unanswered probe proves nothing, and is reported as a plain loss after [`PROBE`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,55 +17,50 @@ use crate::base::types::NodeId;
 
 /// How long the redial after a loss may take before the loss is reported.
 const PROBE: Duration = Duration::from_millis(300);
-/// A redial that failed otherwise than by a refusal is repeated so soon: while a process dies its sockets close one
-/// after another, and a connection may still slip into the queue of a listener that is about to close.
+/// The retry delay for a probe that failed without being refused. A dying process closes its sockets one by one, so the
+/// probe may have entered the backlog of a listener that was about to close.
 const PROBE_RETRY: Duration = Duration::from_millis(5);
 /// The pause after the first failed dial; doubles up to [`MAX_PAUSE`].
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause between dials.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// A connection that lived so long makes its peer one that can be reached: dialled again without a pause.
+/// A connection that lasted this long resets the backoff, so its peer is redialled at once.
 const STABLE: Duration = Duration::from_secs(1);
-/// One that lived so long was made by a manager, and not by something that accepts and hangs up.
+/// A connection that lasted this long proves a running manager, rather than something that accepts and disconnects.
 const PROVED: Duration = Duration::from_millis(100);
 
 /// What the loop must do, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Connect to a peer; report the end of the attempt with its number.
+    /// Connect to a peer, and report the result under the number `attempt`.
     Dial {
-        /// Whom.
         peer: NodeId,
-        /// The attempt.
         attempt: u64,
-        /// Where.
         addr: String,
-        /// There is no time to look a name up again.
+        /// Use the cached addresses: there is no time to resolve the name again.
         hurried: bool,
     },
-    /// Give up an attempt, without a report.
+    /// Abort a dial attempt. No result is expected.
     Abort(u64),
-    /// Close a connection, without a report.
+    /// Close a connection. No result is expected.
     Close(ConnectionId),
     /// Tell the handler: a peer can be reached.
     Connected(NodeId),
-    /// Tell the handler: a peer can be reached again, of whose loss it was not told.
+    /// Tell the handler: a peer reconnected before its loss was reported.
     Reconnected(NodeId),
     /// Tell the handler: a peer cannot be reached any more.
     Disconnected {
-        /// Who.
         peer: NodeId,
-        /// Its address refuses connections.
+        /// The peer's address refuses connections.
         refused: bool,
     },
 }
 
-/// How an attempt to connect ended, if not in a connection.
+/// Why a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// Nobody listens there.
+    /// The connection was refused: no process listens at the address.
     Refused,
-    /// Anything else.
     Other,
 }
 
@@ -86,23 +80,23 @@ enum Dialling {
 
 #[derive(Debug)]
 struct Peer {
-    /// Where to dial; `None` for a manager that is connected to us and that nobody told us to dial.
+    /// The address to dial; `None` for a manager that connected to us but is not in the peer list.
     addr: Option<String>,
     dialling: Dialling,
-    /// Certificates changed since the dial that runs began: what comes of it may show a former one.
+    /// Certificates changed during the current dial, so its connection may use an old certificate.
     renewed: bool,
     outbound: Option<(ConnectionId, Instant)>,
     inbound: Option<(ConnectionId, Instant)>,
-    /// The handler was told that it can be reached.
+    /// The handler was told that this peer is connected.
     reported: bool,
-    /// The last connection closed, and the handler is told at this time at the latest.
+    /// The deadline for reporting the loss of the last connection. Set while a probe runs.
     probe: Option<Instant>,
     last_probe: Option<Instant>,
     pause: Duration,
 }
 
 impl Peer {
-    /// Has it dialled again though there is a connection.
+    /// Schedules a new dial even if a connection is up.
     fn renew(&mut self, now: Instant) {
         match self.dialling {
             Dialling::Idle if self.addr.is_some() => self.dialling = Dialling::Paused { until: now },
@@ -112,7 +106,7 @@ impl Peer {
     }
 }
 
-/// All managers that matter.
+/// The dial and connection state of every peer.
 #[derive(Debug)]
 pub(super) struct Peers {
     peers: BTreeMap<NodeId, Peer>,
@@ -122,12 +116,12 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// `seed` spreads the dials of managers that start together.
+    /// `seed` seeds the backoff jitter, so that managers that start together do not dial together.
     pub(super) const fn new(seed: u64, dial_timeout: Duration) -> Self {
         Self { peers: BTreeMap::new(), attempts: 0, dial_timeout, jitter: SeededEntropy::new(seed) }
     }
 
-    /// Dial these and nobody else.
+    /// Replaces the list of peers to dial.
     pub(super) fn set(&mut self, now: Instant, list: Vec<(NodeId, String)>, effects: &mut Vec<Effect>) {
         let mut wanted: BTreeMap<NodeId, String> = list.into_iter().collect();
         for (id, peer) in &mut self.peers {
@@ -135,7 +129,7 @@ impl Peers {
             if addr.is_some() && addr == peer.addr {
                 continue;
             }
-            // An address that changed is used for the next dial; a connection that is up proved itself.
+            // A changed address applies to the next dial. An established connection works, so it stays.
             if let Dialling::Running { attempt, .. } = peer.dialling {
                 effects.push(Effect::Abort(attempt));
             }
@@ -159,7 +153,7 @@ impl Peers {
         self.expire(now, effects);
     }
 
-    /// Dials those at once whose turn has not come yet, as often as in the beginning.
+    /// Resets every peer's backoff, and dials the waiting peers at once.
     pub(super) fn redial(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         for peer in self.peers.values_mut() {
             peer.pause = MIN_PAUSE;
@@ -170,7 +164,8 @@ impl Peers {
         self.expire(now, effects);
     }
 
-    /// Dials those again to whom there is a connection, which closes when the next one is up: it shows another certificate.
+    /// Redials all peers, so that the links use the current certificates. Each old connection closes once its
+    /// replacement is up.
     pub(super) fn renew(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         for peer in self.peers.values_mut() {
             peer.renew(now);
@@ -178,7 +173,7 @@ impl Peers {
         self.expire(now, effects);
     }
 
-    /// The same for one of them.
+    /// Like [`Self::renew`], for one peer.
     pub(super) fn renew_one(&mut self, now: Instant, id: NodeId, effects: &mut Vec<Effect>) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.renew(now);
@@ -186,7 +181,7 @@ impl Peers {
         self.expire(now, effects);
     }
 
-    /// The connection to a peer that was dialled and is up.
+    /// The established outbound connection to a peer.
     pub(super) fn outbound(&self, id: NodeId) -> Option<ConnectionId> {
         self.peers.get(&id)?.outbound.map(|(connection, _)| connection)
     }
@@ -202,7 +197,7 @@ impl Peers {
     ) {
         let peer = self.peers.entry(id).or_default();
         let place = if outbound { &mut peer.outbound } else { &mut peer.inbound };
-        // A manager dials us once: that it dials again tells that its older connection is dead.
+        // There is one connection in each direction, so a new one supersedes the old.
         if let Some((older, _)) = place.replace((connection, now)) {
             effects.push(Effect::Close(older));
         }
@@ -211,7 +206,7 @@ impl Peers {
                 peer.dialling = if peer.renewed { Dialling::Paused { until: now } } else { Dialling::Idle };
             }
             Dialling::Paused { .. } if peer.outbound.is_none() => {
-                // It is there, says its own call.
+                // The inbound connection proves that the peer is up, so end the backoff.
                 peer.pause = MIN_PAUSE;
                 peer.dialling = Dialling::Paused { until: now };
             }
@@ -227,7 +222,7 @@ impl Peers {
         self.expire(now, effects);
     }
 
-    /// A connection that was up closed.
+    /// Handles the close of an established connection.
     pub(super) fn link_down(&mut self, now: Instant, id: NodeId, connection: ConnectionId, effects: &mut Vec<Effect>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let was_inbound = peer.inbound.is_some_and(|(found, _)| found == connection);
@@ -245,7 +240,8 @@ impl Peers {
             peer.pause = MIN_PAUSE;
         }
         if peer.outbound.is_none() && peer.inbound.is_none() && peer.reported {
-            // Who was asked a moment ago is not asked again, unless it was really there since: a process may be killed twice in a second.
+            // Do not repeat a recent probe, unless the peer was really up since: a process may be killed twice in a
+            // second.
             let again = lived < PROVED && peer.last_probe.is_some_and(|last| now.since(last) < STABLE);
             if peer.addr.is_some() && !again {
                 peer.last_probe = Some(now);
@@ -262,7 +258,7 @@ impl Peers {
                 && was_inbound
                 && now < until
             {
-                // The hello of a process may be read after its death. That is no answer to the probe, which goes on.
+                // A hello may be read after its sender has died. It does not answer the probe, so the probe continues.
                 peer.probe = Some(until);
                 if let Dialling::Paused { until } = &mut peer.dialling {
                     *until = (now + PROBE_RETRY).min(*until);
@@ -310,7 +306,7 @@ impl Peers {
         peer.dialling = Dialling::Paused { until };
     }
 
-    /// Does what is due.
+    /// Starts the dials that are due, and times out probes and dials.
     pub(super) fn expire(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let mut failed = Vec::new();
         for (id, peer) in &mut self.peers {
@@ -400,7 +396,7 @@ impl Default for Peer {
     }
 }
 
-/// The pause before the next dial, between half of it and all of it; the one after that is twice as long.
+/// Returns a random pause between half and all of the peer's backoff, then doubles the backoff.
 fn pause(peer: &mut Peer, jitter: &mut SeededEntropy) -> Duration {
     let pause = peer.pause;
     peer.pause = (pause * 2).min(MAX_PAUSE);
@@ -422,7 +418,7 @@ mod tests {
         ConnectionId(number)
     }
 
-    /// The machine, and what it asked for since it was last looked at.
+    /// The state machine, with the effects that it has produced since the last check.
     struct Bench {
         peers: Peers,
         effects: Vec<Effect>,
@@ -447,7 +443,7 @@ mod tests {
             self.peers.dial_failed(at(ms), PEER, attempt, failure, &mut self.effects);
         }
 
-        /// Lets time pass in steps of a millisecond; gives back when the next effect came.
+        /// Advances time in steps of 1 ms, and returns the time of the next effect.
         fn wait(&mut self, from: u64) -> u64 {
             for ms in from..from + 10_000 {
                 self.peers.expire(at(ms), &mut self.effects);
@@ -479,7 +475,7 @@ mod tests {
         bench.check(&[dial(1, false), Effect::Connected(PEER)]);
         bench.peers.renew(at(5), &mut bench.effects);
         bench.check(&[dial(2, false)]);
-        // One dial is enough, and what fails comes again.
+        // A second renewal starts no extra dial, and a failed dial is retried.
         bench.peers.renew(at(6), &mut bench.effects);
         bench.failed(7, 2, Failure::Other);
         bench.check(&[]);
@@ -538,7 +534,7 @@ mod tests {
         bench.failed(now, 8, Failure::Other);
         assert!(bench.wait(now) - now <= 50);
         bench.check(&[dial(9, false)]);
-        // One that is on its way is left alone.
+        // A dial in progress is not restarted.
         let Bench { peers, effects, .. } = &mut bench;
         peers.redial(at(now + 50), effects);
         bench.check(&[]);
@@ -577,7 +573,7 @@ mod tests {
         bench.failed(5002, 2, Failure::Other);
         assert_eq!(bench.wait(5002), 5007);
         bench.check(&[dial(3, true)]);
-        // The third hangs.
+        // The third dial hangs.
         assert_eq!(bench.wait(5007), 5300);
         bench.check(&[lost(false)]);
     }
@@ -644,7 +640,7 @@ mod tests {
         bench.up(1, 1, true);
         bench.check(&[Effect::Connected(PEER)]);
         bench.down(2, 1);
-        // Once at once, to find out.
+        // The first loss is probed at once.
         bench.check(&[dial(2, true)]);
         bench.up(3, 2, true);
         bench.down(4, 2);
@@ -669,7 +665,7 @@ mod tests {
         assert_eq!(bench.peers.best(PEER), Some(connection(1)));
         bench.up(now + 2, 2, true);
         assert_eq!(bench.peers.best(PEER), Some(connection(2)));
-        // It dials again: the older connection must be dead.
+        // The peer dials again, so its older connection must be dead.
         bench.up(now + 3, 3, false);
         bench.check(&[Effect::Close(connection(1))]);
     }
@@ -682,7 +678,7 @@ mod tests {
         bench.peers.set(at(2), Vec::new(), &mut bench.effects);
         bench.check(&[Effect::Close(connection(1)), lost(false)]);
         assert_eq!(bench.peers.next_deadline(), None);
-        // A manager that nobody named may still connect, and is reported.
+        // A manager that is not in the peer list may still connect, and is reported.
         bench.up(3, 2, false);
         bench.down(4, 2);
         bench.check(&[Effect::Connected(PEER), lost(false)]);

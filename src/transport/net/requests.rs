@@ -1,30 +1,37 @@
 //! The life of a request, from its arrival to its one answer.
 //!
-//! A [`Requests`] machine stands between the socket loop, which delivers whole requests, and a [`Service`], which decides
-//! from the store. It finds the place where a request can be carried out (here, or at the leader), waits while there is
-//! none, proposes what the service decided, goes round again when leadership moved under a request that may safely be
-//! repeated, and ends every request at its deadline at the latest. It reads no clock and does no I/O: [`Event`]s in,
-//! [`Effect`]s out.
+//! The [`Requests`] state machine sits between the socket loop, which delivers complete requests, and a [`Service`],
+//! which answers them from the store. The machine serves a request locally or forwards it to the leader, and holds it
+//! while there is no leader. It proposes changes, retries idempotent requests after a leader change, and ends every
+//! request by its deadline. It reads no clock and does no I/O: [`Event`]s in, [`Effect`]s out.
 //!
 //! What a caller may rely on:
 //!
 //! * Every request is answered exactly once, unless its caller cancelled it first.
-//! * Once a change may have been proposed anywhere, its caller gets a definite outcome or `Unknown`; before that, never
-//!   `Unknown`.
-//! * A refusal that was drawn from the store, and every linearizable read, is sent only after a ReadIndex round that
-//!   began after the request arrived. Requests of one turn of the loop share a round; later ones take a later round.
-//! * A call that another manager passed on is never passed on again.
-//! * Updates of one object that callers ask for go to the log one at a time, in order of arrival: whoever names no version
-//!   is not refused for what other callers write at the same moment.
-//! * Lists, which take milliseconds, are decided two in a turn of the loop, however many are ready.
-//! * While writes crowd this machine, connections that do nothing but read give way to them, for 50 ms at most before a round.
-//! * A stream sends no more than its receiver has credit for, and keeps only its place in the store's ring and a bounded part
-//!   of what it took from there. Where a hundred or more have news, those may wait 30 to 60 ms for further ones.
+//! * Once a change may have been proposed anywhere, its caller gets a definite outcome or `Unknown`. Before that, the
+//!   caller never gets `Unknown`.
+//! * A linearizable read, or a refusal based on the store, is sent only after a ReadIndex round that began after the
+//!   request arrived. Requests of one turn of the loop share a round; later requests use a later round.
+//! * A forwarded call is never forwarded again.
+//! * Callers' updates of one object are proposed one at a time, in order of arrival. An update that names no version is
+//!   therefore not refused because of concurrent callers.
+//! * Lists take milliseconds, so at most two are served in each turn of the loop.
+//! * Under heavy write load, connections that only read are delayed by up to 50 ms before their ReadIndex round.
+//! * A stream never exceeds its receiver's credit. It keeps only its position in the store's ring and a bounded buffer.
+//!   When 100 or more streams have changes to send, they may wait 30 to 60 ms to batch further changes.
 //!
 //! Not here: what a request means ([`Service`]), who may make it ([`super::routes`]), bytes on sockets.
 //!
-//! Files: `interface` what goes in and out, `pass` from arrival to the wait, `held` the wait for a leader, `replies` what
-//! ends a wait, `object_queue` who changes an object next, `read_throttle` who reads next, `end` the one answer, `streams` what has many.
+//! | file | job |
+//! |---|---|
+//! | `interface` | events, effects and the [`Service`] trait |
+//! | `pass` | routes a request and starts its next step |
+//! | `held` | requests that wait for a leader |
+//! | `replies` | results from the leader, a joiner and Raft |
+//! | `object_queue` | serializes the updates of each object |
+//! | `read_throttle` | delays reads under write load |
+//! | `end` | answers, refusals and timeouts |
+//! | `streams` | streamed answers |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -63,19 +70,19 @@ use streams::Streams;
 
 pub use crate::consensus::raft::Order;
 
-/// How often one write is built again after conflicts before its caller is told.
+/// How many times a write is rebuilt after conflicts before it fails with `Aborted`.
 pub const MAX_REBUILDS: u32 = 8;
-/// Before a request goes round again: what it met needs a moment to change.
+/// The delay before a request is retried, so that the cause of the failure can clear.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// So long before a request's own end the leader gives up what was passed on to it, so that its answer still comes in time.
+/// The leader times out a forwarded request up to this long before its deadline, so that the reply arrives in time.
 pub(super) const LAST_WORD: Duration = Duration::from_millis(100);
 /// How long a joiner may take to answer on the address it gave.
 const BACK_DIAL: Duration = Duration::from_secs(5);
 
-/// Requests decided in one turn of the loop of those that take long.
+/// The most slow requests served in one turn of the loop.
 const LONG_PER_TURN: usize = 2;
 
-/// A request's place in the order of arrival.
+/// A request's sequence number, in order of arrival.
 type Key = u64;
 
 #[derive(Debug)]
@@ -84,43 +91,43 @@ struct Pending {
     phase: Phase,
     /// Rebuilds of the write so far.
     attempt: u32,
-    /// A round that began after the arrival has been applied.
+    /// A ReadIndex round that began after the request arrived has been applied.
     confirmed: bool,
-    /// An earlier pass may have been carried out, and nobody knows.
+    /// An earlier pass may have taken effect.
     in_doubt: bool,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// Being looked at within this step.
+    /// Being processed in the current step.
     Deciding,
-    /// Waits for its turn among those that take long.
+    /// Waits in the queue of slow requests.
     Long,
-    /// Waits for a leader, and for this moment.
+    /// Waits for a leader, and at least until the given time.
     Held(Instant),
-    /// Waits for the turn's end to share a round; as part of a flood for a later turn's.
+    /// Waits for the ReadIndex round that starts at the end of this turn, or of a later turn if throttled.
     Gathered,
-    /// Waits for a round.
+    /// Waits for its ReadIndex round to complete.
     Reading(#[cfg_attr(not(debug_assertions), allow(dead_code, reason = "for the invariants of debug builds"))] Token),
-    /// Waits for its outcome.
+    /// Waits for the outcome of its proposal.
     Proposed {
         token: Token,
-        /// The object whose turn it has.
+        /// The object whose update lock this request holds.
         turn: Option<ObjectId>,
-        /// The one object that it writes.
+        /// The object that the change writes, if there is exactly one.
         object: Option<ObjectId>,
     },
-    /// Waits for the turn of the object that it changes.
+    /// Waits for the update lock of this object.
     Queued(ObjectId),
-    /// Waits for the joiner's answer, until then.
+    /// Waits until the given time for the joiner to answer the health check.
     Dialling(Token, Order, Instant),
-    /// Waits for raft.
+    /// Waits for Raft to execute an [`Order`].
     Ordered(Token),
     /// Waits for the leader's answer.
     Forwarded(Token, NodeId),
 }
 
-/// The machine.
+/// The state machine that tracks each request from its arrival to its answer.
 #[derive(Debug)]
 pub struct Requests<S: Service> {
     service: S,
@@ -129,21 +136,21 @@ pub struct Requests<S: Service> {
     leadership: Leadership,
     requests: FxHashMap<Key, Pending>,
     by_stream: FxHashMap<StreamId, Key>,
-    /// What is outstanding elsewhere, except rounds.
+    /// The request behind each outstanding token. ReadIndex tokens are in `rounds` instead.
     tokens: FxHashMap<Token, Key>,
-    /// Every request's deadline, and moments at which to look at a request again.
+    /// Request deadlines, retry times and dial timeouts.
     timers: BTreeSet<(Instant, Key)>,
-    /// In order of arrival.
+    /// The requests that wait for a leader, in order of arrival.
     held: BTreeSet<Key>,
     held_bytes: usize,
-    /// Requests under way whose callers show no certificate in force.
+    /// The number of open requests from callers without a valid certificate.
     strangers: usize,
     gathered: Vec<Key>,
     read_throttle: ReadThrottle,
-    /// Who takes long, in the order in which they can be decided; and keys of requests that are over.
+    /// The queue of slow requests. May contain keys of finished requests.
     long: VecDeque<Key>,
     rounds: BTreeMap<Token, Vec<Key>>,
-    /// Objects that a change under way changes, and who waits to change them next.
+    /// The update locks: each object with an update in flight, and the requests that wait for it.
     turns: BTreeMap<ObjectId, BTreeSet<Key>>,
     queued_bytes: usize,
     streams: Streams<S::Stream>,
@@ -180,52 +187,52 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// The service, to tell it what it must know.
+    /// Returns the [`Service`] for modification.
     pub const fn service_mut(&mut self) -> &mut S {
         &mut self.service
     }
 
-    /// The service.
+    /// Returns the [`Service`].
     pub const fn service(&self) -> &S {
         &self.service
     }
 
-    /// How much is under way, for the metrics.
+    /// Counts the open requests and streams, for the metrics.
     pub fn load(&self) -> Load {
         Load { held: self.held.len(), requests: self.requests.len(), streams: self.streams.len() }
     }
 
-    /// Requests and streams under way.
+    /// The number of open requests and streams.
     pub fn len(&self) -> usize {
         self.requests.len() + self.streams.len()
     }
 
-    /// Whether anybody must hear when the store moves: all but nodes' sessions, which look at it when their time comes.
+    /// Whether any request or stream needs [`Event::StoreMoved`]. Node sessions do not: they poll the store on a timer.
     pub fn wants_news(&self) -> bool {
         self.len() > self.streams.sessions()
     }
 
-    /// A session has something to send: it is pulled at the end of the turn.
+    /// Marks a session as having output, so that it is pulled at the end of the turn.
     pub(crate) fn wake(&mut self, stream: StreamId) {
         self.streams.wake(stream);
     }
 
-    /// Whether nothing is under way.
+    /// Whether no request or stream is open.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// When to send [`Event::TurnEnded`] at the latest though nothing else happens.
+    /// The latest time at which to send [`Event::TurnEnded`], even without other events.
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.gathered.is_empty() || !self.long.is_empty() {
-            // It came after the end of the turn, with an answer of raft's, say, or others came before it in this one.
+            // Work is left: it was queued after the turn ended (by a Raft result, say), or exceeded the turn's quota.
             return Some(Instant::default());
         }
         let timer = self.timers.first().map(|(at, _)| *at);
         [timer, self.read_throttle.deadline(), self.streams.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Takes one event and appends what must be done, in order.
+    /// Handles one event and appends its effects, in order.
     pub fn step(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Request(incoming) => self.on_request(now, incoming, effects),
@@ -271,7 +278,7 @@ impl<S: Service> Requests<S> {
         self.streams.pull(now, &mut self.service, effects);
     }
 
-    /// A few of those that take long: everybody else waits meanwhile.
+    /// Serves at most [`LONG_PER_TURN`] slow requests, because they block all others.
     fn decide_long_ones(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         for _ in 0..LONG_PER_TURN {
             while let Some(key) = self.long.pop_front() {

@@ -1,8 +1,8 @@
 //! The route table: for each call, who may make it, where it is served, how large it may be and how long it may take.
 //!
-//! The socket loop asks [`check`] (or [`check_forwarded`]) before a request reaches anyone, and [`deadline`] for its
-//! time; the requests machine asks [`route`] where a request belongs. The caller is the one that the store knows
-//! ([`Caller::acting`]), not only what its certificate says. There is no other place that grants a call.
+//! The socket loop calls [`check`] or [`check_forwarded`] before it dispatches a request, and [`deadline`] for the
+//! timeout. The requests machine calls [`route`] to learn where to serve it. The caller's role comes from the store
+//! ([`Caller::acting`]) as well as from its certificate. Calls are authorized nowhere else.
 
 use std::time::Duration;
 
@@ -11,34 +11,34 @@ use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::{MAX_CHANGE_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 use crate::base::types::{Caller, Role};
 
-/// Where a call is carried out.
+/// Where the call is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Served {
-    /// By the manager that is asked. A read that must not be stale makes a round through the leader first.
+    /// By the manager that receives the call. A linearizable read first needs a ReadIndex round with the leader.
     Here,
-    /// By the leader: another manager passes it on.
+    /// By the leader. Other managers forward the call.
     Leader,
 }
 
-/// What the table says of a call.
+/// One row of the route table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Kinds of caller that may make it, as bits of the constants below.
+    /// The kinds of caller that may make the call, as a mask of the constants below.
     callers: u8,
-    /// Where it is carried out.
+    /// Where the call is served.
     pub served: Served,
-    /// The longest body, bytes.
+    /// The maximum body size, in bytes.
     pub body_limit: usize,
-    /// How long it may take when the caller does not say.
+    /// The timeout if the caller gives none.
     pub deadline: Duration,
-    /// A manager may pass it on to the leader.
+    /// A manager may forward the call to the leader.
     pub forwardable: bool,
-    /// It is answered also while this node is not yet a member.
+    /// The call is answered even before this node is a member.
     pub before_joining: bool,
-    /// The same request may be carried out again without harm: by its change id, or because doing it twice is doing it
-    /// once. Only such a call goes round again when an attempt may have been carried out.
+    /// The call is idempotent, by nature or through its change id. Only such a call is retried after an attempt that
+    /// may have taken effect.
     pub repeatable: bool,
-    /// It changes something, so that its outcome can be unknown.
+    /// The call changes state, so its outcome can be unknown.
     pub changes: bool,
 }
 
@@ -49,19 +49,19 @@ const MANAGER: u8 = 8;
 const EXPIRED: u8 = 16;
 const ANYONE: u8 = LOCAL | ANONYMOUS | WORKER | MANAGER | EXPIRED;
 
-/// What whoever runs a node with an expired certificate can do.
+/// The hint for the operator of a node whose certificate has expired.
 pub(super) const EXPIRED_HINT: &str = "compare the clocks of both machines (`date -u`); if they are right, the \
      running node renews its certificate by itself; if it was off for too long, run `skep node approve NODE` on a \
      manager";
 
-/// However long a caller asks for, a request ends after this.
+/// The upper limit on the timeout that a caller may request.
 pub const MAX_DEADLINE: Duration = Duration::from_secs(600);
 
-/// The row of a call.
+/// Returns the route table's row for a call.
 pub const fn route(call: Call) -> Route {
     use Served::{Here, Leader};
     const KIB: usize = 1 << 10;
-    // Labels, indices and names stand beside the payload that a change carries.
+    // Leave room for labels, indices and names on top of the change's payload.
     const WRITE: usize = MAX_CHANGE_BYTES + 64 * KIB;
     const CSR: usize = MAX_UNAUTHENTICATED_FRAME_BYTES - 4 * KIB;
     #[rustfmt::skip]
@@ -70,11 +70,11 @@ pub const fn route(call: Call) -> Route {
         Call::Write             => (LOCAL | MANAGER, Leader, WRITE,    10, true,  false, true),
         Call::Watch             => (LOCAL | MANAGER, Here,   64 * KIB, 10, false, false, true),
         Call::Admin             => (LOCAL,           Here,   KIB,      30, true,  false, false),
-        // Tells of directories, peers and load: for whoever may read the manager's files anyway.
+        // Reveals directories, peers and load, so it is only for callers who can read the manager's files anyway.
         Call::Diagnose          => (LOCAL,           Here,   KIB,      10, false, true,  true),
-        // A locked manager takes it; every other one says that it is not locked.
+        // Only a locked manager accepts this call; any other replies that it is not locked.
         Call::Unlock            => (LOCAL,           Here,   KIB,      10, false, false, true),
-        // Everything, the root key too: who may ask for it can take over the swarm.
+        // A backup includes the root key, so its caller could take over the swarm.
         Call::Backup            => (LOCAL,           Here,   KIB,      30, false, false, true),
         Call::Snapshot          => (MANAGER,         Here,   KIB,      60, false, false, true),
         Call::ResolveAddress    => (MANAGER,         Here,   KIB,       5, false, false, true),
@@ -85,10 +85,10 @@ pub const fn route(call: Call) -> Route {
         Call::GetRoot           => (ANYONE,          Leader, KIB,      10, true,  false, true),
         Call::Issue             => (ANYONE,          Leader, CSR,      30, true,  false, true),
         Call::CertificateStatus => (ANYONE,          Leader, KIB,      10, true,  false, true),
-        // A manager's own task manager makes these two on the local socket. A page of logs goes up as a session's call.
+        // A manager's own task manager makes these two calls on the local socket. `Session` also uploads log pages.
         Call::Report            => (LOCAL | WORKER | MANAGER, Leader, 32 * KIB, 10, true, false, true),
         Call::Session           => (LOCAL | WORKER | MANAGER, Here, 512 * KIB, 10, false, false, true),
-        // Ids of 16 bytes of as many nodes as may have a session.
+        // The body limit fits a 16-byte node id for each possible session.
         Call::Vouch             => (MANAGER,         Leader, 512 * KIB,  5, true, false, true),
         Call::GetUnlockKey      => (MANAGER,         Leader, KIB,      10, true,  false, true),
     };
@@ -111,8 +111,8 @@ pub const fn route(call: Call) -> Route {
     Route { callers, served, body_limit, deadline, forwardable, before_joining, repeatable, changes }
 }
 
-/// How long a call of this caller may take: what the caller asked for (zero: nothing), within bounds. One who has not
-/// proved to be a member does not keep a place for longer than the call usually takes.
+/// Returns a call's timeout: `asked_ms` up to [`MAX_DEADLINE`], or the call's default if it is zero. Callers without a
+/// valid certificate get at most the default, so they cannot occupy a request slot for long.
 pub fn deadline(call: Call, caller: &Caller, asked_ms: u32) -> Duration {
     let usual = route(call).deadline;
     let longest = if is_stranger(caller) { usual } else { MAX_DEADLINE };
@@ -122,7 +122,7 @@ pub fn deadline(call: Call, caller: &Caller, asked_ms: u32) -> Duration {
     }
 }
 
-/// Whether the caller shows no certificate in force, so that it may be anyone.
+/// Whether the caller lacks a valid certificate, and so could be anyone.
 pub const fn is_stranger(caller: &Caller) -> bool {
     matches!(caller, Caller::Anonymous | Caller::Node { expired: true, .. })
 }
@@ -156,8 +156,8 @@ pub fn check(call: Call, caller: &Caller) -> Result<(), Status> {
     })
 }
 
-/// Whether `by` may pass on `call` for `origin`: only a manager may, only a call for the leader, and only for someone who
-/// may make the call.
+/// Checks that `by` may forward `call` for `origin`. `by` must be a manager, the call must be forwardable, and `origin`
+/// must be allowed to make it.
 pub fn check_forwarded(call: Call, by: &Caller, origin: &Caller) -> Result<(), Status> {
     if let Caller::Node { role: Role::Manager, expired: true, .. } = by {
         let message =
@@ -220,8 +220,8 @@ pub(super) mod tests {
         Caller::Node { node_id: NodeId(7), role, cluster_id: ClusterId(1), expired }
     }
 
-    /// What the product promises, written apart from the table: who may make the call, and whether a manager may pass it
-    /// on. `l` local socket, `a` no certificate, `w` worker, `m` manager, `e` expired certificate.
+    /// The expected permissions, written independently of the route table: the allowed callers, and whether the call is
+    /// forwardable. `l` local socket, `a` no certificate, `w` worker, `m` manager, `e` expired certificate.
     pub const PROMISED: [(Call, &str, bool); 20] = [
         (Call::Query, "lm", false),
         (Call::Write, "lm", true),
@@ -267,10 +267,10 @@ pub(super) mod tests {
                 if let Err(status) = verdict {
                     assert!(matches!(status.code, Code::PermissionDenied | Code::Unauthenticated), "{status:?}");
                 }
-                // Passed on by a manager in force: as if made directly, if the call may be passed on at all.
+                // A forwardable call from a valid manager is authorized like a direct call.
                 let by_manager = check_forwarded(call, &node(Role::Manager, false), caller);
                 assert_eq!(by_manager.is_ok(), may && forwardable, "{call:?} by {caller:?} through a manager");
-                // Passed on by anyone else: never.
+                // No other caller may forward.
                 for (_, by) in callers.iter().filter(|(_, by)| !by.is_manager()) {
                     let status = check_forwarded(call, by, caller).expect_err("only managers pass calls on");
                     let lapsed = matches!(by, Caller::Node { role: Role::Manager, .. });

@@ -1,4 +1,4 @@
-//! The `net` thread: one turn after another, each from a wait for sockets to the last write.
+//! The event loop of the `net` thread. One turn runs from polling the sockets to the last write.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
@@ -27,52 +27,53 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{ClusterId, NodeId};
 
-/// What the socket loop needs to begin.
+/// The configuration of the socket loop.
 #[derive(Debug)]
 pub struct Config {
     /// Where peers and nodes connect; bound and listening.
     pub listen: Option<TcpListener>,
     /// Where the command line connects; bound and listening, its file mode set.
     pub unix: Option<UnixListener>,
-    /// The local socket belongs to a group: its file mode says who may connect, and not the caller's user id.
+    /// The local socket belongs to a group, so access is controlled by its file mode instead of the caller's user id.
     pub socket_group: bool,
     /// Where probes and scrapers connect; bound and listening.
     pub http: Option<TcpListener>,
-    /// This node.
+    /// The id of this node.
     pub node_id: NodeId,
-    /// Its swarm.
+    /// The id of this node's swarm.
     pub cluster_id: ClusterId,
-    /// Certificates, replaced in place when they are renewed; `None` for a node that has none yet and serves local callers
-    /// only.
+    /// Certificates, replaced in place when they are renewed; `None` for a node that has none yet and serves local
+    /// callers only.
     pub credentials: Option<Credentials>,
-    /// Bounds.
+    /// Resource limits and timeouts.
     pub limits: Limits,
-    /// Spreads the dials of managers that start together.
+    /// Seeds the backoff jitter, so that managers that start together do not dial together.
     pub seed: u64,
-    /// Where the loop counts.
+    /// The registry for the loop's metrics.
     pub metrics: Metrics,
 }
 
-/// The TLS settings of every connection that begins from now on, and whom those there are may be with. Clones share them.
+/// The TLS settings for new connections, and the roots against which open connections are checked. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Credentials(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     settings: RwLock<LinkSettings>,
-    /// How often they were replaced.
+    /// How many times the settings were replaced.
     changes: AtomicU64,
 }
 
 impl Credentials {
-    /// What the loop begins with.
+    /// Creates credentials with the initial settings.
     pub fn new(settings: LinkSettings) -> Self {
         Self(Arc::new(Shared { settings: RwLock::new(settings), changes: AtomicU64::new(0) }))
     }
 
-    /// Replaces them. In its next turns the loop closes every connection whose other side would not get through a handshake
-    /// any more. While the root is replaced that must be no link between managers: with a certificate of another authority
-    /// the loop makes its links anew, each before the former one closes.
+    /// Replaces the settings. Over its next turns, the loop closes every connection that would now fail a handshake.
+    ///
+    /// Links between managers must survive a root rotation. So when the certificate's issuer changes, the loop redials
+    /// every peer, and closes each old link only after the new one is up.
     pub fn replace(&self, settings: LinkSettings) {
         *self.0.settings.write().unwrap_or_else(PoisonError::into_inner) = settings;
         self.0.changes.fetch_add(1, Ordering::SeqCst);
@@ -82,20 +83,20 @@ impl Credentials {
         self.0.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How often they were replaced. What is read after this is at least as new.
+    /// How many times the settings were replaced. Settings read after this call are at least that new.
     pub(super) fn changes(&self) -> u64 {
         self.0.changes.load(Ordering::SeqCst)
     }
 }
 
-/// Bounds of the loop. The defaults are the product's; tests shrink them.
+/// The limits and timeouts of the loop. Production uses the defaults; tests shrink them.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Connecting, TLS and hello together take no longer.
+    /// The timeout for connecting, TLS and the hello together.
     pub handshake: Duration,
     /// Connections that have not authenticated; the oldest is closed when more come.
     pub unauthenticated: usize,
-    /// The same, of one source address (of one /64 with IPv6).
+    /// Unauthenticated connections from one source address, or from one IPv6 /64.
     pub unauthenticated_per_source: usize,
     /// Connections of one worker; the oldest is closed when more come.
     pub per_worker: usize,
@@ -107,22 +108,22 @@ pub struct Limits {
     pub accept_burst: usize,
     /// Requests of one connection that are open at a time; more are refused.
     pub streams: usize,
-    /// The same of a manager: what it cannot carry out itself.
+    /// Open requests on a manager's connection, which carries the calls forwarded for all its clients.
     pub passed_on: usize,
-    /// Bytes that wait to be sent on one connection. Appends over it are dropped; answers over it close the connection:
-    /// its other side does not read.
+    /// Bytes queued for sending on one connection. Excess appends are dropped. Excess answers close the connection,
+    /// because the other side is not reading.
     pub queue_bytes: usize,
-    /// The same for frames that overtake others.
+    /// Like `queue_bytes`, for urgent frames.
     pub urgent_queue_bytes: usize,
-    /// Between pings.
+    /// The interval between pings.
     pub ping: Duration,
     /// Pings without any sign of life before a connection is closed.
     pub missed_pings: u32,
-    /// A worker that keeps a session says something at least so often. It pings every five seconds, but not while it waits
-    /// for a certificate, which may take forty.
+    /// How long a worker with a session may be silent. A worker pings every 5 seconds, except while it waits for a
+    /// certificate, which may take 40 seconds.
     pub session_silence: Duration,
-    /// A local caller who has read nothing of what waits for it for so long is gone: on that socket nobody is pinged, and a
-    /// watch that a pager holds up would keep megabytes for ever.
+    /// How long a local client may leave its pending output unread. Local clients are not pinged, so a watch blocked by
+    /// a pager would otherwise hold megabytes for ever.
     pub unread: Duration,
 }
 
@@ -148,23 +149,22 @@ impl Default for Limits {
     }
 }
 
-/// Raft frames that wait for the loop, of one lane.
+/// The capacity, in frames, of each of the loop's two Raft queues.
 const RAFT_QUEUE: usize = 4096;
-/// Bytes of appends that wait for the loop.
+/// The most bytes of appends queued for the loop.
 const RAFT_QUEUE_BYTES: usize = 32 << 20;
-/// Handshakes of strangers that go on in one turn. One costs about a quarter of a millisecond.
+/// The most incoming handshakes advanced in one turn. Each costs about 0.25 ms.
 const HANDSHAKES: usize = 8;
-/// Connections without a certificate that are read in one turn, each once.
+/// The most anonymous connections read in one turn. Each gets a single read.
 const STRANGERS: usize = 8;
-/// After so long a turn reads no more: a quarter of the time between two heartbeats, and more than hundreds of busy clients
-/// take.
+/// The time budget for reads in one turn: a quarter of the heartbeat interval, and enough for hundreds of busy clients.
 const READING: Duration = Duration::from_millis(50);
-/// Completions taken in one turn.
+/// The most completions handled in one turn.
 const COMPLETIONS: usize = 8192;
-/// Commands of one event that room is kept for.
+/// The command buffer is reused if its capacity is at most this.
 const COMMANDS_KEPT: usize = 256;
 
-/// Wakes the loop, once for many.
+/// Wakes the loop, coalescing repeated wake-ups.
 #[derive(Debug)]
 pub(super) struct Wakeup {
     waker: Waker,
@@ -176,10 +176,10 @@ pub(super) struct Wakeup {
 
 impl Wakeup {
     pub(super) fn ring(&self) {
-        // A sender queues first and swaps after that; the loop stores first and looks at its queues after that. So
-        // either the sender finds the loop about to sleep, or the loop finds what was queued.
+        // A sender enqueues, then swaps the flag. The loop clears the flag, then checks its queues. So either the
+        // sender sees the cleared flag and wakes the loop, or the loop sees the queued item.
         if !self.awake.swap(true, Ordering::SeqCst) {
-            // A failure means that the event loop is gone, and with it whoever could be woken.
+            // An error means that the event loop is gone, so there is nothing to wake.
             let _ = self.waker.wake();
         }
     }
@@ -202,7 +202,7 @@ impl<C> Drop for Ends<C> {
     }
 }
 
-/// What other threads hold of the loop. Clones share it; when the last is dropped, the loop shuts down.
+/// A handle through which other threads reach the loop. The loop shuts down when the last clone is dropped.
 #[derive(Debug)]
 pub struct NetHandle<C>(Arc<Ends<C>>);
 
@@ -220,7 +220,7 @@ impl<C> NetHandle<C> {
         Ok(())
     }
 
-    /// Hands over many with one wake-up; what did not fit comes back.
+    /// Sends several completions with one wake-up. Returns those that did not fit in the queue.
     pub fn send_all(&self, completions: impl IntoIterator<Item = C>) -> Result<(), Full<Vec<C>>> {
         let mut completions = completions.into_iter();
         let mut left = Vec::new();
@@ -235,9 +235,9 @@ impl<C> NetHandle<C> {
         if left.is_empty() { Ok(()) } else { Err(Full(left)) }
     }
 
-    /// Sends Raft messages (`codec::raft_message`) to a manager over any live connection. False when they were dropped
-    /// because too much waits already; what is dropped later is told to the handler (`Handler::raft_dropped`).
-    /// `urgent` ones (votes, heartbeats and their answers) have a lane of their own and overtake appends.
+    /// Sends Raft messages (`codec::raft_message`) to a manager over any live connection. Returns false if they were
+    /// dropped because the queue is full. Later drops of appends are reported through `Handler::raft_dropped`. `urgent`
+    /// messages (votes, heartbeats and their responses) have their own lane and overtake appends.
     pub fn send_raft(&self, to: NodeId, body: impl Into<Bytes>, urgent: bool) -> bool {
         let body = body.into();
         if body.len() > MAX_FRAME_BYTES {
@@ -259,11 +259,11 @@ impl<C> NetHandle<C> {
     }
 }
 
-/// The loop's end of what [`channel`] makes.
+/// The receiving end of a [`channel`], owned by the loop.
 #[derive(Debug)]
 pub struct NetInbox<C> {
     pub(super) poll: Poll,
-    /// Answers the requests for the status page, if the node has one.
+    /// The queue of the status page's thread, if the node has one.
     pub(crate) pages: Option<super::Pages>,
     completions: Receiver<C>,
     urgent: Receiver<(NodeId, Bytes)>,
@@ -272,8 +272,8 @@ pub struct NetInbox<C> {
     bell: Arc<Wakeup>,
 }
 
-/// Makes the two ends of the loop's inbox, so that threads which the loop's handler needs can be given the handle before
-/// the loop runs. `capacity` bounds the completions that wait.
+/// Creates both ends of the loop's inbox. This is separate from [`spawn`], so that the threads that the handler depends
+/// on can get the handle first. `capacity` bounds the queued completions.
 pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C>, NetInbox<C>)> {
     let poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKER)?;
@@ -300,26 +300,26 @@ pub fn spawn<H: Handler + 'static>(config: Config, handler: H, inbox: NetInbox<H
     thread::spawn("net", move || net.run())
 }
 
-/// The tokens of what is not a connection.
+/// The poll tokens of the waker and the listeners.
 pub(super) const WAKER: Token = Token(usize::MAX);
 pub(super) const LISTEN: Token = Token(usize::MAX - 1);
 pub(super) const UNIX: Token = Token(usize::MAX - 2);
 pub(super) const HTTP: Token = Token(usize::MAX - 3);
 
-/// What happens later.
+/// What to do when a timer fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
     /// A connection's deadline.
     Connection(ConnectionId),
     /// A call's deadline.
     Call(u64),
-    /// All links are pinged.
+    /// Ping all links.
     Ping,
-    /// Connections are accepted again.
+    /// Resume accepting connections.
     Accept,
 }
 
-/// Identity and bounds, which do not change while the loop runs.
+/// The node's identity and limits, which do not change while the loop runs.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub node_id: NodeId,
@@ -329,14 +329,14 @@ pub(super) struct Settings {
     pub socket_group: bool,
 }
 
-/// The loop. Its parts are spread over the files of this folder: [`super::accept`] lets connections in, [`super::dial`]
-/// makes them, [`super::session`] takes frames, [`super::calls`] makes calls.
+/// The state of the loop. Its methods are spread over [`super::accept`] (incoming connections), [`super::dial`]
+/// (outgoing connections), [`super::session`] (incoming frames) and [`super::calls`] (outgoing calls).
 pub(super) struct Net<H: Handler> {
     pub settings: Settings,
     pub handler: H,
     pub out: Outbox,
     pub inbox: NetInbox<H::Completion>,
-    /// The time of this turn.
+    /// The time at which this turn began.
     pub now: Instant,
     pub connections: Connections,
     pub listeners: Listeners,
@@ -345,35 +345,35 @@ pub(super) struct Net<H: Handler> {
     pub exchanges: BTreeSet<ConnectionId>,
     pub peers: Peers,
     pub effects: Vec<Effect>,
-    /// Dials of peers that go on, by attempt, with their connection once there is one.
+    /// Peer dials in progress, by attempt number, each with its connection once it has one.
     pub attempts: HashMap<u64, Option<ConnectionId>>,
     pub resolver: Resolver,
     pub calls: HashMap<u64, OutgoingCall>,
-    /// Replies of calls that failed while they were made: told in the next turn, so that whoever tries again at once
-    /// does not keep the loop from everything else.
+    /// Replies to calls that failed immediately. They are delivered once per turn, so that a handler that retries at
+    /// once cannot starve the loop.
     pub deferred: VecDeque<(u64, Reply)>,
     pub timers: BTreeSet<(Instant, Timer)>,
-    /// When all links are to be pinged, if there are any.
+    /// When the next pings are due; `None` without links.
     pub pings_due: Option<Instant>,
-    /// Connections with bytes to be read, or to be sent.
+    /// Connections with input to read.
     pub ready: Vec<ConnectionId>,
-    /// The last turn ended before all of them were read, and the next begins with managers.
+    /// The last turn used up its read budget, so the next turn reads managers first.
     pub read_cut_short: bool,
     pub dirty: Vec<ConnectionId>,
     pub raw: Vec<u8>,
     pub plain: Vec<u8>,
     pub staging: Vec<u8>,
     pub meters: Meters,
-    /// The clocks of peers minus ours, milliseconds, as last measured.
+    /// Each peer's clock minus ours, in milliseconds, as last measured.
     pub clocks: BTreeMap<NodeId, i64>,
     /// The last warnings about each peer, by kind, and when they were given.
     pub warned: BTreeMap<NodeId, Vec<(Instant, String)>>,
-    /// The [`Credentials::changes`] that were heeded, and the settings as they were then.
+    /// The last value of [`Credentials::changes`] that the loop handled. `trusted` holds the matching settings.
     pub credentials_seen: u64,
     pub trusted: Option<LinkSettings>,
-    /// Connections whose certificates have to be looked at again.
+    /// Connections whose certificates must be verified again.
     pub unchecked: VecDeque<ConnectionId>,
-    /// The loop ends at this time at the latest.
+    /// The deadline for the shutdown, once it has begun.
     pub stopping: Option<Instant>,
 }
 
@@ -429,7 +429,7 @@ impl<H: Handler> Net<H> {
             if let Err(error) = self.inbox.poll.poll(&mut events, timeout)
                 && error.kind() != io::ErrorKind::Interrupted
             {
-                // EBADF and EINVAL are all that is left: the loop has lost its own descriptor.
+                // The only other errors are EBADF and EINVAL, which mean that the poll descriptor is invalid.
                 panic!("waiting for sockets: {error}");
             }
             self.inbox.bell.awake.store(true, Ordering::SeqCst);
@@ -447,7 +447,7 @@ impl<H: Handler> Net<H> {
         self.end();
     }
 
-    /// Everything but the wait.
+    /// Runs one turn of the loop, after polling.
     fn turn(&mut self) {
         self.heed_credentials();
         self.accept();
@@ -462,11 +462,11 @@ impl<H: Handler> Net<H> {
         self.handler.turn_ended(self.now, &mut self.out);
         self.settle();
         if self.has_inbox() {
-            // The other stages have answered at once, on this very thread perhaps.
+            // Other stages have already replied, possibly inline on this thread.
             self.take_inbox();
             self.settle();
         }
-        // A write that fails closes a connection, and who hears of it may write elsewhere.
+        // A failed write closes its connection, and the handler may react by writing to other connections.
         for _ in 0..3 {
             self.flush();
             self.settle();
@@ -474,21 +474,23 @@ impl<H: Handler> Net<H> {
         self.handler.turn_written();
     }
 
-    /// Whether other threads have something for this one.
+    /// Whether other threads have queued any input.
     fn has_inbox(&self) -> bool {
         let NetInbox { urgent, appends, completions, .. } = &self.inbox;
         !(urgent.is_empty() && appends.is_empty() && completions.is_empty())
     }
 
-    /// Reads what has arrived. Handshakes cost most and come from anybody: a few of them in a turn. When there are more, those
-    /// come first that need one more step, then the newest: the oldest are the next to be closed for want of room, and what
-    /// was begun for them would be lost. Whoever has no certificate may ask little and comes last, a few in a turn.
+    /// Reads the ready connections.
+    ///
+    /// Handshakes are expensive and unauthenticated, so only a few advance in each turn. Those that need one more step
+    /// come first, then the newest: the oldest are evicted next, which would waste the work. Anonymous connections are
+    /// read last, also a few in each turn.
     fn read_ready(&mut self) {
         let (mut handshakes, mut strangers) = (Vec::new(), Vec::new());
         let mut ready = std::mem::take(&mut self.ready);
         let managers_first = std::mem::take(&mut self.read_cut_short);
         if managers_first {
-            // What the other managers say must not wait behind those who take so long.
+            // Messages from managers must not wait behind expensive clients.
             ready.sort_by_key(|id| self.connections.get(*id).is_none_or(|it| it.class != Class::Manager));
         }
         let mut ready = ready.into_iter();
@@ -502,31 +504,31 @@ impl<H: Handler> Net<H> {
                 self.read(id);
             }
             if self.has_read_long() {
-                // Not twice running, or the others would never come.
+                // Never favour managers in two consecutive turns, or other connections could starve.
                 self.read_cut_short = !managers_first;
                 break;
             }
         }
-        // Those that were not read come before those that were and have more.
+        // In the next turn, unread connections go before those that were read and have more input.
         self.ready.splice(0..0, ready);
-        // Read from the end.
+        // The handshakes with the highest priority sort last.
         handshakes.sort_unstable();
         let later = handshakes.len().saturating_sub(HANDSHAKES);
         for (_, id) in handshakes.drain(later..).rev() {
             self.read(id);
         }
         self.ready.extend(handshakes.into_iter().map(|(_, id)| id));
-        // Before those that are read now and have more.
+        // Queue the skipped connections first, ahead of those that are read now and have more input.
         self.ready.extend(strangers.drain(STRANGERS.min(strangers.len())..));
         strangers.into_iter().for_each(|id| self.read(id));
     }
 
-    /// Whether this turn has read for so long that heartbeats must not wait for the rest.
+    /// Whether this turn has used up its read budget. Reading longer would delay heartbeats.
     pub(super) fn has_read_long(&self) -> bool {
         monotonic().since(self.now) > READING
     }
 
-    /// Carries out what the handler and the peers' machine asked for, until neither asks for more.
+    /// Executes the handler's commands and the effects of `Peers` until none are left.
     pub(super) fn settle(&mut self) {
         loop {
             if !self.effects.is_empty() {
@@ -538,7 +540,7 @@ impl<H: Handler> Net<H> {
                 for command in commands.drain(..) {
                     self.execute(command);
                 }
-                // The room for a few is used again; what they asked for has its own.
+                // Reuse a small buffer, unless follow-up commands have already allocated a new one.
                 if self.out.commands.is_empty() && commands.capacity() <= COMMANDS_KEPT {
                     self.out.commands = commands;
                 }
@@ -599,7 +601,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// How long to wait for sockets; `None` for as long as it takes.
+    /// Returns the poll timeout; `None` waits indefinitely.
     fn timeout(&self) -> Option<Duration> {
         self.inbox.bell.awake.store(false, Ordering::SeqCst);
         let work = !self.ready.is_empty()
@@ -637,7 +639,7 @@ impl<H: Handler> Net<H> {
         self.settle();
     }
 
-    /// When the loop looks at a connection again, whatever happens.
+    /// Sets or clears a connection's timer.
     pub(super) fn set_deadline(&mut self, id: ConnectionId, deadline: Option<Instant>) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         if let Some(old) = std::mem::replace(&mut connection.deadline, deadline) {
@@ -648,7 +650,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Puts a connection among those to be flushed at the end of the turn.
+    /// Schedules a connection to be flushed at the end of the turn.
     pub(super) fn mark_dirty(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id)
             && !connection.dirty
@@ -674,7 +676,7 @@ impl<H: Handler> Net<H> {
         is_idle || self.now >= deadline
     }
 
-    /// The last thing every other side hears is that the connection ends here.
+    /// Shuts down every connection's output, so that the other sides see a clean close.
     fn end(&mut self) {
         for id in self.connections.iter().map(|connection| connection.id).collect::<Vec<_>>() {
             if let Some(connection) = self.connections.get_mut(id) {
@@ -683,7 +685,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Watches a connection's socket for room as long as something waits to be sent.
+    /// Turns writable events on or off for a connection. They are needed only while its output is blocked.
     pub(super) fn watch_room(&mut self, id: ConnectionId, room: bool) -> io::Result<()> {
         match self.connections.get_mut(id) {
             Some(connection) => connection.link.want_room(self.inbox.poll.registry(), token(id), room),

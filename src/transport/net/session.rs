@@ -1,5 +1,5 @@
-//! The life of a connection after its socket exists: TLS, hello, frames, end. Here bytes become frames, and each frame
-//! finds who takes it.
+//! The life of a connection after its socket exists: TLS, hello, frames and close. This file parses input into frames,
+//! dispatches them, and flushes output.
 
 use std::time::Duration;
 
@@ -32,12 +32,11 @@ mod trust;
 
 use handshake::{demoted, removed, unknown};
 
-/// Reads of one connection in one turn; the rest waits for the next, so that nobody is kept waiting by one who sends
-/// without end.
+/// The most reads of one connection in one turn, so that an endless sender cannot starve the others.
 const READS: usize = 16;
 
 impl<H: Handler> Net<H> {
-    /// Reads what has arrived on a connection and hands on the frames in it.
+    /// Reads a connection's input and dispatches its frames.
     pub(super) fn read(&mut self, id: ConnectionId) {
         let mut raw = std::mem::take(&mut self.raw);
         let mut plain = std::mem::take(&mut self.plain);
@@ -129,7 +128,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// A frame arrived.
+    /// Dispatches one frame by its kind.
     fn frame(&mut self, id: ConnectionId, header: Header, body: Bytes) {
         let Some(connection) = self.connections.get(id) else { return };
         let on_connection =
@@ -161,8 +160,8 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Sends what waits on every connection that has something new. The other managers come last: one on this machine would take the
-    /// processor from this thread in the middle of its answers. One elsewhere waits some microseconds for each of them.
+    /// Flushes every connection with new output. Managers come last, because waking one on this host could preempt this
+    /// thread before it has answered its clients. The order costs a remote manager a few microseconds per client.
     pub(super) fn flush(&mut self) {
         self.ping_in_company();
         let is_manager = |id: &ConnectionId| self.connections.get(*id).is_some_and(|it| it.class == Class::Manager);
@@ -175,7 +174,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Sends what waits on a connection.
+    /// Flushes one connection.
     pub(super) fn flush_one(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         if connection.stage == Stage::Connecting || connection.doomed {
@@ -185,8 +184,8 @@ impl<H: Handler> Net<H> {
             Ok(sent) => sent,
             Err(error) => return self.cannot_write(id, &error),
         };
-        // A full socket takes more when the other side has got something: it is there, though its answers may have to wait until
-        // all of a long frame is.
+        // Progress on a blocked socket proves that the other side is alive, even if it cannot answer until a long frame
+        // has arrived in full.
         if sent.raw > 0 && connection.link.waits_for_room() {
             connection.missed = 0;
         }
@@ -208,7 +207,7 @@ impl<H: Handler> Net<H> {
     }
 }
 
-/// Since when a socket has taken nothing, after an attempt to fill it in which it took so many bytes.
+/// Returns the new value of `Connection::full_since` after a flush that wrote `taken` bytes.
 fn full_since(before: Option<Instant>, now: Instant, blocked: bool, taken: usize) -> Option<Instant> {
     match before {
         _ if !blocked => None,

@@ -1,4 +1,4 @@
-//! Frames out of bytes and bytes out of frames, without sockets.
+//! Frame parsing and send queues, without I/O.
 
 use std::collections::VecDeque;
 
@@ -7,22 +7,22 @@ use bytes::Bytes;
 use crate::base::codec::DecodeError;
 use crate::base::codec::frame::{FrameKind, HEADER, Header};
 
-/// Takes frames out of a stream of bytes that arrives in pieces.
+/// An incremental frame parser.
 #[derive(Debug, Default)]
 pub(super) struct Parser {
     /// The header bytes of a frame whose header is not complete.
     header: [u8; HEADER],
-    /// How many of them there are.
+    /// The number of bytes in `header`.
     header_length: usize,
     /// The header of a frame whose body is not complete.
     pending: Option<Header>,
-    /// That body, as far as it has arrived.
+    /// The part of the pending frame's body that has arrived.
     body: Vec<u8>,
 }
 
 impl Parser {
-    /// The next frame, once it is complete; takes what it uses off `input`. `limit` is the longest body allowed now. After
-    /// an error the stream has no meaning any more.
+    /// Returns the next frame once it is complete, and advances `input` past the consumed bytes. `limit` is the maximum
+    /// body size. After an error the stream cannot be parsed further.
     pub(super) fn next(&mut self, input: &mut &[u8], limit: usize) -> Result<Option<(Header, Bytes)>, DecodeError> {
         let header = match self.pending {
             Some(header) => header,
@@ -67,7 +67,7 @@ impl Parser {
         Header::decode(&self.header, limit).map(Some)
     }
 
-    /// Takes memory as bytes arrive, at most twice what has arrived: a length alone is no reason to.
+    /// Grows the buffer by doubling as bytes arrive, so that a declared length alone cannot force a large allocation.
     fn reserve(&mut self, length: usize, arriving: usize) {
         let (have, room) = (self.body.len(), self.body.capacity() - self.body.len());
         if room < arriving {
@@ -84,19 +84,19 @@ struct Frame {
     body: Bytes,
 }
 
-/// The two lanes of frames that wait to be sent on a connection. What is urgent overtakes, but only between frames.
+/// The two send queues of a connection. Urgent frames overtake bulk frames, but only at frame boundaries.
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
     urgent: VecDeque<Frame>,
     urgent_bytes: usize,
     bulk: VecDeque<Frame>,
     bulk_bytes: usize,
-    /// Bulk frames queued, and handed on, since the connection began.
+    /// The number of bulk frames ever queued. `handed_on` counts those passed to the socket.
     queued: u64,
     handed_on: u64,
 }
 
-/// The place of a bulk frame in its lane, to ask later whether it has left.
+/// The sequence number of a bulk frame, for checking later whether it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Serial(u64);
 
@@ -122,8 +122,8 @@ impl Lanes {
         serial.0 <= self.handed_on
     }
 
-    /// Takes back a request that has not left; false when it has. What takes its place tells the other side to forget a
-    /// stream that it has not heard of, which it ignores.
+    /// Withdraws a queued request, or returns false if it was already sent. The frame is replaced by a `Cancel`, which
+    /// the other side ignores because it does not know the stream.
     pub(super) fn take_back(&mut self, serial: Serial, stream: u32) -> bool {
         let place = serial.0.checked_sub(self.handed_on + 1).and_then(|place| usize::try_from(place).ok());
         let Some(frame) = place.and_then(|place| self.bulk.get_mut(place)) else { return false };
@@ -133,28 +133,25 @@ impl Lanes {
         true
     }
 
-    /// Bytes of bulk frames that wait.
     pub(super) const fn bulk_bytes(&self) -> usize {
         self.bulk_bytes
     }
 
-    /// Bytes of urgent frames that wait.
     pub(super) const fn urgent_bytes(&self) -> usize {
         self.urgent_bytes
     }
 
-    /// Whether nothing waits.
     pub(super) fn is_empty(&self) -> bool {
         self.urgent.is_empty() && self.bulk.is_empty()
     }
 
-    /// Drops the bulk frames that wait: the connection ends and only its reason matters.
+    /// Drops the queued bulk frames. On a failing connection only the error frame matters.
     pub(super) fn drop_bulk(&mut self) {
         self.bulk.clear();
         self.bulk_bytes = 0;
     }
 
-    /// Appends whole frames to `out` until it holds at least `target` bytes; says how many frames.
+    /// Appends whole frames to `out` until it holds at least `target` bytes. Returns the number of frames.
     pub(super) fn fill(&mut self, out: &mut Vec<u8>, target: usize) -> u64 {
         let mut frames = 0;
         while out.len() < target {

@@ -1,37 +1,37 @@
-//! Encoded commands, many in one piece of memory.
+//! Encodes log commands into shared blocks of memory, to save allocations.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::base::codec::envelope;
 use crate::base::types::log::Command;
 
-/// Bytes of commands that share an allocation, and go when the last of them does: they are proposed, written and applied in the
-/// order in which they were encoded.
+/// The size of a shared block, which is freed with its last command. Commands are proposed, written and applied in
+/// encoding order, so the commands of a block have similar lifetimes.
 const BLOCK: usize = 16 << 10;
-/// A longer one has its own.
+/// A command longer than this gets its own allocation.
 const LONG: usize = 4 << 10;
 
-/// Encodes commands.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
-    /// The one that was encoded last.
+    /// The most recently encoded command.
     encoded: Vec<u8>,
-    /// What is left of the present block.
+    /// The unused rest of the current block.
     block: BytesMut,
 }
 
 impl Commands {
-    /// Encodes a command, for [`Self::take`]; how long it is.
+    /// Encodes a command for [`Self::take`], and returns its length.
     pub(super) fn encode(&mut self, command: &Command) -> usize {
         self.encoded.clear();
         envelope::encode_into(command, &mut self.encoded);
         self.encoded.len()
     }
 
-    /// What was encoded last. Only for what is proposed now: what is dropped sooner would leave holes in the blocks of others.
+    /// Returns the last encoded command. Call this only to propose it now: a command dropped early wastes space in a
+    /// shared block.
     pub(super) fn take(&mut self) -> Bytes {
         if self.encoded.len() > LONG {
-            // Its buffer is as long as the longest that was not taken.
+            // The buffer may have grown for a longer command that was never taken. Do not hand out that spare capacity.
             if self.encoded.capacity() > 2 * self.encoded.len() {
                 return Bytes::copy_from_slice(&self.encoded);
             }

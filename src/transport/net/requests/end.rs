@@ -1,5 +1,5 @@
-//! The end of a request: answered, refused, cancelled, or out of time. Here it is decided whether a caller hears a refusal
-//! or that the outcome is not known.
+//! Ends a request with an answer, a refusal, a cancellation or a timeout. Decides whether the caller gets a definite
+//! refusal or `Unknown`.
 
 use super::*;
 use crate::base::types::api::FORGOTTEN;
@@ -21,7 +21,7 @@ impl<S: Service> Requests<S> {
         let changes = routes::route(pending.incoming.call).changes;
         let waits_for_leader = matches!(pending.phase, Phase::Held(_) | Phase::Gathered | Phase::Reading(_));
         let known_cause = self.leadership.no_majority.as_ref().filter(|_| waits_for_leader);
-        // A call to the leader may have run out of time a moment before the request that it was made for.
+        // The forwarded call may have timed out just before the request itself.
         let was_passed_on = pending.in_doubt && self.leadership.leader.is_some();
         let under_way =
             was_passed_on || matches!(pending.phase, Phase::Proposed { .. } | Phase::Ordered(_) | Phase::Forwarded(..));
@@ -78,11 +78,11 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Refuses with a status that is the truth about the request, whatever earlier passes did.
+    /// Refuses with a definite status, which holds regardless of earlier passes.
     pub(super) fn finish_refused(&mut self, key: Key, mut status: Status, effects: &mut Vec<Effect>) {
         if let Some(pending) = self.remove(key) {
-            // Nothing was done now, but perhaps before. A client that hears only `FORGOTTEN` takes its id for unused, and writes
-            // again under another.
+            // An earlier pass may have taken effect. On a plain `FORGOTTEN`, the client would consider its change id
+            // unused and repeat the write under a new id.
             if pending.in_doubt && status.message == FORGOTTEN {
                 status.message = format!("an answer was lost, and {FORGOTTEN}");
             }
@@ -90,13 +90,13 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Refuses with a status that speaks of the last pass only: when an earlier one may have been carried out, the
-    /// outcome is unknown.
+    /// Refuses with a status that describes only the last pass. If an earlier pass may have taken effect, the caller
+    /// gets `Unknown` instead.
     pub(super) fn refuse(&mut self, key: Key, status: Status, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get(&key) else { return };
         let says_nothing_was_done = match status.code {
             Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted => true,
-            // Every pass dials the joiner anew: that it cannot be reached now does not undo an earlier pass.
+            // Every pass dials the joiner again. A failed dial does not undo an earlier pass.
             Code::FailedPrecondition => pending.incoming.call == Call::Join,
             _ => false,
         };
@@ -109,7 +109,7 @@ impl<S: Service> Requests<S> {
         self.finish_refused(key, status, effects);
     }
 
-    /// Forgets a request and everything that points to it.
+    /// Removes a request with its timers, token and index entries.
     pub(super) fn remove(&mut self, key: Key) -> Option<Pending> {
         self.unhold(key);
         if let Some(Phase::Dialling(_, _, until)) = self.requests.get(&key).map(|pending| &pending.phase) {
@@ -132,7 +132,7 @@ impl<S: Service> Requests<S> {
         Some(pending)
     }
 
-    /// Drops a timer, unless it falls together with the request's deadline.
+    /// Removes a timer, unless it coincides with the request's deadline.
     pub(super) fn drop_timer(&mut self, at: Instant, key: Key) {
         if self.requests.get(&key).is_some_and(|pending| pending.incoming.deadline != at) {
             self.timers.remove(&(at, key));
@@ -147,7 +147,7 @@ pub(super) fn overloaded(what: &str) -> Status {
 
 const UNREACHABLE: &str = "the managers cannot reach the new manager at";
 
-/// Whether a joiner is refused with these words because the leader's call back did not reach it. Nothing was done then.
+/// Whether `message` refuses a join because the leader could not connect back to the joiner. Such a join had no effect.
 pub fn is_unreachable_joiner(message: &str) -> bool {
     message.starts_with(UNREACHABLE)
 }
@@ -161,7 +161,7 @@ pub(super) fn unreachable_joiner(order: &Order, why: &str) -> Status {
         .with_hint("start it with `--advertise HOST:PORT`, an address that every manager reaches, and open that port")
 }
 
-/// The outcome is not known; how to find out depends on the call.
+/// Builds the `Unknown` status for a request, with a hint on how to learn the outcome.
 fn unknown(request: &Incoming, why: &Status) -> Status {
     let (message, hint) = unknown_texts(request, why);
     Status { code: Code::Unknown, message, hint, hopeless: why.hopeless }

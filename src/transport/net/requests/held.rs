@@ -1,12 +1,13 @@
-//! Requests that wait for a leader, and what becomes of them when leadership moves.
+//! Holds requests until there is a leader, and reroutes them when the leader changes.
 
 use super::*;
 
 impl<S: Service> Requests<S> {
-    /// Keeps a request until there is a leader, and at least until `from`; refuses it when waiting is hopeless.
+    /// Holds a request until there is a leader, and at least until `from`. Refuses it if no majority is reachable.
     pub(super) fn hold(&mut self, now: Instant, key: Key, from: Instant, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
-        // Where no leader is known, whoever passed it on may know better: that this manager has just been elected.
+        // If no leader is known, hold a forwarded request too: its sender may already know that this manager was
+        // elected.
         if pending.incoming.forwarded && self.leadership.leader.is_some_and(|leader| leader != self.node_id) {
             let message = "this manager is not the leader, and does not forward a request twice";
             return self.refuse(key, Status::new(Code::Unavailable, message), effects);
@@ -46,11 +47,11 @@ impl<S: Service> Requests<S> {
             self.leave_old_leader(now, effects);
         }
         self.refuse_reads_without_majority(effects);
-        // What was held back for a moment need not wait for it when the leader is new.
+        // With a new leader, held requests skip their retry delay.
         self.release(now, moved || !knew, effects);
     }
 
-    /// Reads that wait for a round, which nobody confirms any more: raft goes on asking until their time is over.
+    /// Refuses pending linearizable reads once the majority is lost. Otherwise Raft would retry until they time out.
     fn refuse_reads_without_majority(&mut self, effects: &mut Vec<Effect>) {
         let (None, Some(status)) = (self.leadership.leader, self.leadership.no_majority.clone()) else { return };
         let waits = |pending: &Pending| matches!(pending.phase, Phase::Gathered | Phase::Reading(_));
@@ -62,8 +63,8 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Takes back what was passed on to a manager that no longer leads, if it may be sent again: the old leader may be
-    /// cut off, and its silence would cost the caller its deadline.
+    /// Reroutes the idempotent requests that were forwarded to a former leader. That manager may be partitioned, and
+    /// the requests would then time out.
     fn leave_old_leader(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let leader = self.leadership.leader;
         if leader.is_none() {
@@ -91,7 +92,7 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Sends on what was held, or refuses it, as leadership allows.
+    /// Routes the held requests that are due, or refuses them if no majority is reachable.
     pub(super) fn release(&mut self, now: Instant, at_once: bool, effects: &mut Vec<Effect>) {
         let hopeless = self.leadership.leader.is_none() && self.leadership.no_majority.is_some();
         let known = self.knows_leader();
@@ -116,7 +117,7 @@ impl<S: Service> Requests<S> {
         self.leadership.serving && self.leadership.leader == Some(self.node_id)
     }
 
-    /// Whether someone can answer for the swarm: another manager, or this one once it serves.
+    /// Whether a leader is known. This manager counts only once it is serving.
     pub(super) fn knows_leader(&self) -> bool {
         self.leadership.leader.is_some_and(|leader| leader != self.node_id || self.leadership.serving)
     }

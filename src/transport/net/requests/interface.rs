@@ -1,4 +1,4 @@
-//! What the requests machine takes in and gives out, and the service it asks: plain data and one trait.
+//! The events and effects of the requests machine, and the trait through which it serves requests.
 
 use bytes::Bytes;
 
@@ -10,29 +10,29 @@ use crate::base::types::{Change, NodeId, ObjectId, Outcome};
 use crate::consensus::raft::Order;
 use crate::transport::net::handler::{Incoming, Reply, StreamId};
 
-/// Names one thing that this machine asked for; never used again. Below 2^62, so that the leader's services and the node
-/// itself can ask under tokens above.
+/// Matches an effect with its result, and is never reused. Tokens stay below 2^62; higher values are reserved for the
+/// leader's controllers and the node itself.
 pub type Token = u64;
 
-/// Decides what requests mean, from the store as it is when asked.
+/// Interprets requests against the current state of the store.
 pub trait Service: Send {
     /// The state of a stream between two parts.
     type Stream: Send;
-    /// What is new in the store, for all streams to look at.
+    /// A batch of store changes, shared by all streams.
     type News;
 
     /// Decides what to do with `request`. `attempt` counts the rebuilds of one write after conflicts; `confirmed`: a
     /// ReadIndex round that began after the request arrived has been applied here.
     fn decide(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Self::Stream>;
 
-    /// Whether to decide takes milliseconds, of which a turn of the loop has few.
+    /// Whether [`Self::decide`] would take milliseconds. Only a few such requests are served in each turn of the loop.
     fn takes_long(&self, request: &Incoming, confirmed: bool) -> bool {
         let _ = (request, confirmed);
         false
     }
 
-    /// The change proposed by this attempt ended so, by the log's own word. `object`: the one that it writes, unless it
-    /// writes several.
+    /// Handles the committed outcome of the change that this attempt proposed. `object` is the object that the change
+    /// writes, or `None` if it writes several.
     fn ended(
         &mut self,
         request: &Incoming,
@@ -44,45 +44,45 @@ pub trait Service: Send {
     /// The next part of a stream, of at most `room` bytes.
     fn pull(&mut self, now: Instant, stream: &mut Self::Stream, room: usize) -> Pull;
 
-    /// By what the store has moved since news were given last. With `may_wait` it is `None` while that is little, and the store has
-    /// room to keep it.
+    /// Returns the store's changes since the last batch. With `may_wait`, returns `None` while the changes are few and
+    /// the store has room to keep them.
     fn news(&mut self, may_wait: bool) -> Option<Self::News>;
 
-    /// Whether to pull the stream for some of these news. Every stream but a session is shown all news.
+    /// Whether these changes require pulling the stream. Called with every batch for every stream except sessions.
     fn has_news(&self, news: &Self::News, stream: &mut Self::Stream) -> bool;
 
-    /// Whether the stream has put aside what it wants of the news, and loses nothing if it is pulled later.
+    /// Whether the stream has buffered the changes that it needs, so that a later pull loses nothing.
     fn can_wait(&self, stream: &Self::Stream) -> bool;
 
-    /// Whether a stream holds on to something that costs memory until it has gone on.
+    /// Whether the stream pins memory, such as an old state of the store, until it advances.
     fn holds(&self, stream: &Self::Stream) -> bool;
 
-    /// Whether the leader's `Unavailable` is what any leader says for now, because something outside the group of managers
-    /// is waited for. It is passed back to the caller, who may have other things to do.
+    /// Whether any leader would currently return this `Unavailable`, because the cause lies outside the managers. Such
+    /// a status is returned to the caller instead of being retried.
     fn is_word_of_every_leader(&self, status: &Status) -> bool {
         let _ = status;
         false
     }
 }
 
-/// What a service decided.
+/// What a [`Service`] decided to do with a request.
 #[derive(Debug)]
 pub enum Step<W> {
-    /// The answer.
+    /// Send this answer.
     Answer(Bytes),
-    /// Wrong whatever the state says, or definite by the log's word.
+    /// Refuse at once: the request is invalid in any state, or the log has decided its outcome.
     Refuse(Status),
-    /// Drawn from the store: sent only after a ReadIndex round that began after the request arrived.
+    /// Refuse because of the store's state, but only after a ReadIndex round that began after the request arrived.
     RefuseIfConfirmed(Status),
-    /// A linearizable read: decide again after a round.
+    /// A linearizable read: decide again after a ReadIndex round.
     Barrier,
-    /// Propose this.
+    /// Propose this change.
     Propose(Change),
     /// Build the change again, as the next attempt.
     Rebuild,
-    /// Something only raft can do.
+    /// Pass this order to Raft.
     Raft(Order),
-    /// A stream of answers, pulled as far as its receiver's credit goes.
+    /// Open a stream of answers, which is pulled as the receiver's credit allows.
     Stream(W),
     /// The node answers this call itself, and this machine forgets it.
     Elsewhere,
@@ -91,93 +91,94 @@ pub enum Step<W> {
 /// The next part of a stream.
 #[derive(Debug)]
 pub enum Pull {
-    /// A part.
+    /// The encoded part.
     Part(Bytes),
-    /// The next part is larger than the room.
+    /// The next part is larger than the available credit.
     Full,
-    /// Nothing yet after a search that took its time: asked again in the next turn.
+    /// The search used up its time slice without a result. Pull again in the next turn.
     Searching,
-    /// Nothing until the store moves, or until the moment named.
+    /// There is nothing to send until the store changes, or until the given time.
     Idle(Option<Instant>),
     /// Everything has been sent.
     Done,
-    /// The stream ends, because of this.
+    /// The stream ends with this error.
     End(Status),
 }
 
-/// What happened.
+/// An input of the requests machine.
 #[derive(Debug)]
 pub enum Event {
-    /// A request arrived that the route table admits.
+    /// A request arrived and passed the route table.
     Request(Incoming),
-    /// Its caller is gone or lost interest.
+    /// The caller cancelled the request, or disconnected.
     Cancelled(StreamId),
-    /// The receiver of a stream takes so many bytes in all now.
+    /// The receiver of a stream granted credit. Holds the new total in bytes.
     Credit(StreamId, u32),
     /// A call made with [`Effect::Forward`] or [`Effect::BackDial`] ended.
     Replied {
-        /// The call's.
+        /// The token of the call.
         token: Token,
-        /// How.
+        /// The result of the call.
         reply: Reply,
     },
-    /// What became of a proposal.
+    /// A proposal ended.
     Outcome {
-        /// The proposal's.
+        /// The token of the proposal.
         token: Token,
-        /// How it ended.
+        /// The result of the proposal.
         result: ProposalResult,
     },
-    /// The store holds everything that was committed when the round began.
+    /// A ReadIndex round completed: the store holds everything that was committed when the round began.
     ReadReady {
-        /// The round's.
+        /// The token of the round.
         token: Token,
     },
-    /// The round came to nothing: leadership moved, or time ran out.
+    /// A ReadIndex round failed, because the leader changed or the round timed out.
     ReadFailed {
-        /// The round's.
+        /// The token of the round.
         token: Token,
     },
-    /// An order was carried out or refused. `Unavailable` promises that nothing was done, `Unknown` promises nothing.
+    /// Raft executed or refused an order. After `Unavailable` the order had no effect; after `Unknown` it may have had
+    /// one.
     RaftResult {
-        /// The order's.
+        /// The token of the order.
         token: Token,
-        /// The answer's envelope, or why not.
+        /// The answer's envelope, or the reason for the refusal.
         result: Result<Bytes, Status>,
     },
-    /// Who leads, as this manager knows it now.
+    /// This manager's view of the leadership changed.
     Leadership(Leadership),
-    /// The store has moved on.
+    /// The store has changed.
     StoreMoved,
-    /// So many more changes were applied here, of a leader that is another manager on this very machine.
+    /// This many changes were applied here while the leader is another manager on the same host.
     WrittenNearby(usize),
-    /// All that arrived in this turn of the loop has been delivered, or [`super::Requests::next_deadline`] has come.
+    /// All input of this turn of the loop has been delivered, or [`super::Requests::next_deadline`] has passed.
     TurnEnded,
 }
 
-/// Who leads.
+/// This manager's view of the leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
     /// This manager leads and has applied its own term's first entry.
     pub serving: bool,
-    /// Set while no leader is known and this manager sees no reachable majority: what to tell callers, at once.
+    /// The status with which to refuse callers at once. Set while no leader is known and no majority is reachable.
     pub no_majority: Option<Status>,
 }
 
 /// How a proposal ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposalResult {
-    /// It was committed and judged.
+    /// The entry was committed and applied, with this outcome.
     Applied(Outcome),
-    /// It never entered the log.
+    /// The proposal never entered the log.
     NotProposed(NotProposed),
-    /// Raft does not take it; nothing entered the log.
+    /// Raft rejected the proposal; nothing entered the log.
     Refused(Status),
-    /// Another entry was committed in its place: certainly not applied.
+    /// Another entry was committed at the same index, so the proposal was not applied.
     Lost,
-    /// Leadership ended while it was in the log: it may still be committed.
+    /// Leadership was lost while the entry was in the log. It may still be committed.
     Uncertain,
 }
 
@@ -186,32 +187,33 @@ pub enum ProposalResult {
 pub enum NotProposed {
     /// This manager does not lead.
     NotLeader,
-    /// Too much is under way already.
+    /// Too many proposals are in flight.
     Overloaded,
 }
 
-/// Something to do. Its `Debug` form shows the length of what requests and changes carry, which may be secret.
+/// An output of the requests machine. Its `Debug` form shows only the lengths of bodies and commands, which may be
+/// secret.
 #[derive(Clone)]
 pub enum Effect {
-    /// Send an answer, or the end of a stream of them.
+    /// Send a single answer, or the last part of a stream.
     Answer {
-        /// Where to.
+        /// The stream of the request.
         stream: StreamId,
-        /// The body.
+        /// The encoded answer.
         body: Bytes,
     },
     /// Send parts of a stream, each in a frame of its own.
     Parts {
-        /// Where to.
+        /// The stream of the request.
         stream: StreamId,
-        /// At least one.
+        /// The parts, in order. Never empty.
         bodies: Vec<Bytes>,
     },
     /// Refuse a request, or end a stream.
     Refuse {
-        /// Where to.
+        /// The stream of the request.
         stream: StreamId,
-        /// Why.
+        /// The reason for the refusal.
         status: Status,
     },
     /// Propose an entry; ends in [`Event::Outcome`].
@@ -226,41 +228,41 @@ pub enum Effect {
         /// Comes back with the result.
         token: Token,
     },
-    /// Order something of raft; ends in [`Event::RaftResult`].
+    /// Pass an order to Raft; ends in [`Event::RaftResult`].
     Raft {
         /// Comes back with the result.
         token: Token,
-        /// What.
+        /// The order to execute.
         order: Order,
     },
-    /// Pass a call on; ends in [`Event::Replied`].
+    /// Forward a call to the leader; ends in [`Event::Replied`].
     Forward {
         /// Comes back with the reply.
         token: Token,
         /// The leader.
         to: NodeId,
-        /// What is asked.
+        /// The kind of call.
         call: Call,
-        /// What is left of its time, milliseconds.
+        /// The time left until the request's deadline, in milliseconds.
         deadline_ms: u32,
-        /// On whose behalf.
+        /// The original caller.
         forwarded: Forwarded,
         /// The call's envelope.
         body: Bytes,
     },
-    /// Drop a call made before: its reply is no longer wanted.
+    /// Cancel an earlier call whose reply is no longer needed.
     Abandon {
-        /// The call's.
+        /// The token of the call.
         token: Token,
     },
-    /// Call [`Call::Health`] on the address that a joiner gave, where it must prove to be `node`; ends in
-    /// [`Event::Replied`]. A manager that cannot be reached would cost the swarm a vote.
+    /// Call [`Call::Health`] at a joiner's address; ends in [`Event::Replied`]. This check precedes the join, because
+    /// an unreachable manager would cost the swarm a vote.
     BackDial {
         /// Comes back with the reply.
         token: Token,
-        /// Who must answer.
+        /// The joiner, whose certificate the other side must present.
         node: NodeId,
-        /// Where.
+        /// The joiner's advertised `host:port`.
         addr: String,
     },
     /// The node answers this request itself.
@@ -302,21 +304,21 @@ impl std::fmt::Debug for Effect {
     }
 }
 
-/// How much may wait here.
+/// Upper limits on open requests and streams.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Requests that wait for a leader.
     pub held: usize,
-    /// Bytes of their bodies.
+    /// Total body bytes of the requests that wait for a leader.
     pub held_bytes: usize,
-    /// Bytes of the bodies that wait because another request changes the same object.
+    /// Total body bytes of the requests that wait for another update of the same object.
     pub queued_bytes: usize,
-    /// Requests under way in all.
+    /// All open requests.
     pub requests: usize,
-    /// Those of them whose callers show no certificate in force. They cannot take the places of members, here or with the
-    /// leader.
+    /// Open requests from callers without a valid certificate. The limit keeps them from crowding out members, here or
+    /// at the leader.
     pub strangers: usize,
-    /// Open streams but for nodes' sessions.
+    /// Open streams, not counting node sessions.
     pub streams: usize,
     /// Nodes' sessions. A node that runs tasks has two.
     pub sessions: usize,
@@ -336,13 +338,13 @@ impl Default for Limits {
     }
 }
 
-/// How much is under way.
+/// Counts of the open requests and streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Load {
     /// Requests that wait for a leader.
     pub held: usize,
-    /// Requests without an answer yet, those included.
+    /// Unanswered requests, including the held ones.
     pub requests: usize,
     /// Open streams.
     pub streams: usize,

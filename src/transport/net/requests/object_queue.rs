@@ -1,15 +1,15 @@
 //! Updates of one object, one at a time.
 //!
 //! An update is built from the current object, and apply accepts it only if the object is unchanged. Of many concurrent
-//! updates only the first would succeed, and the others would be rebuilt and conflict again. So a request waits for the
-//! outcome of the object's change in flight, and is decided afterwards.
+//! updates only the first would succeed, and the others would be rebuilt and conflict again. So the update in flight
+//! holds a lock on its object, and other requests are decided only after its outcome.
 
 use super::*;
 
-/// The turn that a request gave up: of which object, and who waits for it.
+/// A released update lock: the object, and the requests that wait for it.
 pub(super) type Turn = (ObjectId, BTreeSet<Key>);
 
-/// The object whose turn a change needs: the first that it updates.
+/// Returns the object that a change must lock: the first one that it updates.
 pub(super) fn changed(change: &Change) -> Option<ObjectId> {
     change.operations.iter().find_map(|operation| match operation {
         Operation::Update(object) => Some(object.id()),
@@ -18,7 +18,8 @@ pub(super) fn changed(change: &Change) -> Option<ObjectId> {
 }
 
 impl<S: Service> Requests<S> {
-    /// Lets a request wait if another has the object's turn, and says whether it has gone on so, or been refused.
+    /// Queues the request if the object is locked, or refuses it if the queue is full. Returns false if the object is
+    /// not locked.
     pub(super) fn queue(&mut self, key: Key, object: ObjectId, effects: &mut Vec<Effect>) -> bool {
         let Some(waiting) = self.turns.get_mut(&object) else { return false };
         let Some(pending) = self.requests.get_mut(&key) else { return true };
@@ -33,7 +34,7 @@ impl<S: Service> Requests<S> {
         true
     }
 
-    /// A request that waited for the object's turn is gone.
+    /// Removes a finished request from the object's queue.
     pub(super) fn leave_queue(&mut self, object: ObjectId, key: Key, bytes: usize) {
         self.queued_bytes -= bytes;
         if let Some(waiting) = self.turns.get_mut(&object) {
@@ -41,19 +42,20 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Takes a request's turn from it; [`Self::pass_turn`] or [`Self::hold_turn`] must follow once the request has gone on.
+    /// Releases a request's lock. After advancing that request, the caller must call [`Self::pass_turn`] or
+    /// [`Self::hold_turn`].
     pub(super) fn leave_turn(&mut self, key: Key) -> Option<Turn> {
         let Phase::Proposed { turn, .. } = &mut self.requests.get_mut(&key)?.phase else { return None };
         let object = turn.take()?;
         Some((object, self.turns.remove(&object)?))
     }
 
-    /// Lets those that wait begin a new pass, in order, until one has the turn: some may have nothing to propose any more.
+    /// Resumes the waiting requests in order until one takes the lock. Some may have nothing left to propose.
     pub(super) fn pass_turn(&mut self, now: Instant, turn: Option<Turn>, effects: &mut Vec<Effect>) {
         let Some((object, mut waiting)) = turn else { return };
         while let Some(key) = waiting.pop_first() {
             if let Some(behind) = self.turns.get_mut(&object) {
-                // Whoever took the turn has just done so, and nobody stands behind it yet: this moves one tree.
+                // The lock was only just taken and its queue is empty, so `append` merely moves the tree.
                 waiting.insert(key);
                 behind.append(&mut waiting);
                 return;
@@ -69,7 +71,7 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Lets all that wait try again in a moment: raft takes nothing now, and would refuse one after the other.
+    /// Retries all waiting requests after a delay. Raft is overloaded, and would now refuse each of them.
     pub(super) fn hold_turn(&mut self, now: Instant, turn: Option<Turn>, effects: &mut Vec<Effect>) {
         for key in turn.into_iter().flat_map(|(_, waiting)| waiting) {
             let Some(pending) = self.requests.get_mut(&key) else { continue };

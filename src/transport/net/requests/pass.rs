@@ -1,17 +1,17 @@
-//! One pass of a request: finds where it can be carried out, asks the service, and sends it on to what it then waits for.
+//! One pass of a request: routes it, asks the [`Service`], and starts the resulting step.
 //!
-//! A request that goes round again begins a new pass; only what an earlier one may have done is remembered.
+//! A retry begins a new pass. The request remembers whether an earlier pass may have taken effect.
 
 use super::*;
 
-/// One is enough; those whose connections broke without a word last until that is noticed.
+/// Allows for stale sessions: a session whose connection broke silently stays open until the loss is detected.
 const SESSIONS_PER_NODE: usize = 8;
 
 impl<S: Service> Requests<S> {
     pub(super) fn on_request(&mut self, now: Instant, incoming: Incoming, effects: &mut Vec<Effect>) {
         let stream = incoming.stream;
         if self.by_stream.contains_key(&stream) || self.streams.contains(stream) {
-            // A stream number is used once per connection; answering this one would answer the other's caller.
+            // The stream is already in use, so an answer would be mistaken for that of the earlier request.
             return;
         }
         if incoming.deadline <= now {
@@ -37,7 +37,7 @@ impl<S: Service> Requests<S> {
         self.place(now, key, effects);
     }
 
-    /// Begins a pass: finds out where the request can be carried out, and sends it there.
+    /// Begins a pass: serves the request locally or forwards it to the leader.
     pub(super) fn place(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let leads = self.serves_as_leader();
         let Some(pending) = self.requests.get_mut(&key) else { return };
@@ -52,7 +52,7 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Passes a call on to the leader, or holds it until there is one.
+    /// Forwards a call to the leader, or holds it until there is one.
     fn pass_on(&mut self, now: Instant, key: Key, call: Call, body: Bytes, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         let leader = self.leadership.leader.filter(|leader| *leader != self.node_id);
@@ -69,7 +69,7 @@ impl<S: Service> Requests<S> {
         effects.push(Effect::Forward { token, to, call, deadline_ms, forwarded, body });
     }
 
-    /// Asks the service, and does what it says: now, or in its turn if that takes long.
+    /// Decides a request now, or queues it if it is slow.
     pub(super) fn decide(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         if self.service.takes_long(&pending.incoming, pending.confirmed) {
@@ -80,7 +80,7 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Asks the service now, and does what it says.
+    /// Calls [`Service::decide`] and executes the resulting step.
     pub(super) fn decide_now(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         pending.phase = Phase::Deciding;
@@ -89,7 +89,7 @@ impl<S: Service> Requests<S> {
     }
 
     pub(super) fn follow(&mut self, now: Instant, key: Key, mut step: Step<S::Stream>, effects: &mut Vec<Effect>) {
-        // A service that rebuilds is asked again here, not by recursion.
+        // Rebuild in a loop, to avoid recursion.
         while let Step::Rebuild = step {
             let Some(pending) = self.requests.get_mut(&key) else { return };
             if pending.attempt >= MAX_REBUILDS {
@@ -110,7 +110,8 @@ impl<S: Service> Requests<S> {
             Step::Raft(order) => self.order(now, key, order, effects),
             Step::Stream(source) => {
                 let stream = pending.incoming.stream;
-                // A node's session lasts as long as the node: whoever watches, lists or backs up has places of its own.
+                // Sessions are long-lived, so they have their own limit and cannot crowd out watches, lists and
+                // backups.
                 let is_session = pending.incoming.call == Call::Session;
                 let session_of = pending.incoming.caller.node_id().filter(|_| is_session);
                 let sessions = self.streams.sessions();
@@ -142,7 +143,7 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Joins the round that begins when the turn ends, unless it has to give way to writes.
+    /// Adds the request to the ReadIndex round that starts at the end of the turn, unless it is throttled.
     fn gather(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         if !self.knows_leader() {
             return self.hold(now, key, now, effects);
@@ -159,8 +160,8 @@ impl<S: Service> Requests<S> {
 
     fn propose(&mut self, key: Key, change: Change, effects: &mut Vec<Effect>) {
         let object = change.written();
-        // A node's request changes the node's own object, which nobody else is after; and what counts how often a node
-        // asks counts each time a request is decided on.
+        // Only `Write` calls lock. A node's request changes its own object, which is uncontended, and deciding it twice
+        // would count twice against the node's rate limit.
         let is_write = self.requests.get(&key).is_some_and(|pending| pending.incoming.call == Call::Write);
         let turn = object_queue::changed(&change).filter(|_| is_write);
         let bytes = self.commands.encode(&Command::Change(change));
@@ -185,7 +186,8 @@ impl<S: Service> Requests<S> {
     pub(super) fn order(&mut self, now: Instant, key: Key, order: Order, effects: &mut Vec<Effect>) {
         if order != Order::Snapshot && !self.serves_as_leader() {
             let alone = matches!(order, Order::Leave { force: true, node_id, .. } if node_id == self.node_id);
-            // Between two leaders it waits for the next: the others would go on counting a manager that went by itself.
+            // A forced leave waits for a leader unless the majority is lost. Otherwise the other managers would keep
+            // counting the departed one as a member.
             let hopeless = self.leadership.leader.is_none() && self.leadership.no_majority.is_some();
             if !(alone && hopeless) {
                 let Some(pending) = self.requests.get(&key) else { return };
@@ -207,8 +209,8 @@ impl<S: Service> Requests<S> {
     }
 }
 
-/// The call that asks the leader for an order. A request to leave names the manager that was asked, or the leader would
-/// take itself out.
+/// Builds the call that forwards an order to the leader. A leave must name the leaving manager, or the leader would
+/// remove itself.
 fn call_for(order: &Order, request: &Incoming) -> (Call, Bytes) {
     match *order {
         Order::Leave { node_id, force, .. } => (Call::Leave, envelope::encode(&LeaveRequest { node_id, force }).into()),

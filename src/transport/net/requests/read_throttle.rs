@@ -1,4 +1,4 @@
-//! A flood of reads gives way to writes that queue.
+//! Throttles read floods while writes are queueing.
 //!
 //! No write waits for a read, but both use the socket thread and the same processors, so clients that read in a loop
 //! slow down writers. While thousands of writes a second queue at this manager, linearizable reads of connections that
@@ -8,47 +8,54 @@
 //! A follower does the same while it applies as many changes from a leader that advertises the same host, because its
 //! readers compete with that leader for processors. Followers on other hosts delay no reads for it.
 //!
-//! Not held back: the first [`STREAK`] reads of a connection after a pause or a write, and so what people type, what polls and what
-//! reads in order to write; a read whose time is nearly over; lists, which take turns of their own; stale reads, status and watches.
+//! These reads are never delayed:
 //!
-//! It is no defence: who has thousands of reads under way gets them all, later. And it does not know what writes queue for: if that is
-//! the disk, or a leader nearby has processors to spare, a flood gives way for nothing.
+//! - The first [`STREAK`] reads of a connection after a pause or a write. This covers interactive use, polling and
+//!   read-modify-write.
+//! - Reads close to their deadline.
+//! - Lists, which have their own queue.
+//! - Stale reads, status queries and watches.
+//!
+//! The throttle is no defence against abuse: a client with thousands of open reads gets them all, only later. It also
+//! does not know why writes queue. If the disk is the bottleneck, or a leader on this host has idle processors, it
+//! delays reads needlessly.
 
 use super::*;
 use crate::transport::net::handler::ConnectionId;
 
-/// Who floods, whether writes queue, and the reads that wait for that reason.
+/// Tracks read floods and write load, and holds the delayed reads.
 #[derive(Debug, Default)]
 pub(super) struct ReadThrottle {
-    /// When each connection has read last, and how often in a row.
+    /// For each connection, the time of its last read and the number of consecutive reads.
     streaks: FxHashMap<ConnectionId, (Instant, u32)>,
-    /// Since when how many writes have found a queue, or were made nearby.
+    /// The start of the current window, and the writes in it that queued or came from a leader on this host.
     crowd: (Instant, usize),
     crowded_until: Instant,
-    /// Writes that have arrived since reads were last let go.
+    /// Writes that have arrived since reads were last released.
     writes: usize,
-    /// Changes of a leader on this machine since then, those writes among them.
+    /// Changes from a leader on this host since reads were last released. Overlaps with `writes`.
     nearby: usize,
     /// Until when the leader counts as being on this machine.
     nearby_until: Instant,
-    /// With keys of requests that are over.
+    /// The delayed reads. May contain keys of finished requests.
     waiting: Vec<Key>,
-    /// When the first of them has waited long enough.
+    /// When the oldest delayed read must be released.
     due: Option<Instant>,
 }
 
 impl ReadThrottle {
-    /// A write has arrived, while so many were under way.
+    /// Counts a write that arrived while `under_way` others were in flight.
     pub fn write(&mut self, now: Instant, connection: ConnectionId, under_way: usize) {
         self.streaks.remove(&connection);
         self.writes = self.writes.saturating_add(1);
-        // What is passed on to a leader on this machine counts when it comes back.
+        // A write forwarded to a leader on this host is counted later, in `written_nearby`.
         if now >= self.nearby_until {
             self.count_crowd(now, usize::from(under_way >= QUEUE));
         }
     }
 
-    /// Changes of a leader on this machine were applied. Its queue cannot be seen from here, so their rate alone decides.
+    /// Counts applied changes from a leader on this host. The leader's queue is not visible here, so every change
+    /// counts.
     pub fn written_nearby(&mut self, now: Instant, changes: usize) {
         (self.nearby, self.nearby_until) = (self.nearby.saturating_add(changes), now + PATIENCE);
         self.count_crowd(now, changes);
@@ -64,7 +71,7 @@ impl ReadThrottle {
         }
     }
 
-    /// Counts a request that needs a round. True when it is part of a flood that has to give way.
+    /// Counts a request that needs a ReadIndex round. Returns true if the request must be delayed.
     pub fn read(&mut self, now: Instant, request: &Incoming) -> bool {
         if request.call != Call::Query {
             return false;
@@ -83,7 +90,7 @@ impl ReadThrottle {
         self.due.get_or_insert(now + PATIENCE);
     }
 
-    /// Adds all that wait to `round` if it is their turn. Together they cost least.
+    /// Moves all delayed reads to `round` if they are due. Sharing one round is cheapest.
     pub fn release(&mut self, now: Instant, round: &mut Vec<Key>) {
         let writes = self.writes.max(self.nearby);
         if self.due.is_some_and(|due| due <= now || writes >= self.waiting.len() * WRITES_PER_READ) {
@@ -102,17 +109,17 @@ impl ReadThrottle {
     }
 }
 
-/// Reads in a row after which a connection floods.
+/// A connection with more consecutive reads than this counts as flooding.
 const STREAK: u32 = 64;
-/// Between two reads that are not in a row. More than it takes to be held back and answered.
+/// A longer gap between two reads ends a streak. It exceeds the time needed to delay and answer a read.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Connections that are remembered, closed ones among them; then all begin anew. Twice what the local socket takes.
+/// All streaks are reset at this many tracked connections, including closed ones. Twice the local socket's limit.
 const CONNECTIONS: usize = 8192;
-/// Writes under way that are a queue.
+/// A write counts as queued if at least this many others are in flight.
 const QUEUE: usize = 16;
-/// So many writes find a queue within [`PATIENCE`] before reads give way for as long: 5,000 a second.
+/// This many queued writes within [`PATIENCE`] (5,000 a second) turn throttling on for the same duration.
 const CROWD: usize = 250;
-/// To get an object takes a third to a half of the processor time of a write, so that reads are left less than a twentieth.
+/// A read costs a third to a half of a write's CPU time, so this ratio leaves reads under 5 % of the CPU.
 const WRITES_PER_READ: usize = 12;
-/// The longest that a read is held back before a round.
+/// The longest that a read is delayed before its ReadIndex round.
 const PATIENCE: Duration = Duration::from_millis(50);

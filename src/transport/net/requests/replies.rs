@@ -1,4 +1,5 @@
-//! What ends a wait: the leader's answer, a joiner's, the log's word on a change, raft's on an order, a round of reads.
+//! Handles the results that requests wait for: of forwarded calls, joiner checks, proposals, Raft orders and ReadIndex
+//! rounds.
 
 use super::*;
 
@@ -38,7 +39,7 @@ impl<S: Service> Requests<S> {
         let again = now + RETRY_PAUSE;
         match reply {
             Reply::Answer { body, .. } => self.finish_answered(key, body, effects),
-            // It never left this machine.
+            // The request was never sent, so a retry is safe.
             Reply::Lost { sent: false } => self.hold(now, key, again, effects),
             Reply::Lost { sent: true } => {
                 pending.in_doubt |= route.changes;
@@ -51,11 +52,11 @@ impl<S: Service> Requests<S> {
             }
             Reply::Refused(status) => match status.code {
                 Code::Unavailable if self.service.is_word_of_every_leader(&status) => self.refuse(key, status, effects),
-                // Nothing was done there.
+                // The request had no effect at the leader, so a retry is safe.
                 Code::Unavailable => self.hold(now, key, again, effects),
                 Code::Unknown if route.repeatable && !status.hopeless => {
                     pending.in_doubt = true;
-                    // Asked again, a leader that ran out of time would write the same into its log once more: only another one is.
+                    // A leader that timed out would append the same change again, so retry only if the leader changes.
                     let end = pending.incoming.deadline;
                     let again = if end.since(now) <= LAST_WORD { end + RETRY_PAUSE } else { again };
                     self.hold(now, key, again, effects);
@@ -107,7 +108,7 @@ impl<S: Service> Requests<S> {
         match result {
             Ok(body) => self.finish_answered(key, body, effects),
             Err(status) if status.hopeless => self.refuse(key, status, effects),
-            // Nothing was done here, so whoever leads now may be asked.
+            // The order had no effect, so it can be retried at the current leader.
             Err(status) if status.code == Code::Unavailable => self.hold(now, key, now + RETRY_PAUSE, effects),
             Err(status) if status.code == Code::Unknown && repeatable => {
                 pending.in_doubt = true;

@@ -1,15 +1,15 @@
-//! Streams of answers: pulled from their source only as far as the receiver's credit goes.
+//! Streams of answers, pulled from their sources as the receivers' credit allows.
 //!
-//! A part goes whole or not at all. One that is larger than the credit waits until the receiver takes so much, so a
-//! receiver that wants everything grants a frame's worth more than what it leaves ungranted while it reads.
+//! A part is never split. If it exceeds the credit, it waits for more. A receiver must therefore keep a window of one
+//! maximum frame plus the bytes that it consumes between two grants.
 //!
-//! A write to a socket costs more than the change in it. So after a hundred streams or more were told of something new, they collect
-//! the next news for a moment, [`LONGEST_REST`] at most, and each gets several changes at once. The moment begins when the last of
-//! them was told, so that writers get their share of a slow processor too. Meanwhile news are not even shown to them, unless the
-//! service says that they cannot wait; a source that would then lose something is pulled at once.
+//! A socket write costs more than the change that it carries, so changes are batched. After a round of sends to 100 or
+//! more streams, sending pauses for at most [`LONGEST_REST`]. The pause starts after the round's last send, so that
+//! writers get their share of a slow processor. During the pause, streams see new changes only if [`Service::news`]
+//! cannot defer them. A stream that would then lose changes is pulled at once.
 //!
-//! What a stream is taken from may be a state of some time ago, which costs memory for as long as it is held. A receiver of
-//! such a stream that takes nothing for [`STALLED`] loses it.
+//! A stream's source may pin an old state of the store, which costs memory. Such a stream is ended if its receiver
+//! reads nothing for [`STALLED`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,44 +23,42 @@ use crate::base::types::NodeId;
 use crate::base::types::error::{Code, Status};
 use crate::transport::net::handler::StreamId;
 
-/// Parts of one stream in one turn of the loop, so that a watcher that catches up does not keep others waiting.
+/// The most parts of one stream in one turn, so that a watcher that is catching up does not delay others.
 const PARTS_PER_TURN: usize = 64;
-/// Pulls in one turn, of a microsecond or two each: thousands of sessions whose time comes at once are asked one after the
-/// other.
+/// The most pulls in one turn, at 1 to 2 µs each. Thousands of sessions that are due together take several turns.
 const PULLS_PER_TURN: usize = 1024;
-/// Bytes of all streams in one turn, about.
+/// A soft limit on the bytes that all streams send in one turn.
 const BYTES_PER_TURN: usize = 1 << 20;
-/// Pulls in one turn of streams that are taken from a state of some time ago, each of which takes up to a third of a
-/// millisecond.
+/// The most pulls in one turn from streams that scan an old state. Each takes up to a third of a millisecond.
 const SEARCHES_PER_TURN: usize = 16;
-/// Streams with news that are worth a rest.
+/// A round of sends to at least this many streams is followed by a pause.
 const MANY: u32 = 100;
-/// The pause between two rounds of sending events, for each stream that had some: about twice the cost of a send.
+/// The pause after a round of sends, per stream in the round: about twice the cost of a send.
 const REST: Duration = Duration::from_micros(30);
-/// The most of that in all. A round that takes longer than its rest does not put off the next any further.
+/// The longest pause after a round. However slow a round is, the next one starts within twice the pause.
 const LONGEST_REST: Duration = Duration::from_millis(30);
-/// How long a receiver may take nothing of a stream that holds on to something.
+/// How long a stream that pins memory may wait for credit.
 const STALLED: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Streams<W> {
     open: BTreeMap<StreamId, Streaming<W>>,
-    /// Nodes' sessions, which wait for their time or to be woken: they are not looked at when the store moves.
+    /// Node sessions. They are pulled on a timer or when woken, and not when the store changes.
     sessions: BTreeMap<StreamId, Streaming<W>>,
-    /// How many each node has.
+    /// The number of sessions of each node.
     by_node: BTreeMap<NodeId, usize>,
-    /// Worth a pull: there is credit, something new, or its time has come.
+    /// The streams to pull, because they got credit, have changes to send, or their timer fired.
     ready: BTreeSet<StreamId>,
-    /// The one that had to wait for the next turn, which begins with it.
+    /// The stream at which the last turn ran out of budget. The next turn starts there.
     first: Option<StreamId>,
-    /// The store moved since the last look at what is new.
+    /// The store has changed since changes were last distributed.
     moved: bool,
-    /// There are news that were not shown, because they can wait until the rest is over.
+    /// Distributing some changes was deferred until the pause ends.
     news_wait: bool,
-    /// Have news that can wait until the rest is over.
+    /// The streams with buffered changes, to be pulled when the pause ends.
     collecting: BTreeSet<StreamId>,
     rests_until: Instant,
-    /// While a round goes on: its last stream, and the rest that follows.
+    /// The last stream of the current round of sends, and the pause that follows the round.
     round: Option<(StreamId, Duration)>,
     timers: BTreeSet<(Instant, StreamId)>,
 }
@@ -69,12 +67,12 @@ pub(super) struct Streams<W> {
 struct Streaming<W> {
     source: W,
     session_of: Option<NodeId>,
-    /// Bytes that the receiver takes now.
+    /// The receiver's remaining credit, in bytes.
     credit: u32,
     wake: Option<Instant>,
-    /// There is something that its receiver does not take now: only credit helps.
+    /// The stream is blocked until it gets more credit.
     is_full: bool,
-    /// Since when the receiver has taken nothing though there is something for it.
+    /// When the stream became blocked on credit.
     stalled: Option<Instant>,
 }
 
@@ -105,17 +103,15 @@ impl<W> Streams<W> {
         self.open.contains_key(&stream) || self.sessions.contains_key(&stream)
     }
 
-    /// How many sessions there are.
     pub fn sessions(&self) -> usize {
         self.sessions.len()
     }
 
-    /// How many of them a node has.
     pub fn sessions_of(&self, node: NodeId) -> usize {
         self.by_node.get(&node).copied().unwrap_or(0)
     }
 
-    /// `session_of`: whose session it is, if it is one.
+    /// Opens a stream. If it is a session, `session_of` is its node.
     pub fn begin(&mut self, stream: StreamId, source: W, session_of: Option<NodeId>) {
         let streaming =
             Streaming { source, session_of, credit: INITIAL_CREDIT, wake: None, is_full: false, stalled: None };
@@ -139,7 +135,7 @@ impl<W> Streams<W> {
         }
     }
 
-    /// Forgets it, and gives the time for which it waited.
+    /// Removes a stream, and returns its pending wake-up time.
     fn close(&mut self, stream: StreamId) -> Option<Instant> {
         let streaming = self.open.remove(&stream).or_else(|| self.sessions.remove(&stream))?;
         if let Some(node) = streaming.session_of
@@ -171,8 +167,8 @@ impl<W> Streams<W> {
         self.moved = true;
     }
 
-    /// Most watchers want few of the changes. One that waits for its time, and wants nothing of what is new, goes on
-    /// waiting: with a thousand of them a turn would otherwise go into timers and lists.
+    /// Offers the store's changes to the streams. Most watchers match few changes, so a stream with a timer and no
+    /// match is not pulled. Otherwise a thousand watchers would fill a turn with bookkeeping.
     fn look_at_what_is_new<S: Service<Stream = W>>(&mut self, service: &mut S, rests: bool) {
         self.news_wait = false;
         if self.open.is_empty() {
@@ -183,7 +179,7 @@ impl<W> Streams<W> {
             return;
         };
         for (stream, streaming) in &mut self.open {
-            // Each hears of it, because a source may rely on that instead of looking for itself.
+            // Call this for blocked streams too: a source may rely on it instead of reading the store.
             let has_news = service.has_news(&news, &mut streaming.source);
             if !streaming.is_full && (has_news || streaming.wake.is_none()) {
                 let set = if service.can_wait(&streaming.source) { &mut self.collecting } else { &mut self.ready };
@@ -192,7 +188,7 @@ impl<W> Streams<W> {
         }
     }
 
-    /// Lets those that have collected news send them, if it is time.
+    /// Once the pause is over, starts a round of sends for the streams with buffered changes.
     fn end_rest(&mut self, now: Instant) {
         if now < self.rests_until {
             return;
@@ -202,7 +198,7 @@ impl<W> Streams<W> {
         if told >= MANY {
             let rest = (REST * told).min(LONGEST_REST);
             self.round = self.collecting.last().map(|last| (*last, rest));
-            // At the latest: the last one may be gone before its turn.
+            // Set an upper bound now, because the round's last stream may close before it is pulled.
             self.rests_until = now + 2 * rest;
         }
         self.ready.append(&mut self.collecting);
@@ -216,7 +212,7 @@ impl<W> Streams<W> {
         rest.into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
-    /// Sends what can be sent.
+    /// Pulls the ready streams, within the budgets of one turn.
     pub fn pull<S: Service<Stream = W>>(&mut self, now: Instant, service: &mut S, effects: &mut Vec<Effect>) {
         while let Some(&(at, stream)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.remove(&(at, stream));
@@ -236,8 +232,8 @@ impl<W> Streams<W> {
             let Some(streaming) = streaming else { continue };
             let is_over = bytes_left == 0 || pulls_left == 0;
             if is_over || searches_left == 0 && service.holds(&streaming.source) {
-                // Where the turn ended for everybody comes before where it did for those who search: they come again as
-                // soon as the round has come to them.
+                // Prefer to resume where the overall budget ran out, rather than where the search budget did. The
+                // rotation reaches the skipped searches again anyway.
                 if is_over && !std::mem::replace(&mut all_wait, is_over) || self.first.is_none() {
                     self.first = Some(stream);
                 }
@@ -307,7 +303,7 @@ impl<W> Streams<W> {
         }
     }
 
-    /// The receiver must take something before the stream goes on.
+    /// Handles a stream that is blocked on credit. If it pins memory, it is ended after [`STALLED`].
     fn wait<S: Service<Stream = W>>(&mut self, now: Instant, stream: StreamId, service: &S, effects: &mut Vec<Effect>) {
         let Some(streaming) = self.get_mut(stream).filter(|streaming| service.holds(&streaming.source)) else {
             return;

@@ -1,7 +1,7 @@
-//! Scripts: what arrives at the machine, and what it asks for, in words.
+//! Scripted tests: each step gives the machine an event, and compares its effects as text.
 //!
-//! This manager is node 1. Requests end 10 s after the start of the script. In effects, `s` is a stream and `t` a token;
-//! both count from 1.
+//! This manager is node 1. Requests end 10 s after the start of the script. In effects, `s` is a stream and `t` a
+//! token; both count from 1.
 #![allow(clippy::unwrap_used)]
 
 mod object_queue;
@@ -19,20 +19,20 @@ use crate::base::types::api::{FORGOTTEN, Write};
 use crate::base::types::{Caller, ChangeId, ClusterId, Kind, ObjectId, Refusal, Revision, Role, Timestamp};
 use crate::transport::net::handler::ConnectionId;
 
-/// A service whose requests say themselves what they want.
+/// A [`Service`] whose behaviour is selected by the text of each request.
 #[derive(Debug, Default)]
 struct Scripted {
-    /// What its streams have to give, sizes in bytes, and how many times each was asked for.
+    /// The sizes in bytes of the parts that its streams will yield.
     parts: VecDeque<usize>,
     pulls: usize,
-    /// Pulls that find nothing yet.
+    /// The number of pulls that will return `Pull::Searching`.
     searches: usize,
     ends: bool,
     complete: bool,
     wake: Option<Instant>,
-    /// What is new is not for its streams.
+    /// Store changes match none of the streams.
     no_news: bool,
-    /// How often a stream was shown news.
+    /// The number of calls to `has_news`.
     shown: std::cell::Cell<usize>,
     can_wait: bool,
     news_can_wait: bool,
@@ -65,7 +65,7 @@ impl Service for Scripted {
             "update" | "another update" => Step::Propose(update(attempt, text.len() as u128)),
             "update what is gone" if self.gone => Step::Refuse(Status::new(Code::NotFound, "gone")),
             "update what is gone" => Step::Propose(update(attempt, 6)),
-            // A confirmed look shows that what it wanted to write is there already.
+            // A write that needs a ReadIndex round before it is proposed.
             "written after a round" if confirmed => Step::Propose(change(attempt, 0)),
             "written after a round" => Step::Barrier,
             _ => Step::Propose(change(attempt, 0)),
@@ -163,7 +163,7 @@ fn ask(number: u32, call: Call, text: &str) -> Event {
         }
         _ => Bytes::from(text.to_owned().into_bytes()),
     };
-    // A root is what someone without a certificate asks for.
+    // `GetRoot` stands for the calls of anonymous callers.
     let caller = if call == Call::GetRoot { Caller::Anonymous } else { Caller::Local };
     let (addr, deadline) = (String::new(), at(10_000));
     Event::Request(Incoming { stream: stream(number), caller, addr, forwarded: false, call, deadline, body })
@@ -176,7 +176,7 @@ fn session(number: u32, node: u128) -> Event {
     Event::Request(Incoming { caller: Caller::Node { node_id, role, cluster_id, expired: false }, ..incoming })
 }
 
-/// As [`ask`], passed on by another manager.
+/// Like [`ask`], but forwarded by another manager.
 fn passed_on(number: u32, call: Call, text: &str) -> Event {
     let Event::Request(incoming) = ask(number, call, text) else { unreachable!() };
     Event::Request(Incoming { forwarded: true, ..incoming })
@@ -226,7 +226,7 @@ fn raft_result(token: Token, result: Result<&'static str, Code>) -> Event {
     Event::RaftResult { token, result }
 }
 
-/// A machine under a script.
+/// The machine under test, with a simulated clock.
 struct Run {
     machine: Requests<Scripted>,
     now: Instant,
@@ -320,7 +320,7 @@ fn a_refusal_drawn_from_the_store_needs_a_round() {
         .turn("read t1")
         .check(Event::ReadReady { token: 1 }, "refuse s1 NotFound")
         .idle();
-    // What the round shows may be another thing than what was seen before it.
+    // The decision after the round may differ from the decision before it.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "written after a round"), "")
         .turn("read t1")
@@ -405,7 +405,7 @@ fn strangers_that_wait_take_no_place_of_a_member() {
         .check(expired(5), "")
         .check(ask(6, Call::GetRoot, ""), "refuse s6 ResourceExhausted")
         .check(ask(7, Call::Write, "x"), "");
-    // Nor with the leader, where those that others pass on have the same places.
+    // The same limit applies to requests that are forwarded to the leader.
     run.check(
         leads(2),
         "forward t1 to 2 Write 10000 ms; forward t2 to 2 Issue 10000 ms; forward t3 to 2 Write 10000 ms",
@@ -499,7 +499,7 @@ fn an_order_is_given_where_it_can_be_carried_out() {
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "transfer"), "forward t1 to 2 Admin 10000 ms")
         .check(ask(2, Call::Admin, "snapshot"), "raft t2 snapshot")
-        // The leader is asked to let this manager go; the order itself would take out the leader.
+        // Forwarded as a `Leave` that names this manager; the original order would remove the leader.
         .check(ask(3, Call::Admin, "leave"), "forward t3 to 2 Leave 10000 ms")
         .check(replied(3, "gone"), "answer s3 gone");
 }
@@ -512,7 +512,7 @@ fn an_order_that_may_not_be_repeated_is_not() {
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "transfer"), "forward t1 to 2 Admin 10000 ms")
         .check(refused(1, Code::Unknown), "refuse s1 Unknown");
-    // The leader's word that nothing was done.
+    // `Unavailable` from the leader means that the order had no effect, so it is retried.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "transfer"), "forward t1 to 2 Admin 10000 ms")
         .check(refused(1, Code::Unavailable), "")
@@ -522,12 +522,12 @@ fn an_order_that_may_not_be_repeated_is_not() {
     run.check(ask(1, Call::Admin, "leave"), "forward t1 to 2 Leave 10000 ms")
         .check(leads(3), "")
         .check(replied(1, "gone"), "answer s1 gone");
-    // One that never left may be sent.
+    // An order that was never sent is retried.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "leave"), "forward t1 to 2 Leave 10000 ms")
         .check(lost(1, false), "")
         .check(leads(3), "forward t2 to 3 Leave 10000 ms");
-    // Raft's word that nothing was done.
+    // `Unavailable` from Raft means that the order had no effect, so it is retried.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Admin, "leave"), "raft t1 leave")
         .check(leads(2), "")
@@ -542,7 +542,7 @@ fn an_order_that_may_not_be_repeated_is_not() {
 
 #[test]
 fn a_manager_can_leave_by_force_when_there_is_nobody_to_ask() {
-    // There may be another leader in a moment.
+    // The leave waits until the majority is lost, because a leader may be elected soon.
     Run::new(Limits::default()).check(ask(1, Call::Admin, "leave!"), "").check(no_majority(), "raft t1 leave");
     Run::new(Limits::default()).check(ask(1, Call::Admin, "leave"), "");
     Run::under(2).check(ask(1, Call::Admin, "leave!"), "forward t1 to 2 Leave 10000 ms");
@@ -569,7 +569,7 @@ fn a_joiner_is_dialled_before_it_is_taken_in() {
         .at(5000)
         .turn("abandon t1; refuse s1 FailedPrecondition")
         .idle();
-    // A repeated join is the same join.
+    // A join is idempotent, so it is retried after `Unknown`.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Join, "join"), "dial t1 9 new:1")
         .check(replied(1, ""), "raft t2 join")
@@ -599,7 +599,7 @@ fn a_joiner_out_of_reach_whose_earlier_join_is_in_doubt_hears_that_it_is_unknown
     let mut run = in_doubt();
     check(run.at(5020).turn("abandon t3; refuse s1 Unknown"));
 
-    // The same when another leader cannot reach it.
+    // The outcome is also unknown if the join was forwarded and the leader cannot reach the joiner.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Join, "join"), "forward t1 to 2 Join 10000 ms")
         .check(lost(1, true), "")
@@ -607,7 +607,7 @@ fn a_joiner_out_of_reach_whose_earlier_join_is_in_doubt_hears_that_it_is_unknown
         .turn("forward t2 to 2 Join 9980 ms")
         .check(refused(2, Code::FailedPrecondition), "refuse s1 Unknown")
         .idle();
-    // What the log says stays definite.
+    // A definite refusal stays definite.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Join, "join"), "forward t1 to 2 Join 10000 ms")
         .check(lost(1, true), "")

@@ -1,9 +1,9 @@
-//! The end of a connection: by the other side, by the socket, for breaking the rules, for taking too long; and what of it
-//! still reaches the other side.
+//! Closes connections at the end of their input, or on socket errors, protocol violations and timeouts. Sends the
+//! reason to the other side where possible.
 
 use super::*;
 
-/// After the last frame, the other side has so long to close before the socket is closed over its head.
+/// How long to wait after the last frame for the other side to close first.
 const LINGER: Duration = Duration::from_secs(1);
 
 impl<H: Handler> Net<H> {
@@ -45,7 +45,7 @@ impl<H: Handler> Net<H> {
         match connection.dial.clone() {
             Some(dial) if connection.stage != Stage::Open => {
                 self.refused_dial(id, &dial, &status, by_them);
-                // What TLS had to say left with the alert; what arrives has no meaning any more.
+                // The TLS alert was already sent, and further input is discarded.
                 self.linger(id);
             }
             _ => self.linger(id),
@@ -55,13 +55,13 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// The other side breaks the rules of frames.
+    /// Closes a connection that violated the frame protocol.
     pub(super) fn malformed(&mut self, id: ConnectionId, cause: Malformed, message: &str) {
         self.meters.malformed(cause).add(1);
         self.refuse(id, &Status::new(Code::InvalidArgument, message));
     }
 
-    /// Ends a connection with a reason; for a connection that this side made, whoever wanted it hears it too.
+    /// Closes a connection with a reason. For an outgoing connection, also fails its call or logs a warning.
     pub(super) fn refuse(&mut self, id: ConnectionId, status: &Status) {
         let Some(connection) = self.connections.get(id) else { return };
         debug!("refusing {}: {status}", connection.addr);
@@ -84,13 +84,13 @@ impl<H: Handler> Net<H> {
         self.linger(id);
     }
 
-    /// Closes a connection after what waits was sent and the other side has closed, or after a while: closing with
+    /// Closes a connection once its output is sent and the other side has closed, or after [`LINGER`]. Closing with
     /// unread input makes the kernel send a reset, which can overtake the last frame.
     fn linger(&mut self, id: ConnectionId) {
         self.retire(id);
         let Some(connection) = self.connections.get_mut(id) else { return };
         connection.stage = Stage::Closing;
-        // What arrived already was perhaps announced for the last time.
+        // Polling is edge-triggered, so input that has already arrived may raise no further event.
         if !connection.readable {
             connection.readable = true;
             self.ready.push(id);
@@ -113,7 +113,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Tells everyone who depends on a connection that it is gone.
+    /// Cancels a connection's requests and calls, and reports the loss of its link or dial.
     fn retire(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         if connection.stage == Stage::Closing {
@@ -162,7 +162,7 @@ impl<H: Handler> Net<H> {
                     info!("closing the session with {addr}: the node has stopped responding");
                     return self.close(id);
                 }
-                // One that is lent ends with its time, wherever the clock has been set meanwhile.
+                // A link with an expired certificate ends with its timer, even if the wall clock was changed meanwhile.
                 if !connection.is_lent() && connection.expires_ms > wall_ms() {
                     return self.watch_expiry(id);
                 }
@@ -170,7 +170,7 @@ impl<H: Handler> Net<H> {
                 log!(level, "closing the connection with {addr}: its certificate has expired");
                 self.close(id);
             }
-            // One that takes connections and says nothing must not keep us from the others.
+            // An unresponsive address must not keep us from trying the remaining ones.
             Stage::Connecting | Stage::Handshaking
                 if connection.dial.as_ref().is_some_and(|dial| !dial.candidates.is_empty()) =>
             {
@@ -203,7 +203,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Ends the links with a node that it has as this member.
+    /// Closes the peer links that a node has under this Raft id.
     pub(in crate::transport::net) fn turn_out(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
         let is_its = |connection: &&Connection| {
             connection.is_peer_link && connection.node() == Some(node) && connection.shown.raft_id == Some(raft_id)
@@ -213,9 +213,10 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Ends the connections of nodes that were removed, or are managers no more: of those named, or of any.
+    /// Closes the connections of removed or demoted nodes. Checks only `nodes`, or every node if it is `None`.
     pub(in crate::transport::net) fn judge(&mut self, nodes: Option<&[NodeId]>) {
-        // What its hello has yet to say, such as whether it is of this history at all, comes first; then it is judged anyway.
+        // Skip connections that await a hello. Their lineage must be checked first, and `hello` then checks their
+        // standing.
         let judged = |connection: &&Connection| !matches!(connection.stage, Stage::Closing | Stage::Greeting);
         let open = self.connections.iter().filter(judged);
         let verdicts: Vec<(ConnectionId, Status)> = open
@@ -226,7 +227,7 @@ impl<H: Handler> Net<H> {
                 }
                 let status = match self.handler.standing(node) {
                     Standing::Removed => removed(node),
-                    // It was there: so much is known of those that are named.
+                    // A listed node used to be in the store, so if it is unknown now it was removed.
                     Standing::Unknown if nodes.is_some() => removed(node),
                     Standing::Unknown if connection.class == Class::Worker => unknown(node),
                     Standing::Worker if connection.class == Class::Manager => {
@@ -242,7 +243,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// A socket that takes nothing may still hold the reason why.
+    /// Handles a write error. The remaining input may hold the reason, so it is read before the connection is closed.
     pub(super) fn cannot_write(&mut self, id: ConnectionId, error: &std::io::Error) {
         debug!("a connection takes no more: {error}");
         let Some(connection) = self.connections.get_mut(id) else { return };

@@ -1,15 +1,15 @@
-//! Who is on the other side: what TLS and the hello say of it, and what that admits it to.
+//! Identifies and admits the other side of a connection, from its certificate and its hello.
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 
 use super::*;
 
-/// The link of a manager with an expired certificate is made anew after this, and then with what it has by then.
+/// The lifetime of a link with a manager whose certificate has expired. The redial picks up any renewed certificate.
 const LENT_MS: u64 = 5000;
 
 impl<H: Handler> Net<H> {
-    /// A dialled peer did not take this node, or this node not the peer.
+    /// Reports that an outgoing connection was refused: by the peer if `by_them`, otherwise by this node.
     pub(super) fn refused_dial(&mut self, id: ConnectionId, dial: &Dial, status: &Status, by_them: bool) {
         match dial.purpose {
             Purpose::Call(token) => {
@@ -29,7 +29,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// TLS is set up: who is it?
+    /// Classifies the other side by its certificate once the TLS handshake is complete.
     pub(super) fn secured(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
         let Some(tls) = connection.link.tls() else { return };
@@ -76,12 +76,12 @@ impl<H: Handler> Net<H> {
                 self.refuse(id, &Status::new(Code::Unauthenticated, message));
             }
             (pki::Class::Valid(identity), None) if identity.role == Role::Manager => {
-                // Its hello comes first, and ours answers it: so a hello tells the side that dialled that it was accepted.
+                // Send our hello only after accepting the dialler's, so that ours signals acceptance.
                 self.set_caller(id, &identity, false, Stage::Greeting);
             }
             (pki::Class::Valid(identity), None) => {
                 if self.handler.standing(identity.node_id) == Standing::Removed {
-                    // It says to which history it belongs: another may still have the node.
+                    // Our hello tells the node our lineage. The node may still be a member of another lineage.
                     self.send_hello(id);
                     return self.refuse(id, &removed(identity.node_id));
                 }
@@ -110,7 +110,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Why a manager with this certificate, which was dialled, is no peer.
+    /// Builds the status that refuses a dialled manager whose certificate has expired.
     fn expired(&self, identity: &Identity) -> Status {
         let (time, not_after) = (wall_ms(), identity.not_after_ms);
         let [time, not_after] = [time, not_after].map(|ms| UnixTime::since_unix_epoch(Duration::from_millis(ms)));
@@ -125,14 +125,14 @@ impl<H: Handler> Net<H> {
     fn set_caller(&mut self, id: ConnectionId, identity: &Identity, expired: bool, stage: Stage) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let Identity { node_id, role, cluster_id, not_after_ms, .. } = *identity;
-        // A link that is lent does not last: its other side has a new certificate soon.
+        // A link with an expired certificate is short-lived, because the other side will soon have a new certificate.
         connection.shown.certificate_ends_ms = not_after_ms;
         connection.expires_ms = if expired { wall_ms().saturating_add(LENT_MS) } else { not_after_ms };
         connection.caller = Some(Caller::Node { node_id, role, cluster_id, expired });
         connection.stage = stage;
     }
 
-    /// From here on the limits of members hold.
+    /// Marks a connection as authenticated, so that the limits for members apply.
     pub(super) fn authenticated(&mut self, id: ConnectionId, class: Class) {
         self.unauthenticated.remove(&id);
         self.reclassify(id, class);
@@ -142,8 +142,8 @@ impl<H: Handler> Net<H> {
         self.watch_expiry(id);
     }
 
-    /// Closes a worker's oldest connection when it has more than its share: one worker's key, in the wrong hands, must not
-    /// take all descriptors.
+    /// Closes a worker's oldest connection if the worker is over its limit. A stolen worker key must not be able to
+    /// exhaust the descriptors.
     fn keep_to_share(&mut self, worker: NodeId) {
         let its = |connection: &&Connection| connection.class == Class::Worker && connection.node() == Some(worker);
         let ids = || self.connections.iter().filter(its).map(|connection| connection.id);
@@ -156,18 +156,18 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// A certificate holds for no longer than it says, also on a connection that was made before its end.
+    /// Sets the connection's timer to its certificate's expiry, or to its session's idle timeout if that is earlier.
     pub(super) fn watch_expiry(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
         let left_ms = connection.expires_ms.saturating_sub(wall_ms());
-        // At most a day at a time: the wall clock may be set meanwhile.
+        // Recheck at least daily, because the wall clock may be changed.
         let left = Duration::from_millis(left_ms.saturating_add(1000)).min(Duration::from_secs(86_400));
         let silent = connection.keeps_session().then(|| connection.heard + self.settings.limits.session_silence);
         let end = self.now + left;
         self.set_deadline(id, Some(silent.map_or(end, |silent| silent.min(end))));
     }
 
-    /// Sends this node's hello; marked as the last frame that is not an answer, on a connection for one call.
+    /// Sends this node's hello. On a connection for a single call, the hello carries the `END` flag.
     pub(in crate::transport::net) fn send_hello(&mut self, id: ConnectionId) {
         let hello = envelope::encode(&self.handler.hello());
         let Some(connection) = self.connections.get_mut(id) else { return };
@@ -193,10 +193,11 @@ impl<H: Handler> Net<H> {
             Standing::Worker if !for_a_call => demoted(node, self.handler.demotion(node, shown)).map_or(Ok(()), Err),
             _ => Ok(()),
         };
-        // It may still ask, above all for the certificate that says what it is now.
+        // A demoted manager may still make calls as a worker, above all to get its worker certificate.
         let asks_as_worker = for_a_call && standing == Standing::Worker;
         let known = self.check_hello(node, &hello).and_then(|()| self.handler.same_history(&hello));
-        // The handler has the last word only on those whom the store admits: what it remembers of them is of managers.
+        // Call `greeted` only for nodes that the store admits as managers, because the handler records them as
+        // managers.
         let accepted = known.and(admitted).and_then(|()| match asks_as_worker {
             true => Ok(()),
             false => {
@@ -205,7 +206,7 @@ impl<H: Handler> Net<H> {
             }
         });
         if let Err(status) = accepted {
-            // A member looks for the managers that know it, and takes a hello for one of theirs.
+            // Send no hello to a Raft member: it would conclude that this manager knows it.
             if for_a_call && standing == Standing::Removed && hello.raft_id.is_none() {
                 self.send_hello(id);
             }
@@ -223,11 +224,12 @@ impl<H: Handler> Net<H> {
                 self.attempts.remove(&attempt);
                 self.meters.dials.add(1);
             }
-            // One with an expired certificate has had ours: to ask for a new one it would not have had to greet.
+            // A caller with an expired certificate already got our hello, since it may request a renewal without
+            // sending its own.
             None if is_lent => {}
             None => self.send_hello(id),
         }
-        // A connection for one call is not for anything else.
+        // A connection opened only for calls does not become a peer link.
         if !for_a_call && let Some(connection) = self.connections.get_mut(id) {
             connection.is_peer_link = true;
             let dialled = connection.dial.is_some();
@@ -240,8 +242,8 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Whether this manager has answered one of the last pings over a link that there is. Other bytes prove nothing: of a
-    /// process that was killed they may be on a slow line for many seconds.
+    /// Whether the manager has answered a recent ping on an existing link. Other input proves nothing: on a slow link,
+    /// data from a killed process may keep arriving for many seconds.
     fn is_heard(&self, node: NodeId) -> bool {
         let limits = &self.settings.limits;
         let lately = limits.ping * limits.missed_pings;
@@ -249,7 +251,8 @@ impl<H: Handler> Net<H> {
         links.any(|link| link.answered_ns > 0 && self.now.since(Instant::from_nanos(link.answered_ns)) < lately)
     }
 
-    /// A hello where none is needed: of a manager with an expired certificate that wants to be a peer all the same.
+    /// Handles a hello on an open connection. Only a manager with an expired certificate may send one, to become a
+    /// peer.
     pub(super) fn late_hello(&mut self, id: ConnectionId, header: Header, body: &Bytes) {
         let Some(connection) = self.connections.get(id) else { return };
         match connection.caller {
@@ -313,7 +316,7 @@ pub(super) fn removed(node: NodeId) -> Status {
         .with_hint("to join again, move its data directory aside and run `skep run --join HOST:PORT --token-file FILE`")
 }
 
-/// For a node whose certificate says more than the store.
+/// Builds the refusal, if any, for a node that has a manager certificate but is a worker in the store.
 pub(super) fn demoted(node: NodeId, demotion: Demotion) -> Option<Status> {
     let status = match demotion {
         Demotion::None => return None,
@@ -331,7 +334,7 @@ pub(super) fn demoted(node: NodeId, demotion: Demotion) -> Option<Status> {
     Some(status)
 }
 
-/// For a worker that the store does not have, where that says nothing of what others have.
+/// Builds the refusal for a worker that this manager does not know. Another manager may know it.
 pub(super) fn unknown(node: NodeId) -> Status {
     Status::new(Code::Unavailable, format!("this manager does not know node {node}")).with_hint("ask another manager")
 }

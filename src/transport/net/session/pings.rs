@@ -1,4 +1,4 @@
-//! Pings: round trips, clocks, and the links that have fallen silent.
+//! Pings, which measure round-trip times and clock offsets, and detect dead links.
 
 use super::*;
 
@@ -9,7 +9,7 @@ impl<H: Handler> Net<H> {
             Err(error) => return self.malformed(id, Malformed::Body, &format!("malformed ping: {error}")),
         };
         let Some(connection) = self.connections.get_mut(id) else { return };
-        // What this node reports of itself is for managers.
+        // Only managers receive this node's status.
         let report = if connection.class == Class::Manager { self.handler.ping() } else { Ping::default() };
         let pong = Ping { sent_ns: asked.sent_ns, wall_ms: wall_ms(), ..report };
         connection.link.lanes.push_urgent(FrameKind::Pong, 0, 0, pong.encode().into());
@@ -35,8 +35,8 @@ impl<H: Handler> Net<H> {
         self.handler.measured(peer, rtt_ns / 1000, offset_ms, pong);
     }
 
-    /// What is known of clocks, for a message about a certificate of this peer and the time: its own as it was when it
-    /// could be reached, else the median of the others'.
+    /// Describes the clock offset, for an error about a certificate's validity period. Uses the peer's last measured
+    /// offset, or else the median over the other managers.
     pub(super) fn clock_words(&self, peer: Option<NodeId>) -> Option<String> {
         if let Some(offset_ms) = peer.and_then(|peer| self.clocks.get(&peer)) {
             return Some(pki::clock_words("its clock", *offset_ms));
@@ -47,7 +47,7 @@ impl<H: Handler> Net<H> {
         Some(pki::clock_words("the clock of most other managers", *median))
     }
 
-    /// Pings every link, and closes those from which nothing has come for too long.
+    /// Pings every link, and closes the links that have missed too many pings.
     pub(in crate::transport::net) fn ping_all(&mut self) {
         self.pings_due = None;
         let links: Vec<_> = self.peers.links().collect();
@@ -66,7 +66,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// All links are pinged together, so that they cost one wake-up; without links there is none.
+    /// Schedules the next pings. All links share one timer, so they cost one wake-up. Without links there is no timer.
     pub(super) fn schedule_ping(&mut self) {
         if self.pings_due.is_none() {
             let due = self.now + self.settings.limits.ping;
@@ -75,7 +75,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Pings that are due leave with whatever goes to a manager next, such as a heartbeat, and cost neither side a wake-up.
+    /// Piggybacks due pings on other output to a manager, such as a heartbeat. This saves both sides a wake-up.
     pub(super) fn ping_in_company(&mut self) {
         if let Some(due) = self.pings_due
             && due <= self.now
@@ -86,7 +86,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// So long they wait for it.
+    /// How long a due ping may wait for other output.
     fn company(&self) -> Duration {
         self.settings.limits.ping / 4
     }

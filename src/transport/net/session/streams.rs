@@ -1,10 +1,10 @@
-//! Frames that belong to a call: requests of the other side, and what it answers, grants and cancels.
+//! Handles the frames that belong to a call: requests, answers, credit and cancellations.
 
 use bytes::Buf;
 
 use super::*;
 
-/// Open requests of a connection that has not authenticated.
+/// The most open requests on an unauthenticated connection.
 const STRANGERS_STREAMS: usize = 16;
 
 impl<H: Handler> Net<H> {
@@ -21,7 +21,7 @@ impl<H: Handler> Net<H> {
         let stream = StreamId { connection: id, stream: header.stream };
         let streams = match connection.class {
             _ if !authenticated => limits.streams.min(STRANGERS_STREAMS),
-            // It passes on what a thousand clients of its own ask for.
+            // A manager may forward the requests of a thousand clients.
             Class::Manager => limits.passed_on,
             _ => limits.streams,
         };
@@ -51,7 +51,7 @@ impl<H: Handler> Net<H> {
         let allowed = match &request.forwarded {
             None => routes::check(request.call, &by),
             Some(forwarded) => {
-                // The manager that passed it on may know less of the caller than this one.
+                // Recheck the original caller, because the forwarding manager's store may lag.
                 match forwarded.caller.node_id().filter(|node| self.handler.standing(*node) == Standing::Removed) {
                     Some(node) => Err(removed(node)),
                     None => routes::check_forwarded(request.call, &by, &self.acting(forwarded.caller.clone())),
@@ -76,17 +76,17 @@ impl<H: Handler> Net<H> {
         };
         let deadline = self.now + routes::deadline(request.call, &caller, request.deadline_ms);
         let (call, prefix) = (request.call, body.len() - request.body.len());
-        // In place: a slice of it would take memory for a count of its holders.
+        // Advance in place: slicing a `Bytes` would allocate a reference count.
         body.advance(prefix);
         let incoming = Incoming { stream, caller, addr, forwarded, call, deadline, body };
         if !connection.authenticated {
-            // It lives as long as it waits for an answer.
+            // Suspend the idle timeout while a request is open.
             self.set_deadline(id, None);
         }
         self.handler.request(self.now, incoming, &mut self.out);
     }
 
-    /// The caller as the store knows it now.
+    /// Adjusts the caller's role to its current standing in the store.
     fn acting(&self, caller: Caller) -> Caller {
         match caller.node_id() {
             Some(node) => caller.acting(self.handler.standing(node)),
@@ -101,12 +101,12 @@ impl<H: Handler> Net<H> {
 
     pub(super) fn reply(&mut self, id: ConnectionId, header: Header, body: Bytes) {
         let Some(connection) = self.connections.get(id) else { return };
-        // A stream that is not ours any more was abandoned; its answer crossed our cancellation.
+        // An unknown stream was abandoned, and its answer crossed our cancellation.
         let Some(token) = connection.outgoing.get(&header.stream).copied() else { return };
         if header.kind == FrameKind::Answer {
             return self.answered(token, body, header.flags & END != 0);
         }
-        // The frame was short enough for its sender.
+        // The parser has already enforced the sender's frame limit.
         match envelope::decode(&body, body.len()) {
             Ok(status) => self.fail_call(token, Reply::Refused(status)),
             Err(error) => self.malformed(id, Malformed::Body, &format!("malformed status: {error}")),

@@ -1,14 +1,14 @@
-//! What becomes of connections when this node gets another certificate, or is to trust other roots.
+//! Updates open connections when this node's certificate or trusted roots change.
 
 use super::*;
 
-/// Certificates checked again in one turn, of perhaps 60 microseconds each: thousands of sessions must not keep heartbeats
-/// waiting.
+/// The most certificates verified again in one turn, at about 60 µs each. Thousands of sessions must not delay
+/// heartbeats.
 const CHECKS: usize = 32;
 
 impl<H: Handler> Net<H> {
-    /// What a root vouched for that was replaced ends here. Nobody needs a link that does, because links are made anew when
-    /// either side moves to the new root, each before the former one closes.
+    /// Applies replaced credentials, and closes connections whose root is no longer trusted. Peers stay connected: when
+    /// either side moves to the new root, a new link is opened before the old one closes.
     pub(in crate::transport::net) fn heed_credentials(&mut self) {
         let Some(credentials) = &self.settings.credentials else { return };
         let changes = credentials.changes();
@@ -34,7 +34,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Whether the other side would get through a handshake now, if it showed a certificate.
+    /// Whether the other side's certificate would pass a handshake now. True if it presented none.
     fn is_trusted(&self, connection: &Connection) -> bool {
         let peer = connection.link.tls().and_then(|tls| tls.peer_certificates());
         let settings = self.settings.credentials.as_ref().map(Credentials::settings);
@@ -42,8 +42,8 @@ impl<H: Handler> Net<H> {
             || settings.zip(peer).is_none_or(|(settings, peer)| settings.check(peer).is_ok())
     }
 
-    /// After a manager has connected: the connection to it may show its former certificate, and would end with the root that
-    /// signed that one. It is made anew while it still holds.
+    /// Redials a peer whose new inbound connection has a different certificate than our outbound one. The outbound
+    /// connection must be replaced before the root of the old certificate is dropped.
     pub(super) fn catch_up_with(&mut self, peer: NodeId, inbound: ConnectionId) {
         let shown = |id: ConnectionId| {
             let connection = self.connections.get(id)?;
@@ -55,7 +55,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Whether a handshake used roots that were replaced while it went on, and would fail now.
+    /// Whether the roots were replaced during the handshake, and the certificate is no longer trusted.
     pub(super) fn is_outdated(&self, connection: &Connection) -> bool {
         let changes = self.settings.credentials.as_ref().map(Credentials::changes);
         changes.is_some_and(|changes| changes != connection.credentials) && !self.is_trusted(connection)

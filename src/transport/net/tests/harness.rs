@@ -28,7 +28,7 @@ use crate::base::types::error::Code;
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Caller, ClusterId, Lineage, NodeId, Position, RaftId, Revision, Role, Standing, Status};
 
-/// Nothing in these tests takes nearly so long, unless it hangs.
+/// A generous timeout that only a hung test reaches.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A root and the swarm that it signs for.
@@ -85,10 +85,10 @@ pub fn hello(cluster: ClusterId, node: NodeId) -> Hello {
     }
 }
 
-/// What a loop is told of nodes; may change while it runs.
+/// The standing of each node. A test may change it while the loop runs.
 pub type Standings = Arc<Mutex<BTreeMap<NodeId, Standing>>>;
 
-/// What a loop told its handler.
+/// A recorded call from the loop to its handler.
 #[derive(Debug)]
 pub enum Event {
     Greeted(Caller, Hello),
@@ -103,8 +103,8 @@ pub enum Event {
     Measured(NodeId, u64, i64, u64),
 }
 
-/// Records everything. Answers `Query` with its own body, `Health` with the caller's printed form, `GetRoot` with
-/// `root`, `Watch` with as many bytes as its body's u32 says, as far as credit goes; keeps `Write` waiting.
+/// A handler that records every call. It echoes `Query`, answers `Health` with the caller and `GetRoot` with `root`,
+/// and never answers `Write`. For `Watch` it streams the number of bytes given by the u32 in the body.
 pub struct Recorder {
     cluster: ClusterId,
     node: NodeId,
@@ -240,12 +240,12 @@ impl Handler for Recorder {
     }
 }
 
-/// These nodes stand so, and nobody else is known.
+/// Builds the standings of the given nodes. All other nodes are unknown.
 pub fn standings(of: &[(u128, Standing)]) -> Standings {
     Arc::new(Mutex::new(of.iter().map(|(node, standing)| (NodeId(*node), *standing)).collect()))
 }
 
-/// How a test's loop differs from the usual one.
+/// The options of a test's loop.
 #[derive(Default)]
 pub struct Setup {
     pub limits: Limits,
@@ -256,7 +256,7 @@ pub struct Setup {
     pub listen: Option<SocketAddr>,
 }
 
-/// A loop that runs.
+/// A running socket loop.
 pub struct Running {
     pub id: NodeId,
     pub addr: SocketAddr,
@@ -334,7 +334,7 @@ impl Running {
         self.handle().send(command).unwrap();
     }
 
-    /// Has this loop dial the others, and nobody else.
+    /// Sets the loop's peer list.
     pub fn dial(&self, others: &[(NodeId, String)]) {
         self.send(Command::Peers(others.to_vec()));
     }
@@ -343,7 +343,7 @@ impl Running {
         (self.id, self.addr.to_string())
     }
 
-    /// Waits for an event that `pick` takes; others stay for later.
+    /// Waits for an event that `pick` matches. Other events stay in the backlog.
     #[track_caller]
     pub fn wait<T>(&mut self, what: &str, pick: impl Fn(&Event) -> Option<T>) -> T {
         self.wait_until(Clock::now() + PATIENCE, &pick)
@@ -363,14 +363,14 @@ impl Running {
         }
     }
 
-    /// The first event that has been told by now and that `pick` takes.
+    /// Removes the first recorded event that `pick` matches, without waiting.
     pub fn pick<T>(&mut self, pick: impl Fn(&Event) -> Option<T>) -> Option<T> {
         self.backlog.extend(self.events.try_iter());
         let place = self.backlog.iter().position(|event| pick(event).is_some())?;
         pick(&self.backlog.remove(place))
     }
 
-    /// Whether an event that has been told by now is taken by `pick`.
+    /// Whether `pick` matches any event recorded so far.
     pub fn has<T>(&mut self, pick: impl Fn(&Event) -> Option<T>) -> bool {
         self.backlog.extend(self.events.try_iter());
         self.backlog.iter().any(|event| pick(event).is_some())
@@ -399,7 +399,7 @@ impl Running {
 
     /// Ends the loop and waits for it.
     pub fn stop(&mut self) {
-        // A loop whose inbox is full or whose thread has ended needs no order.
+        // Dropping the handle works even if the inbox is full or the thread has ended, unlike sending `Shutdown`.
         drop(self.handle.take());
         if let Some(thread) = self.thread.take() {
             assert!(thread.join(PATIENCE), "the loop does not end");
@@ -433,7 +433,7 @@ pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// A stream whose reads can be bounded in time.
+/// A stream with a read timeout.
 pub trait Stream: Read + Write {
     fn patience(&self, patience: Duration);
 }
@@ -451,7 +451,7 @@ impl Stream for Secure {
 }
 
 impl Client<Box<dyn Stream>> {
-    /// The next frame, if one comes within a moment; an error when the other side broke off, with what TLS says of it.
+    /// Returns the next frame if one arrives within 2 ms, or the TLS error if the other side aborted.
     pub fn receive_if_any(&mut self) -> Result<Option<(Header, Bytes)>, String> {
         self.stream.patience(Duration::from_millis(2));
         loop {
@@ -481,7 +481,7 @@ pub struct Client<S> {
 }
 
 impl Client<UnixStream> {
-    /// Connects to the local socket and takes the hello.
+    /// Connects to the local socket and reads the hello.
     pub fn local(to: &Running) -> Self {
         let stream = UnixStream::connect(&to.socket).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -494,7 +494,7 @@ impl Client<UnixStream> {
 pub type Secure = StreamOwned<ClientConnection, TcpStream>;
 
 impl Client<Secure> {
-    /// Connects over TLS; takes nothing yet.
+    /// Connects over TLS, without reading anything.
     pub fn secure(to: &Running, config: std::sync::Arc<ClientConfig>) -> Self {
         let socket = TcpStream::connect(to.addr).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -539,7 +539,7 @@ impl<S: Read + Write> Client<S> {
         }
     }
 
-    /// The status that ends a stream, or with stream 0 the connection.
+    /// Reads until an error frame, which must be on `stream`. Stream 0 carries connection errors.
     #[track_caller]
     pub fn receive_error(&mut self, stream: u32) -> Status {
         loop {
@@ -551,7 +551,7 @@ impl<S: Read + Write> Client<S> {
         }
     }
 
-    /// Asks on a stream of its own and gives back the whole answer.
+    /// Sends a query on `stream`, and checks that its body is echoed.
     #[track_caller]
     pub fn echo(&mut self, stream: u32, body: &[u8]) {
         self.ask(stream, Call::Query, body);
@@ -561,7 +561,7 @@ impl<S: Read + Write> Client<S> {
     }
 }
 
-/// The code of a refusal.
+/// Returns the code and message of a refusal.
 #[track_caller]
 pub fn refused(reply: Reply) -> (Code, String) {
     match reply {

@@ -1,4 +1,4 @@
-//! Managers among themselves, and a client on the local socket.
+//! Tests of links between managers, and of a client on the local socket.
 
 use std::time::{Duration, Instant as Clock};
 
@@ -143,7 +143,7 @@ fn a_client_on_the_local_socket_gets_answers() {
 #[test]
 fn a_peer_whose_process_is_gone_is_told_within_milliseconds_and_found_again() {
     let swarm = Authority::new(5);
-    // An address of its own: no other test gets its port while it is gone.
+    // Use a separate address, so that no other test takes the port while the peer is down.
     let apart = Setup { listen: Some("127.0.0.77:0".parse().unwrap()), ..Setup::default() };
     let (mut one, mut two) = connect(Running::start(&swarm, 1), Running::start_with(&swarm, 2, apart));
     let (peer, place) = (two.id, two.addr);
@@ -172,14 +172,14 @@ fn a_call_that_takes_too_long_is_lost_and_cancelled() {
     begun(&mut two);
     two.wait("cancellation", |event| matches!(event, Event::Cancelled(_)).then_some(()));
     one.send(call(2, two.id, Call::Write, b""));
-    // What has not left yet would be taken back.
+    // Wait for the request to arrive: an unsent request would just be withdrawn.
     begun(&mut two);
     one.send(Command::Abandon { token: 2 });
     two.wait("cancellation", |event| matches!(event, Event::Cancelled(_)).then_some(()));
     assert!(!one.has(|event| matches!(event, Event::Replied(..)).then_some(())), "an abandoned call has no reply");
 }
 
-/// A manager by hand, greeted, on a socket that buffers little.
+/// Connects a raw client as a manager and exchanges hellos. Its socket has a small receive buffer.
 fn manual_manager(swarm: &Authority, net: &mut Running, node: NodeId) -> Client<Secure> {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(32 << 10).unwrap();
@@ -195,7 +195,7 @@ fn manual_manager(swarm: &Authority, net: &mut Running, node: NodeId) -> Client<
     client
 }
 
-/// Sends node 2 appends until no more are taken.
+/// Sends appends to node 2 until one is dropped.
 fn fill_the_line(net: &Running) {
     let append = Bytes::from(vec![1; 64 << 10]);
     eventually("the line is full", || {
@@ -229,7 +229,7 @@ fn an_urgent_frame_overtakes_appends_and_appends_over_the_budget_are_dropped() {
         }
     }
     assert!(appends < 40, "the vote waited behind {appends} appends");
-    // What was not dropped still comes, whole and in order.
+    // The appends that were not dropped still arrive, complete and in order.
     let dropped = net.counter("skep_net_dropped_raft_total{lane=\"bulk\"}");
     while appends + dropped < 300 {
         let (header, body) = peer.receive().unwrap();
@@ -284,7 +284,7 @@ fn a_peer_that_falls_silent_is_closed() {
         assert_eq!(header.kind, FrameKind::Ping);
         pings += 1;
     }
-    // One when it was greeted, and three that found no answer.
+    // One ping after the hello, then three missed pings.
     assert_eq!(pings, 4);
     assert!(!net.wait_disconnected(NodeId(2)).0, "there is no address that could refuse");
 }
@@ -296,7 +296,7 @@ fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
     fill_the_line(&net);
-    // It answers no ping: those wait behind what it has yet to get.
+    // The peer answers no pings, as if they were stuck behind the appends.
     let append = Bytes::from(vec![1; 64 << 10]);
     let until = Clock::now() + limits.ping * (limits.missed_pings + 3);
     while Clock::now() < until {
@@ -309,11 +309,11 @@ fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
 #[test]
 fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
     let swarm = Authority::new(43);
-    // Neither connection answers a ping, however long the filling takes.
+    // Neither connection answers pings, and both must stay open however long the queue takes to fill.
     let limits = Limits { queue_bytes: 8 << 20, missed_pings: 200, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut beside = manual_manager(&swarm, &mut net, NodeId(2));
-    // The other one it dials itself, and nobody reads it once it is greeted.
+    // The loop dials the second connection, which the test stops reading after the hellos.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     net.dial(&[(NodeId(2), listener.local_addr().unwrap().to_string())]);
     let identity = swarm.identity(NodeId(2), Role::Manager);
@@ -324,7 +324,7 @@ fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
     full.send(FrameKind::Hello, 0, 0, &envelope::encode(&hello(swarm.cluster, NodeId(2))));
     assert_eq!(full.receive().unwrap().0.kind, FrameKind::Ping);
     fill_the_line(&net);
-    // All of that may have come in one turn, at whose end the socket is tried first. This answer leaves no sooner.
+    // The loop finds the socket blocked only when it flushes at the end of a turn. A pong proves that it has flushed.
     beside.send(FrameKind::Ping, 0, 0, &Ping::default().encode());
     while beside.receive().expect("it stays open").0.kind != FrameKind::Pong {}
     assert!(net.handle().send_raft(NodeId(2), &b"vote"[..], true));
@@ -355,7 +355,7 @@ fn who_lost_its_place_is_told_on_the_link_and_keeps_what_else_is_open() {
         Event::TurnedAway(Some(NodeId(1)), status) => Some(status.clone()),
         _ => None,
     };
-    // As another member it has a place again.
+    // The command does not affect a link under another Raft id.
     one.send(turn_out(1));
     one.send(call(1, two.id, Call::Query, b"x"));
     assert!(matches!(one.wait_reply(1), Reply::Answer { .. }));
@@ -375,7 +375,7 @@ fn what_is_queued_at_shutdown_still_leaves() {
     for stream in 0..50 {
         client.ask(2 * stream + 1, Call::Query, &body);
     }
-    // The last request is answered, so all are; most answers wait for this client to read.
+    // Every received request has been answered, and most answers are still queued for this client.
     eventually("all were received", || net.counter("skep_net_received_frames_total") == 50);
     net.send(Command::Shutdown);
     for _ in 0..50 {
@@ -419,10 +419,10 @@ fn a_link_is_made_anew_when_the_manager_at_its_other_end_moves_to_another_root()
     let both = [swarm.root.certificate_pem(), next.root.certificate_pem()].concat();
     for (net, of) in [(&one, &swarm), (&two, &next)] {
         net.credentials.replace(LinkSettings::new(&of.identity(net.id, Role::Manager), &both).unwrap());
-        // A turn, in which it sees them.
+        // Force a turn, so that the loop sees the new credentials.
         Client::local(net).echo(1, b"turn");
     }
-    // The one that stays where it was would lose its link with the old root: it shows the other's former certificate.
+    // Node 1 must redial too: its outbound link has node 2's old certificate, and would close with the old root.
     eventually("it dials again", || dials() >= 2);
 }
 
@@ -451,7 +451,7 @@ fn managers_with_expired_certificates_are_peers_where_they_may_and_ask_for_nothi
         assert_eq!(code, crate::base::types::Code::Unauthenticated, "{message}");
     }
 
-    // Neither side alone can make it so.
+    // Both sides must admit expired certificates.
     let (mut strict, lenient) = (start(3, false), start(4, true));
     expired(&lenient);
     lenient.dial(&[strict.place()]);

@@ -1,4 +1,4 @@
-//! Every call by every kind of caller, over real connections: what reaches the handler, and as whom.
+//! Tests every call by every kind of caller over real connections: whether it reaches the handler, and in which role.
 
 use super::harness::*;
 use crate::base::codec::frame::{END, FrameKind};
@@ -17,7 +17,7 @@ const MANAGER: u128 = 12;
 const DEMOTED: u128 = 13;
 const PROMOTED: u128 = 14;
 const REMOVED: u128 = 15;
-/// Not in the store: they may be newer than it.
+/// Nodes that are not in the store, which may lag.
 const NEW_WORKER: u128 = 21;
 const NEW_MANAGER: u128 = 22;
 
@@ -31,7 +31,7 @@ enum Kind {
     OtherSwarm(Role),
 }
 
-/// Whom the server takes a caller for, by a letter of the promises; `None`: it is not heard at all.
+/// The role that the server gives each kind of caller, as a letter of `PROMISED`; `None` if it refuses the connection.
 const KINDS: [(Kind, Option<char>); 14] = [
     (Kind::Local, Some('l')),
     (Kind::NoCertificate, Some('a')),
@@ -65,13 +65,13 @@ fn stand() -> Standings {
 /// What became of a request.
 #[derive(Debug)]
 enum Fate {
-    /// The handler was asked, by this caller.
+    /// The request reached the handler, with this caller.
     Heard(Caller),
-    /// The request was refused, and the connection goes on.
+    /// The request was refused, and the connection stays open.
     Refused(Status),
-    /// The connection was ended.
+    /// The connection was closed with an error frame.
     TurnedAway(Status),
-    /// The connection was ended before there was one, with an alert.
+    /// The TLS handshake failed with an alert.
     BrokenOff(String),
 }
 
@@ -87,7 +87,7 @@ impl Matrix {
         Self { swarm, net }
     }
 
-    /// The certificate of a kind of caller, and whether a manager is named in it.
+    /// Connects as this kind of caller. A caller with a valid manager certificate also sends its hello.
     fn connect(&self, kind: Kind) -> Client<Box<dyn Stream>> {
         let identity = match kind {
             Kind::Local => {
@@ -107,7 +107,7 @@ impl Matrix {
         };
         let own = identity.as_ref().map(|(identity, _)| identity);
         let config = match kind {
-            // It would not talk to this swarm's managers otherwise.
+            // Otherwise the client itself would reject this swarm's manager.
             Kind::OtherSwarm(_) => pki::client_config(own, pki::Trust::Anything).unwrap(),
             _ => self.swarm.client(own),
         };
@@ -123,7 +123,7 @@ impl Matrix {
     fn fate(&mut self, kind: Kind, call: Call, forwarded: Option<&Forwarded>) -> Fate {
         let mut client = self.connect(kind);
         client.send(FrameKind::Request, 0, 1, &request::encode(call, 5000, forwarded, &[0; 4]));
-        // A call that nobody may be asked by is followed by one of which both ends tell.
+        // Poll both ends, until the handler sees the request or the client sees an error.
         loop {
             if let Some(heard) = self.net.pick(|event| match event {
                 Event::Request(Incoming { caller, call: asked, .. }) if *asked == call => Some(caller.clone()),
@@ -143,14 +143,14 @@ impl Matrix {
     }
 }
 
-/// What the product promises of a call: who may make it, as letters, and whether a manager may pass it on.
+/// Returns a call's row of `PROMISED`: the allowed callers as letters, and whether the call is forwardable.
 fn promised(call: Call) -> (&'static str, bool) {
     let row = PROMISED.iter().find(|(promised, ..)| *promised == call);
     let (_, callers, forwardable) = *row.unwrap_or_else(|| panic!("{call:?} has no row: decide who may make it"));
     (callers, forwardable)
 }
 
-/// The letter that a caller is treated by once it reached the handler.
+/// Returns the letter of `PROMISED` for a caller that reached the handler.
 fn letter(caller: &Caller) -> char {
     match caller {
         Caller::Local => 'l',
@@ -171,11 +171,11 @@ fn check(cell: &str, fate: &Fate, expected: Option<char>, may: bool) {
         (Fate::Refused(status), Some(_)) => {
             assert!(!may, "{cell}: {status:?}");
             let codes = [Code::PermissionDenied, Code::Unauthenticated, Code::InvalidArgument];
-            // An expired manager may be a peer for a moment, and whoever asked it may try again.
+            // An expired manager may briefly be a peer, so its forwarded calls get a retryable error.
             let is_lent = cell.contains("by Expired(12, Manager)") && status.code == Code::Unavailable;
             assert!((codes.contains(&status.code) || is_lent) && !status.message.is_empty(), "{cell}: {status:?}");
         }
-        // Who is not heard is told why.
+        // A refused connection is told the reason.
         (Fate::TurnedAway(status), None) => {
             assert!(matches!(status.code, Code::PermissionDenied | Code::Unauthenticated), "{cell}: {status:?}");
             assert!(!status.hint.is_empty(), "{cell}: {status:?} does not say what to do");
@@ -208,7 +208,7 @@ fn a_call_is_passed_on_by_managers_only_and_for_those_who_may_make_it() {
         (node(WORKER, Role::Worker, false), Some('w')),
         (node(MANAGER, Role::Manager, false), Some('m')),
         (node(MANAGER, Role::Manager, true), Some('e')),
-        // What the manager that passes it on does not know yet, this one does.
+        // The server knows of a demotion and a removal that the forwarding manager has not seen yet.
         (node(DEMOTED, Role::Manager, false), Some('w')),
         (node(REMOVED, Role::Manager, false), None),
     ];
@@ -234,7 +234,7 @@ fn a_call_is_passed_on_by_managers_only_and_for_those_who_may_make_it() {
     }
 }
 
-/// A worker is answered.
+/// Checks that the worker's connection still gets answers.
 #[track_caller]
 fn still_here(worker: &mut Client<Secure>, stream: u32) {
     worker.ask(stream, Call::GetRoot, b"");
@@ -269,7 +269,7 @@ fn who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions()
     };
     assert!(told(&mut two).ends_with("was removed from the swarm"));
     assert!(told(&mut three).ends_with("was demoted to a worker"));
-    // The worker was not meant; now it is.
+    // The worker stays connected until a `Judge` command names it.
     still_here(&mut worker, 1);
     one.send(Command::Judge(Some(vec![NodeId(4)])));
     assert!(worker.receive_error(0).message.ends_with("was removed from the swarm"));

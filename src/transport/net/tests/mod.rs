@@ -1,4 +1,4 @@
-//! Loops that talk to each other and to hostile strangers, over loopback.
+//! Tests of socket loops against each other and against misbehaving clients, over loopback.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! Who gets in, who does not, and what they are told.
+//! Tests of which callers are admitted, and of the reasons given to the others.
 
 use bytes::Bytes;
 
@@ -43,7 +43,7 @@ fn names_are_looked_up() {
     let (mut one, two) = (Running::start(&swarm, 1), Running::start(&swarm, 2));
     let addr = format!("localhost:{}", two.addr.port());
     assert!(matches!(health(&mut one, two.id, &addr), Reply::Answer { .. }));
-    // No name that a server could be asked for: one that does not answer would take longer than the call.
+    // An invalid name fails without a DNS query. An unresponsive DNS server would outlast the call's timeout.
     let (code, message) = refused(health(&mut one, two.id, "no..host:1"));
     assert_eq!(code, Code::Unavailable);
     assert!(message.starts_with("cannot look up no..host:1: "), "{message}");
@@ -91,7 +91,7 @@ fn a_manager_whose_certificate_the_other_side_does_not_know_hears_it() {
     let swarm = Authority::new(6);
     let foreign = Authority::new(7);
     let two = Running::start(&swarm, 2);
-    // Believes the server, but shows a certificate of another root.
+    // The client trusts the server, but presents a certificate from another root.
     let identity = foreign.identity(NodeId(1), Role::Manager);
     let mut client = Client::secure(&two, {
         let trust = pki::Trust::Roots(swarm.root.certificate_pem().to_owned());
@@ -179,7 +179,7 @@ fn nobody_is_judged_before_its_hello_has_said_who_it_is() {
     told.lock().unwrap().insert(NodeId(2), Standing::Removed);
     net.send(Command::Judge(Some(vec![NodeId(2)])));
     turn(3);
-    // Of another history, say, where what this store knows of the node counts for nothing.
+    // The hello may reveal another swarm or lineage, to which this store's removal does not apply.
     silent.send(FrameKind::Hello, 0, 0, &envelope::encode(&hello(ClusterId(5), NodeId(2))));
     let status = silent.receive_error(0);
     assert!(status.message.contains("of another swarm"), "{status}");
@@ -267,13 +267,13 @@ fn a_replaced_root_vouches_for_nobody_any_more_on_connections_that_are_open_or_b
     let (mut worker, mut late, mut stranger) =
         (client(&swarm), client(&swarm), Client::secure(&net, swarm.client(None)));
     for (connection, call) in [(&mut worker, Call::Health), (&mut stranger, Call::GetRoot)] {
-        // The other one's connection was accepted before this answer; its handshake has not begun.
+        // After this answer, the connection `late` has been accepted, but its handshake has not begun.
         connection.ask(1, call, b"");
         connection.receive().unwrap();
         connection.receive().unwrap();
     }
     net.credentials.replace(next.settings(&next.identity(net.id, Role::Manager)));
-    // Somebody without a certificate was vouched for by nobody.
+    // An anonymous connection depends on no root, so it stays open.
     stranger.ask(3, Call::GetRoot, b"");
     assert_eq!(stranger.receive().unwrap().0.stream, 3);
     assert!(worker.receive().is_none());

@@ -12,11 +12,11 @@ use crate::base::types::api::Call;
 use crate::base::types::{NodeId, Role};
 use crate::transport::net::Limits;
 
-/// Clients, each with one outstanding request of this size.
+/// The number of clients. Each has one outstanding request of `SIZE` bytes.
 const CLIENTS: usize = 128;
 const SIZE: usize = 256;
 
-/// Processor time of the loops of this process, from the kernel's account of their threads.
+/// The CPU time of this process's `net` threads, from `schedstat`.
 fn net_time() -> Duration {
     let tasks = std::fs::read_dir("/proc/self/task").unwrap();
     let nanos = tasks.filter_map(|task| {
@@ -28,7 +28,7 @@ fn net_time() -> Duration {
     Duration::from_nanos(nanos.sum())
 }
 
-/// Rounds of one request and one answer on every connection; between rounds, `between`.
+/// Runs rounds of one request on every connection. Calls `between` after sending and before reading the answers.
 fn measure<S: Read + Write>(what: &str, clients: &mut [S], mut between: impl FnMut()) {
     let mut ask = Vec::new();
     frame::write(&mut ask, FrameKind::Request, 0, 1, &request::encode(Call::Query, 1000, None, &[7; SIZE]));

@@ -1,4 +1,4 @@
-//! Bytes that are no frames, connections that say nothing, readers that do not read, and HTTP.
+//! Tests of malformed frames, idle connections, slow readers and HTTP.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -69,7 +69,7 @@ fn every_kind_of_malformed_frame_ends_its_connection_with_a_reason_and_no_other(
         assert_eq!(net.counter(&counter), before + 1, "{what}");
     }
     bystander.echo(1, b"still here");
-    // What a newer client asks for is refused without ending the connection.
+    // An unknown call from a newer client is refused without closing the connection.
     let mut unknown = request::encode(Call::Query, 0, None, b"");
     unknown[0] = 0xee;
     bystander.send(FrameKind::Request, 0, 3, &unknown);
@@ -93,7 +93,7 @@ fn corpus(swarm: &Authority) -> Vec<Vec<u8>> {
     ]
 }
 
-/// Valid frames in any order, with bytes flipped, cut out, doubled and put in.
+/// Returns valid frames in random order, then flips, overwrites, truncates or inserts bytes.
 fn mutated(corpus: &[Vec<u8>], random: &mut SeededEntropy) -> Vec<u8> {
     let mut bytes = Vec::new();
     for _ in 0..=random.below(4) {
@@ -121,7 +121,7 @@ fn mutated_frames_disturb_nobody_else() {
     let mut random = SeededEntropy::new(2);
     for round in 0..400 {
         let input = mutated(&corpus, &mut random);
-        // The other side may close in the midst of it.
+        // Ignore errors: the server may close the connection at any point.
         if round % 8 == 0 {
             let mut client = Client::secure(&net, manager.clone());
             let _ = client.stream.write_all(&[&corpus[0], input.as_slice()].concat());
@@ -172,7 +172,7 @@ fn frames_are_bounded_and_more_so_before_authentication() {
     let status = stranger.receive_error(0);
     assert_eq!(status.code, Code::InvalidArgument);
     assert!(status.message.contains("over the limit of 65536"), "{status}");
-    // A member may send more, and is told by the route table what is too much.
+    // An authenticated caller may send larger frames, and hits the route table's body limit instead.
     let mut local = Client::local(&net);
     local.ask(1, Call::Write, &vec![0; 3 << 20]);
     assert_eq!(local.receive_error(1).code, Code::InvalidArgument);
@@ -202,7 +202,7 @@ fn a_thousand_silent_connections_keep_no_peer_out() {
         }
     }
     eventually("the oldest were closed", || one.gauge("handshaking") <= 64);
-    // Closed are those that have gone, and those over the limit of one source.
+    // Besides the connections that the test dropped, the loop evicted those over the per-source limit.
     assert!(one.counter("skep_net_evicted_total") > 0);
     let mut three = Running::start(&swarm, 3);
     three.dial(&[one.place()]);
@@ -222,11 +222,11 @@ fn who_says_nothing_is_closed_after_a_while() {
     let mut anonymous = Client::secure(&net, swarm.client(None));
     anonymous.ask(1, Call::GetRoot, b"");
     assert_eq!(anonymous.receive_error(0).code, Code::DeadlineExceeded);
-    // At most an alert that says goodbye.
+    // The server sends at most a `close_notify` alert.
     let mut rest = Vec::new();
     assert!(silent.read_to_end(&mut rest).unwrap_or(0) < 16);
     assert_eq!(http.read(&mut [0; 8]).unwrap_or(0), 0);
-    // One that waits for an answer is not silent.
+    // A connection with an open request does not count as idle.
     let mut waiting = Client::secure(&net, swarm.client(None));
     waiting.ask(1, Call::Issue, b"");
     assert_eq!(waiting.receive().unwrap().0.kind, FrameKind::Hello);
@@ -294,7 +294,7 @@ fn open_requests_of_a_connection_are_bounded() {
     let swarm = Authority::new(8);
     let limits = Limits { streams: 3, passed_on: 4, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
-    // A manager has as many more as its clients need.
+    // A manager has a higher limit, because it forwards its clients' requests.
     let mut manager = Client::secure(&net, swarm.client(Some(&swarm.identity(NodeId(2), Role::Manager))));
     manager.send(FrameKind::Hello, END, 0, &envelope::encode(&hello(swarm.cluster, NodeId(2))));
     for stream in [1, 3, 5, 7, 9] {
@@ -336,7 +336,7 @@ fn a_local_caller_that_has_stopped_reading_is_closed_after_a_while() {
     let limits = Limits { unread: Duration::from_millis(100), ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, quiet: true, ..Setup::default() });
     let (mut bystander, mut deaf) = (Client::local(&net), Client::local(&net));
-    // More than the kernel takes, and far less than a connection may have waiting.
+    // More than the kernel buffers, but far below the connection's queue limit.
     let body = vec![0; 60 << 10];
     for stream in 0..16 {
         deaf.ask(2 * stream + 1, Call::Query, &body);
@@ -352,7 +352,7 @@ fn a_stranger_that_pings_and_does_not_read_is_closed_after_a_few_kilobytes() {
     let limits = Limits { urgent_queue_bytes: usize::MAX, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut stranger = Client::secure(&net, swarm.client(None));
-    // What the kernel takes for it counts for nobody.
+    // Shrink the kernel's buffer, because data in it does not count towards the queue limit.
     socket2::SockRef::from(&stranger.stream.sock).set_recv_buffer_size(4096).unwrap();
     stranger.stream.sock.set_write_timeout(Some(PATIENCE)).unwrap();
     let pings = bytes(FrameKind::Ping, 0, 0, &Ping::default().encode()).repeat(1000);

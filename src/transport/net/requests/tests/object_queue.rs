@@ -1,4 +1,4 @@
-//! Updates of one object take turns.
+//! Updates of one object are serialized.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn updates_of_one_object_take_turns_in_order_of_arrival() {
         .check(ask(4, Call::Write, "another update"), "propose t2 attempt 0")
         .check(ask(5, Call::Write, "x"), "propose t3 attempt 0")
         .check(committed(1, 9), "answer s1 written at 9 by attempt 0; propose t4 attempt 0")
-        // Another manager's service was faster: whoever has the turn keeps it.
+        // After a conflict with another manager's write, the request keeps its lock for the rebuild.
         .check(conflict(4), "propose t5 attempt 1")
         .check(committed(5, 11), "answer s2 written at 11 by attempt 1; propose t6 attempt 0")
         .check(committed(3, 12), "answer s5 written at 12 by attempt 0")
@@ -36,7 +36,7 @@ fn a_turn_passes_on_from_whoever_cannot_take_it() {
         "answer s1 written at 9 by attempt 0; refuse s3 NotFound; refuse s4 NotFound; propose t2 attempt 0",
     )
     .check(ask(6, Call::Write, "update"), "")
-    // Its change may still be committed; the next one finds out.
+    // The cancelled request's change may still commit. The next request would then see a conflict.
     .check(Event::Cancelled(stream(5)), "propose t3 attempt 0")
     .check(ask(7, Call::Write, "update"), "")
     .check(ended(3, ProposalResult::Uncertain), "propose t4 attempt 0")

@@ -1,4 +1,4 @@
-//! A flood of reads gives way to writes that queue.
+//! Read floods are throttled while writes are queueing.
 
 use super::*;
 
@@ -10,7 +10,7 @@ struct Manager {
     run: Run,
     streams: u32,
     proposed: VecDeque<Token>,
-    /// The time that requests are given.
+    /// The timeout of each request.
     timeout: Duration,
 }
 
@@ -22,7 +22,7 @@ impl Manager {
         manager
     }
 
-    /// One that writes queue at, and where the flood has just had its turn.
+    /// A leader with queueing writes, which has just released the delayed reads.
     fn crowded() -> Self {
         let mut manager = Self::new();
         manager.write(WRITER, 300, 40);
@@ -30,7 +30,7 @@ impl Manager {
         manager
     }
 
-    /// As all that follow: how many reads were answered. Rounds take no time.
+    /// Returns the number of reads answered, as do the helpers below. ReadIndex rounds complete at once.
     fn step(&mut self, event: Event) -> usize {
         let (mut effects, mut answered) = (Vec::new(), 0);
         self.run.machine.step(self.run.now, event, &mut effects);

@@ -11,7 +11,7 @@ fn a_stream_sends_what_its_receiver_takes() {
     run.turn("");
     assert_eq!(run.machine.service.pulls, pulls, "an idle stream is left alone");
 
-    // Most of the window, then more than is left of it.
+    // The first part uses most of the credit, and the second exceeds the rest.
     let (most, rest) = (INITIAL_CREDIT as usize - 1000, 900);
     run.machine.service.parts = VecDeque::from([most, 1200, 50]);
     run.check(Event::StoreMoved, "").turn(&format!("part s1 of {most}"));
@@ -31,7 +31,7 @@ fn a_part_larger_than_the_window_waits_until_the_receiver_takes_so_much() {
     run.check(Event::Credit(stream(1), large - 1), "").turn("");
     run.check(Event::Credit(stream(1), large + 9), "").turn(&format!("part s1 of {large}"));
     run.check(Event::Credit(stream(1), 10), "").turn("part s1 of 10");
-    // All is used up: there is nothing to ask the source for.
+    // Without credit, the source is not pulled.
     let pulls = run.machine.service.pulls;
     run.check(Event::StoreMoved, "").turn("");
     assert_eq!(run.machine.service.pulls, pulls);
@@ -48,17 +48,17 @@ fn who_takes_nothing_of_what_is_held_for_him_for_a_minute_loses_his_stream() {
     };
     let mut run = begun(true);
     assert_eq!(run.machine.next_deadline(), Some(at(60_000)));
-    // A little is enough to stay.
+    // Any progress restarts the stall timeout.
     run.at(50_000).check(Event::Credit(stream(1), 10), "").turn("part s1 of 10");
     assert_eq!(run.machine.next_deadline(), Some(at(110_000)));
     run.at(109_999).turn("").check(Event::StoreMoved, "").turn("");
     run.at(110_000).turn("refuse s1 DeadlineExceeded").idle();
     assert!(run.refused.as_ref().is_some_and(|status| !status.hint.is_empty()));
-    // A part that does not fit is not taken either.
+    // A stream also stalls if its credit is too small for the next part.
     let mut run = begun(true);
     run.at(1000).check(Event::Credit(stream(1), 9), "").turn("");
     run.at(60_999).turn("").at(61_000).turn("refuse s1 DeadlineExceeded").idle();
-    // Who costs nothing may take his time, and who has taken everything has not stalled.
+    // There is no timeout for a stream that pins no memory, or that has nothing left to send.
     let mut run = begun(false);
     assert_eq!(run.machine.next_deadline(), None);
     run.at(1_000_000).check(Event::StoreMoved, "").turn("");
@@ -95,7 +95,7 @@ fn streams_that_search_for_long_take_turns() {
     run.machine.service.searches = 16;
     run.turn("");
     assert_eq!((run.machine.service.pulls, run.machine.next_deadline()), (16, Some(Instant::default())));
-    // Those who were not asked come first, and those who searched are asked again.
+    // The skipped streams are pulled first, then the searching streams again.
     run.machine.service.parts = [1, 2, 3].into();
     run.turn("part s17 of 1; part s17 of 2; part s17 of 3");
     assert_eq!((run.machine.service.pulls, run.machine.next_deadline()), (16 + 16, Some(Instant::default())));
@@ -105,7 +105,7 @@ fn streams_that_search_for_long_take_turns() {
 
 #[test]
 fn streams_that_send_much_take_turns() {
-    // Enough parts of whatever size, and what is sent in a turn of them.
+    // Checks that each turn sends `in_a_turn` parts of `size` bytes, and that the streams rotate.
     let check = |size: usize, holds: bool, in_a_turn: usize| {
         let mut run = Run::under(1);
         for number in 1..=3 {
@@ -134,7 +134,7 @@ fn a_stream_that_wants_nothing_of_what_is_new_waits_for_its_time() {
     run.check(Event::StoreMoved, "").turn("");
     assert_eq!((run.machine.service.pulls, run.machine.next_deadline()), (1, Some(at(500))));
     run.at(500).turn("part s1 of 7");
-    // Now it has no time of its own: only a pull can tell when to come back.
+    // The stream has no timer now, so any store change pulls it.
     run.machine.service.parts.push_back(8);
     run.check(Event::StoreMoved, "").turn("part s1 of 8");
 }
@@ -169,12 +169,12 @@ fn of_those_that_take_long_a_few_are_decided_in_a_turn() {
         run.check(ask(number, Call::Query, "list"), "");
     }
     run.check(ask(6, Call::Query, "read"), "").turn("read t1");
-    // Everybody else is answered at once.
+    // The fast read is answered at once.
     run.check(Event::ReadReady { token: 1 }, "answer s6 read");
     assert_eq!(run.machine.next_deadline(), Some(Instant::default()));
     run.check(Event::Cancelled(stream(2)), "").check(Event::Cancelled(stream(3)), "");
     run.turn("answer s1 list; answer s4 list").turn("answer s5 list").idle();
-    // One whose time is over before its turn has come.
+    // Slow requests can time out in the queue.
     for number in 11..=13 {
         run.check(ask(number, Call::Query, "list"), "");
     }
@@ -187,7 +187,7 @@ fn open_streams_are_counted() {
     let mut run = Run::new(Limits { streams: 1, sessions: 2, ..Limits::default() });
     run.check(ask(1, Call::Watch, "watch"), "").check(ask(2, Call::Watch, "watch"), "refuse s2 ResourceExhausted");
     run.check(Event::Cancelled(stream(1)), "").check(ask(3, Call::Watch, "watch"), "");
-    // Sessions have places of their own, and leave them however they end.
+    // Sessions have their own limit, and free their slot however they end.
     run.check(session(4, 1), "").check(session(5, 2), "");
     run.check(session(6, 3), "refuse s6 ResourceExhausted").check(Event::Cancelled(stream(4)), "");
     run.machine.service.ends = true;
@@ -216,7 +216,7 @@ fn streams_whose_time_comes_at_once_take_turns() {
     assert_eq!((run.machine.service.pulls, run.machine.next_deadline()), (1024, Some(Instant::default())));
     run.turn("");
     assert_eq!((run.machine.service.pulls, run.machine.next_deadline()), (1500, None));
-    // What is new is not for them.
+    // Store changes do not pull sessions.
     run.check(Event::StoreMoved, "").turn("");
     assert_eq!(run.machine.service.pulls, 1500);
 }
@@ -246,7 +246,7 @@ fn after_many_streams_had_news_the_next_wait_a_moment() {
 
 #[test]
 fn the_rest_begins_when_the_last_was_told_and_ends_though_that_takes_long() {
-    // More than one turn pulls.
+    // More streams than one turn can pull.
     const STREAMS: u32 = 1500;
     for (last_told_ms, is_cancelled, ends_ms) in [(10, false, 40), (50, false, 60), (10, true, 60)] {
         let mut run = Run::new(Limits { streams: STREAMS as usize, ..Limits::default() });
@@ -274,7 +274,7 @@ fn news_that_can_wait_are_shown_when_the_rest_ends() {
     run.machine.service.parts.push_back(8);
     run.at(1).check(Event::StoreMoved, "").turn("");
     assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (100, Some(at(3))));
-    // Though the store does not move again.
+    // The deferred changes are sent without a further store change.
     run.at(3).turn("part s1 of 8");
     assert_eq!((run.machine.service.shown.get(), run.machine.next_deadline()), (200, None));
 }

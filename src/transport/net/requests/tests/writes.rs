@@ -1,4 +1,4 @@
-//! Writes: proposed, passed on, taken back, asked about again, given up.
+//! Tests of proposing, forwarding, rerouting, retrying and timing out writes.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn a_write_at_the_leader_is_proposed_and_answered_once() {
     run.check(ask(1, Call::Write, "x"), "propose t1 attempt 0")
         .turn("")
         .check(committed(1, 8), "answer s1 written at 8 by attempt 0")
-        // A second outcome of the same proposal finds nobody.
+        // A second outcome of the same proposal is ignored.
         .check(committed(1, 8), "")
         .turn("")
         .idle();
@@ -31,7 +31,7 @@ fn a_definite_refusal_by_the_leader_is_passed_back() {
             .check(refused(1, code), &format!("refuse s1 {}", code.name()))
             .idle();
     }
-    // Whoever leads says the same: nobody is kept waiting here for what takes a person's time.
+    // Any leader would give this refusal until an operator acts, so it is returned instead of retried.
     let waiting = Reply::Refused(Status::new(Code::Unavailable, "wait for people"));
     Run::under(2)
         .check(ask(1, Call::Write, "x"), "forward t1 to 2 Write 10000 ms")
@@ -43,14 +43,14 @@ fn a_definite_refusal_by_the_leader_is_passed_back() {
 fn what_was_passed_on_is_never_passed_on_again() {
     let mut run = Run::under(2);
     run.check(passed_on(1, Call::Write, "x"), "refuse s1 Unavailable").idle();
-    // Nobody leads as far as is known here: whoever passed it on may know of an election that is not announced yet.
+    // With no known leader the request is held: its sender may already know the result of an election.
     let mut run = Run::new(Limits::default());
     run.check(passed_on(1, Call::Write, "x"), "").check(leads(2), "refuse s1 Unavailable").idle();
     let mut run = Run::new(Limits::default());
     run.check(passed_on(1, Call::Admin, "transfer"), "").check(leads(1), "raft t1 transfer");
     let mut run = Run::new(Limits::default());
     run.check(passed_on(1, Call::Admin, "transfer"), "").check(no_majority(), "refuse s1 Unavailable").idle();
-    // The leader itself takes it, as soon as it serves.
+    // A new leader proposes the request as soon as it is serving.
     let mut run = Run::new(Limits::default());
     run.check(Event::Leadership(Leadership { leader: Some(NodeId(1)), ..Leadership::default() }), "")
         .check(passed_on(1, Call::Write, "x"), "")
@@ -78,7 +78,7 @@ fn waiting_is_refused_at_once_when_no_majority_is_there() {
         .check(ask(3, Call::Write, "x"), "refuse s3 Unavailable");
     let status = run.refused.clone().unwrap();
     assert!(status.hopeless && status.message.contains("1 of 3"));
-    // A round that was under way comes to nothing, and raft would go on asking until the reads' time is over.
+    // Reads in a pending round are refused too. Otherwise Raft would retry until they time out.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Query, "read"), "")
         .turn("read t1")
@@ -86,7 +86,7 @@ fn waiting_is_refused_at_once_when_no_majority_is_there() {
         .check(no_majority(), "refuse s1 Unavailable; refuse s2 Unavailable")
         .check(Event::ReadFailed { token: 1 }, "")
         .idle();
-    // What needs no majority is answered still.
+    // Requests that need no majority are still served.
     let mut run = Run::new(Limits::default());
     run.check(no_majority(), "");
     run.check(ask(4, Call::Query, "local"), "answer s4 local").check(ask(5, Call::Watch, "watch"), "");
@@ -112,7 +112,7 @@ fn a_write_in_flight_when_the_leader_dies_goes_round_again_with_its_id() {
 fn a_write_is_taken_back_from_a_leader_that_was_replaced() {
     let mut run = Run::under(2);
     run.check(ask(1, Call::Write, "x"), "forward t1 to 2 Write 10000 ms")
-        // Nothing is gained while nobody else leads.
+        // The write is not rerouted until there is a new leader.
         .check(no_leader(), "")
         .check(leads(3), "abandon t1; forward t2 to 3 Write 10000 ms")
         .check(leads(1), "abandon t2; propose t3 attempt 0")
@@ -151,9 +151,9 @@ fn an_unknown_outcome_at_the_leader_is_asked_about_again() {
         .check(refused(1, Code::Unknown), "")
         .at(20)
         .turn("forward t2 to 2 Write 9980 ms")
-        // From now on a refusal that speaks of this attempt only is no answer.
+        // The write is now in doubt, so a refusal of this attempt alone becomes `Unknown`.
         .check(refused(2, Code::ResourceExhausted), "refuse s1 Unknown");
-    // But not when asking again cannot help.
+    // An `Unknown` that is marked hopeless is not retried.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "x"), "propose t1 attempt 0")
         .check(ended(1, ProposalResult::Applied(Outcome::Forgotten)), "refuse s1 Unknown")
@@ -188,13 +188,13 @@ fn a_deadline_before_anything_was_sent_says_so() {
     run.check(ask(1, Call::Write, "x"), "").at(9999).turn("").at(10_000).turn("refuse s1 DeadlineExceeded").idle();
     let mut run = Run::under(2);
     run.check(ask(1, Call::Query, "read"), "");
-    // It may have come after the end of the turn.
+    // The read may have arrived after the turn ended, so another turn is due at once.
     assert_eq!(run.machine.next_deadline(), Some(Instant::default()));
     run.turn("read t1").at(10_000).turn("refuse s1 DeadlineExceeded").check(Event::ReadReady { token: 1 }, "").idle();
-    // It came too late.
+    // The request arrives after its deadline.
     let mut run = Run::under(1);
     run.at(10_000).check(ask(1, Call::Write, "x"), "refuse s1 DeadlineExceeded").idle();
-    // A lost attempt is no doubt: another entry was committed in its place, or it never left.
+    // A write is not in doubt if another entry replaced it, or if it was never sent.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "x"), "propose t1 attempt 0")
         .check(no_leader(), "")
@@ -207,7 +207,7 @@ fn a_deadline_before_anything_was_sent_says_so() {
         .check(no_leader(), "")
         .at(10_000)
         .turn("refuse s1 DeadlineExceeded");
-    // Nor is a read that was passed on.
+    // A forwarded read is never in doubt.
     let mut run = Run::under(2);
     run.check(ask(1, Call::GetRoot, ""), "forward t1 to 2 GetRoot 10000 ms")
         .at(10_000)
@@ -236,7 +236,7 @@ fn a_deadline_after_something_was_sent_is_an_unknown_outcome_with_its_change_id(
         .turn("abandon t1; refuse s1 Unknown");
     check_unknown(&mut run);
 
-    // Held again after an attempt that may have been carried out.
+    // The write times out while held, after an attempt that may have taken effect.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Write, "x"), "forward t1 to 2 Write 10000 ms")
         .check(no_leader(), "")
@@ -245,7 +245,7 @@ fn a_deadline_after_something_was_sent_is_an_unknown_outcome_with_its_change_id(
         .turn("refuse s1 Unknown");
     check_unknown(&mut run);
 
-    // The majority went away too: nothing to wait for, but still unknown.
+    // With the majority lost, the write fails at once, but its outcome is still unknown.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "x"), "propose t1 attempt 0")
         .check(no_majority(), "")
@@ -253,7 +253,7 @@ fn a_deadline_after_something_was_sent_is_an_unknown_outcome_with_its_change_id(
     assert!(run.refused.as_ref().unwrap().hopeless);
     check_unknown(&mut run);
 
-    // A leader that steps down with a change passed on to it must not say that nothing happened.
+    // A leader that steps down with a forwarded change in its log must not report that nothing happened.
     let mut run = Run::under(1);
     run.check(passed_on(1, Call::Write, "x"), "propose t1 attempt 0")
         .check(leads(2), "")
