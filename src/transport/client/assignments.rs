@@ -1,6 +1,6 @@
-//! A node's connection for tasks: assignments come down, and statuses, heartbeats and logs go up.
+//! A node's connection for tasks. The node receives assignments, and sends statuses, heartbeats and logs.
 //!
-//! It never waits for the manager, so that one thread can serve it beside the node's executors.
+//! The stream never waits for an answer, so that one thread can serve both it and the node's executors.
 
 use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
@@ -18,19 +18,19 @@ use crate::base::types::{Code, Status};
 pub struct AssignmentStream {
     connection: Connection,
     stream: u32,
-    /// The beginning of a record.
+    /// The bytes of an incomplete record.
     received: Vec<u8>,
-    /// Bytes consumed and not granted again.
+    /// Bytes consumed since credit was last granted.
     ungranted: u32,
-    /// Reports that have no answer yet.
+    /// The streams of unanswered reports.
     reports: BTreeSet<u32>,
     /// When the manager last sent anything.
     heard: Instant,
-    /// The manager knows [`NodeCall::Confirm`].
+    /// The manager supports [`NodeCall::Confirm`].
     can_confirm: bool,
     /// The newest request for a lease: its stream, and the caller's number for it.
     lease_request: Option<(u32, u64)>,
-    /// That number, and whether the lease was granted.
+    /// The caller's number of the answered lease request, and whether the lease was granted.
     lease_answer: Option<(u64, bool)>,
 }
 
@@ -100,12 +100,13 @@ impl AssignmentStream {
         Ok(())
     }
 
-    /// The number of the request that [`Self::receive`] has found an answer to, and whether the lease was granted.
+    /// Takes the lease answer that [`Self::receive`] stored: the request's number, and whether the lease was granted.
     pub const fn take_lease_answer(&mut self) -> Option<(u64, bool)> {
         self.lease_answer.take()
     }
 
-    /// Asks for [`Assignment::Confirmed`]. An older manager confirms only a new stream, so with one this stream ends.
+    /// Asks for [`Assignment::Confirmed`]. An older manager confirms only new streams, so this fails to force a
+    /// reconnect.
     pub fn confirm(&mut self, request: u64) -> Result<(), ClientError> {
         if !self.can_confirm {
             return Err(ClientError::Lost(Status::new(Code::Unavailable, "this manager confirms only a new stream")));
@@ -113,7 +114,7 @@ impl AssignmentStream {
         self.call(&NodeCall::Confirm { request })
     }
 
-    /// Whether another report may be sent. Without a leader they are not answered for a while.
+    /// Whether another report may be sent. Without a leader, unanswered reports accumulate.
     pub fn can_report(&self) -> bool {
         self.reports.len() < MAX_OPEN_REPORTS
     }
@@ -156,10 +157,10 @@ impl AssignmentStream {
     }
 }
 
-/// A manager that takes nothing for so long is given up.
+/// The connection is given up if a send blocks for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_DEADLINE_MS: u32 = 2000;
 const CONFIRM_LEVEL: u32 = 4;
 const MAX_OPEN_REPORTS: usize = 8;
-/// The routes of a service with the most ports and backends fit.
+/// Large enough for the routes of a service with the maximum number of ports and backends.
 const MAX_RECORD_BYTES: usize = 64 << 20;

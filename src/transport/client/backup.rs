@@ -1,4 +1,4 @@
-//! A backup as it arrives.
+//! Streams a backup from a manager.
 
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::api::{BackupInfo, BackupRequest, Call};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 
-/// The bytes of a manager's state, in the order in which a backup holds them. Nothing of it is a backup before
-/// [`Self::next_part`] has given `None`.
+/// A manager's state as a stream of bytes in backup order. The backup is complete only once [`Self::next_part`] has
+/// returned `None`.
 #[derive(Debug)]
 pub struct Backup {
     client: Client,
     stream: u32,
     info: BackupInfo,
-    /// The manager may be silent for so long.
+    /// The idle timeout.
     patience: Duration,
-    /// Bytes consumed and not granted again.
+    /// Bytes consumed since credit was last granted.
     ungranted: u32,
     done: bool,
 }
 
-/// Bytes under way beyond [`INITIAL_CREDIT`].
+/// The credit granted on top of [`INITIAL_CREDIT`], in bytes.
 const WINDOW: u32 = 1 << 20;
 
 impl Backup {
@@ -41,19 +41,19 @@ impl Backup {
         Ok(backup)
     }
 
-    /// What it is a backup of.
+    /// The metadata of the backup.
     pub const fn info(&self) -> &BackupInfo {
         &self.info
     }
 
-    /// The next bytes; `None` once the manager has said that these were all.
+    /// Returns the next bytes, or `None` once the manager has marked the backup as complete.
     pub fn next_part(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
         if self.done {
             return Ok(None);
         }
         let connection = self.client.connection(monotonic() + self.patience)?;
         loop {
-            // The manager refuses when its own patience is over; that news is worth a moment more.
+            // Wait a little longer than the manager, to receive its explanation of a timeout.
             let (header, body) = connection.receive(Some(monotonic() + self.patience + super::GRACE))?;
             if header.stream != self.stream {
                 continue;

@@ -21,13 +21,13 @@ use crate::base::types::{Code, Status};
 /// One connection: frames in, frames out. Answers pings by itself.
 pub struct Connection {
     transport: Box<dyn Transport>,
-    /// Whom it reaches, for messages.
+    /// The name of the other side, for error messages.
     peer: String,
     /// Bytes read and not yet consumed.
     received: Vec<u8>,
     /// The next stream; the side that dialled uses odd numbers.
     next_stream: u32,
-    /// Whether the other side's clock is looked at when it refuses a certificate for its dates.
+    /// Whether to query the other side's clock when a certificate is refused for its validity period.
     compares_clocks: bool,
 }
 
@@ -37,15 +37,15 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// A byte stream whose waits can be bounded.
+/// A byte stream with a deadline.
 trait Transport: Read + Write + Send {
-    /// What is read and written from now on fails at this moment.
+    /// Sets the deadline for subsequent reads and writes.
     fn until(&mut self, deadline: Option<Instant>);
     fn socket(&self) -> BorrowedFd<'_>;
 }
 
-/// A socket that waits until a deadline and no longer, however little at a time the other side sends or takes: a timeout of the
-/// socket alone begins anew with each byte.
+/// A socket with an absolute deadline. A plain socket timeout restarts with each byte, so a slow peer could extend it
+/// for ever.
 struct Timed<S> {
     socket: S,
     deadline: Option<Instant>,
@@ -55,7 +55,7 @@ impl<S: AsFd> Timed<S> {
     fn left(&self) -> io::Result<Option<Duration>> {
         match self.deadline.map(|deadline| deadline.since(monotonic())) {
             Some(left) if left.is_zero() => Err(io::ErrorKind::TimedOut.into()),
-            // Less than the kernel's unit would mean no timeout.
+            // A timeout that rounds to zero would disable the timeout.
             left => Ok(left.map(|left| left.max(SHORTEST_WAIT))),
         }
     }
@@ -100,14 +100,14 @@ impl Transport for rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream
 }
 
 impl Connection {
-    /// To the control socket at `path`.
+    /// Connects to the control socket at `path`.
     pub(super) fn local(path: &Path, deadline: Instant) -> Result<Self, ClientError> {
         let stream = connect_unix(path, deadline.since(monotonic())).map_err(|error| cannot_reach(path, &error))?;
         let transport = Box::new(Timed { socket: stream, deadline: None });
         Ok(Self::over(transport, format!("the manager at {}", path.display()), false))
     }
 
-    /// Over TLS. The handshake is complete when this returns.
+    /// Connects over TLS and completes the handshake.
     pub(super) fn tls(target: &TlsTarget, deadline: Instant) -> Result<Self, ClientError> {
         Self::shake_hands(target, deadline, true)
     }
@@ -131,12 +131,12 @@ impl Connection {
         Self { transport, peer, received: Vec::new(), next_stream: 1, compares_clocks }
     }
 
-    /// Whom it reaches, for messages.
+    /// The name of the other side, for error messages.
     pub fn peer(&self) -> &str {
         &self.peer
     }
 
-    /// Sends a request on a new stream and gives its number.
+    /// Sends a request on a new stream, and returns the stream's number.
     pub fn open(&mut self, request: &[u8], deadline: Instant) -> Result<u32, ClientError> {
         let stream = self.next_stream;
         self.next_stream = stream.checked_add(2).unwrap_or(1);
@@ -151,15 +151,15 @@ impl Connection {
             return Err(ClientError::Refused(Status::new(Code::InvalidArgument, message)));
         }
         let mut bytes = Vec::with_capacity(HEADER + body.len());
-        // A hello with this flag means calls of mine only: no link between managers, which would carry Raft messages.
+        // `END` on a hello opens the connection for our calls only, and not as a peer link for Raft messages.
         let flags = if kind == FrameKind::Hello { frame::END } else { 0 };
         frame::write(&mut bytes, kind, flags, stream, body);
         self.transport.until(Some(deadline.max(monotonic() + SHORTEST_WAIT)));
         self.transport.write_all(&bytes).and_then(|()| self.transport.flush()).map_err(|error| self.lost(&error))
     }
 
-    /// The next frame that is not a ping; waits for ever without a deadline. When the deadline passes nothing is lost:
-    /// the rest of a frame that has begun is read by the next call.
+    /// Returns the next frame that is not a ping. Without a deadline it waits indefinitely. A timeout loses no data:
+    /// the next call continues a partly read frame.
     pub fn receive(&mut self, deadline: Option<Instant>) -> Result<(Header, Vec<u8>), ClientError> {
         loop {
             let Some((header, body)) = self.take_frame()? else {
@@ -179,7 +179,7 @@ impl Connection {
         self.transport.socket()
     }
 
-    /// Reads once from a socket that is readable. Part of a TLS record is no error.
+    /// Reads once from a readable socket. An incomplete TLS record is not an error.
     pub(super) fn read_available(&mut self) -> Result<(), ClientError> {
         match self.fill(Some(monotonic() + 4 * SHORTEST_WAIT)) {
             Err(error) if error.status().code == Code::DeadlineExceeded => Ok(()),
@@ -187,7 +187,7 @@ impl Connection {
         }
     }
 
-    /// The next frame that needs no read from the socket: it has arrived, or waits decrypted in the TLS session.
+    /// Returns the next frame that is already buffered, here or in the TLS session. Does not read the socket.
     pub(super) fn try_receive(&mut self) -> Result<Option<(Header, Vec<u8>)>, ClientError> {
         match self.receive(Some(Instant::default())) {
             Err(ClientError::Lost(status)) if status.code == Code::DeadlineExceeded => Ok(None),
@@ -208,7 +208,7 @@ impl Connection {
         Ok(Some((header, body)))
     }
 
-    /// Reads once.
+    /// Reads once into `received`.
     fn fill(&mut self, deadline: Option<Instant>) -> Result<(), ClientError> {
         self.transport.until(deadline);
         let mut chunk = [0; 16 << 10];
@@ -242,7 +242,7 @@ impl Connection {
     }
 
     fn lost(&self, error: &io::Error) -> ClientError {
-        // In TLS 1.3 a client learns only when it reads that its certificate was refused.
+        // In TLS 1.3, a client learns that its certificate was refused only on its first read.
         if let Some(status) = tls_status(&self.peer, error, self.compares_clocks) {
             return ClientError::Lost(status);
         }
@@ -257,7 +257,7 @@ impl Connection {
     }
 }
 
-/// The status of a wait that ended without an answer.
+/// Builds the status for a timeout.
 fn silent(peer: &str) -> Status {
     Status::new(Code::DeadlineExceeded, format!("{peer} did not answer in time"))
         .with_hint("wait longer with --timeout, or ask another manager")
@@ -274,7 +274,7 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
                      manager with --socket",
                 )
             } else {
-                // Where a manager is missing, `skep run` begins another swarm.
+                // The directory holds no node, so `skep run` would create a new swarm.
                 status.with_hint(
                     "start it (or `systemctl start skep`); if it already runs, try `sudo`, check that its disk is \
                      mounted, or give --socket; note that `skep run` in an empty directory creates a new swarm",
@@ -297,7 +297,7 @@ fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {
     ClientError::Unreachable(status)
 }
 
-/// A watch may hear nothing for days: that the machine of its manager has gone is noticed in half a minute.
+/// A watch may be idle for days. Keepalive detects the loss of the manager's host within 30 seconds.
 const fn keepalive() -> TcpKeepalive {
     TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)).with_retries(3)
 }
@@ -322,11 +322,11 @@ fn dial(addr: &str, deadline: Instant) -> Result<TcpStream, ClientError> {
         if remaining.is_zero() {
             return Err(ClientError::Unreachable(silent(addr)));
         }
-        // One that is silent leaves the others their part of the time.
+        // Split the remaining time, so that an unresponsive address leaves time for the others.
         let left = u32::try_from(resolved.len() - tried).unwrap_or(u32::MAX);
         match TcpStream::connect_timeout(address, (remaining / left).max(SHORTEST_WAIT)) {
             Ok(stream) => {
-                // Where the system refuses, it works all the same.
+                // Keepalive is optional, so ignore errors.
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive());
                 return Ok(stream);
             }
@@ -353,7 +353,7 @@ fn handshake_failed(addr: &str, error: &io::Error, compares_clocks: bool) -> Cli
     ClientError::Unreachable(status)
 }
 
-/// A refusal by TLS, in words: trying again changes nothing.
+/// Converts a TLS error to a status that is not retried. Returns `None` for other errors.
 fn tls_status(peer: &str, error: &io::Error, compares_clocks: bool) -> Option<Status> {
     let refusal: &rustls::Error = error.get_ref()?.downcast_ref()?;
     let (mut message, hint) = pki::explain(refusal);
@@ -367,8 +367,8 @@ fn tls_status(peer: &str, error: &io::Error, compares_clocks: bool) -> Option<St
     Some(prefixed(peer, Status::new(Code::Unauthenticated, message).with_hint(hint)))
 }
 
-/// How far apart the clocks are, in words. Everybody may ask a manager for the time: nobody's word is believed for it, it
-/// only helps a person to see which clock is wrong. Whoever refuses this connection too is not asked again.
+/// Describes the offset of a manager's clock, measured over an unauthenticated connection. The result is not trusted:
+/// it only helps a person find the wrong clock. If this connection is refused too, there is no further attempt.
 fn clock_of(addr: &str) -> Option<String> {
     let config = pki::client_config(None, pki::Trust::Anything).ok()?;
     let target =
@@ -378,7 +378,7 @@ fn clock_of(addr: &str) -> Option<String> {
     Some(pki::clock_words("its clock", offset_ms))
 }
 
-/// The other side read its clock about half a round trip ago.
+/// Returns the other side's clock minus ours, assuming that it was read half a round trip ago.
 pub(super) fn offset_ms(pong: &Ping) -> i64 {
     let rtt_ms = monotonic().as_nanos().saturating_sub(pong.sent_ns) / 1_000_000;
     let then_ms = wall_ms().saturating_sub(rtt_ms / 2);
@@ -392,7 +392,7 @@ fn prefixed(peer: &str, mut status: Status) -> Status {
 
 /// A pong that cannot be written in this time means that the manager does not read.
 const PONG_TIMEOUT: Duration = Duration::from_secs(5);
-/// What a clock says is worth no longer a wait.
+/// The timeout for querying the other side's clock. It is short, because the result only improves a message.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
-/// A timeout of zero would mean none.
+/// The minimum socket timeout. Zero would disable the timeout.
 pub(super) const SHORTEST_WAIT: Duration = Duration::from_millis(1);

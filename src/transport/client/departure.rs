@@ -1,4 +1,4 @@
-//! A node's own departure: the stop of its tasks before a shutdown, and a worker's leaving.
+//! Calls that stop a node's tasks before a shutdown, and that remove a worker from the swarm.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::base::types::api::Call;
 use crate::base::types::workload::wire::{NodeCall, NodeReport, ShutdownState};
 
 impl Client {
-    /// Has the node of this control socket stop its tasks. Returns whether they have ended; repeat it until they have.
+    /// Tells the local node to stop its tasks. Returns whether they have ended; call it again until they have.
     pub(crate) fn shut_down(&mut self, timeout: Duration) -> Result<bool, ClientError> {
         Ok(self.shutdown_state(true, timeout)? == ShutdownState::Done)
     }

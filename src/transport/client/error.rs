@@ -14,17 +14,17 @@ pub enum ClientError {
     Refused(Status),
     /// The request was sent, and the connection broke or the time ran out before an answer came.
     Lost(Status),
-    /// A write may have been carried out. The same write under the same id tells.
+    /// A write may have been applied. Repeat it under the same id to learn the outcome.
     OutcomeUnknown {
-        /// Its id.
+        /// The id of the write.
         id: WriteId,
-        /// What the last attempt failed with.
+        /// The error of the last attempt.
         status: Status,
     },
 }
 
 impl ClientError {
-    /// What to show.
+    /// Returns the status to show to the user.
     pub const fn status(&self) -> &Status {
         match self {
             Self::Unreachable(status)
@@ -34,7 +34,7 @@ impl ClientError {
         }
     }
 
-    /// What to show.
+    /// Converts the error into the status to show to the user.
     pub fn into_status(self) -> Status {
         match self {
             Self::Unreachable(status)
@@ -44,8 +44,8 @@ impl ClientError {
         }
     }
 
-    /// Whether this answers what became of a write, however often it was sent: a repeated id is looked up before
-    /// anything else is checked, so that such a refusal is also the first attempt's.
+    /// Whether this error is the definite outcome of a write, even after retries. Managers look up a repeated id before
+    /// any other check, so such a refusal holds for the first attempt too.
     pub(super) const fn is_definite(&self) -> bool {
         match self {
             Self::Refused(status) => !matches!(
@@ -70,7 +70,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same request may succeed in a moment.
+    /// Whether the error is transient, so that a retry may succeed.
     pub(super) const fn may_pass(&self) -> bool {
         match self {
             Self::Unreachable(status) => matches!(status.code, Code::Unavailable),
@@ -80,7 +80,7 @@ impl ClientError {
         }
     }
 
-    /// A connection that broke before any request was on it.
+    /// Turns `Lost` into `Unreachable`, for a connection that broke before a request was sent.
     pub(super) fn before_sending(self) -> Self {
         match self {
             Self::Lost(status) => Self::Unreachable(status),
@@ -88,7 +88,8 @@ impl ClientError {
         }
     }
 
-    /// A connection that the manager ended with a reason, while it had a request of which that says nothing.
+    /// Turns `Refused` into `Lost`, for a connection that the manager closed during a request. The reason for closing
+    /// says nothing about the request's outcome.
     pub(super) fn after_sending(self) -> Self {
         match self {
             Self::Refused(status) => Self::Lost(status),
@@ -96,7 +97,7 @@ impl ClientError {
         }
     }
 
-    /// The refusal in an error frame's body.
+    /// Decodes the body of an error frame.
     pub(super) fn refusal(body: &[u8]) -> Self {
         match envelope::decode(body, MAX_FRAME_BYTES) {
             Ok(status) => Self::Refused(status),

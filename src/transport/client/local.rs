@@ -1,4 +1,4 @@
-//! Reaching a unix socket, whatever the length of its path.
+//! Connects to a Unix socket, even if its path is too long for a socket address.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -48,7 +48,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let deep = dir.path().join("d".repeat(100)).join("e".repeat(100));
         std::fs::create_dir_all(&deep).unwrap();
-        // Bound through the directory too: no address holds the whole path.
+        // Bind through the directory's descriptor too, because the full path does not fit in a socket address.
         let handle = std::fs::File::open(&deep).unwrap();
         let _listener = UnixListener::bind(format!("/proc/self/fd/{}/skep.sock", handle.as_raw_fd())).unwrap();
         assert!(deep.join("skep.sock").as_os_str().len() > MAX_SOCKET_PATH);

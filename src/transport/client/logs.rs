@@ -1,7 +1,7 @@
 //! The output of tasks, merged in time order.
 //!
-//! Logs stay on the nodes. The reader asks each node for pages through its manager and holds one page for each task, so a
-//! slow reader costs the swarm nothing. Following is a new round of reads every [`FOLLOW_PERIOD`].
+//! Logs stay on the nodes. The reader asks each node for pages through its manager and holds one page for each task, so
+//! a slow reader costs the swarm nothing. In follow mode, a new round of reads starts every [`FOLLOW_PERIOD`].
 //!
 //! Nodes keep a long line in parts. The reader joins them, so that no other task's line comes between.
 
@@ -23,13 +23,13 @@ use crate::base::types::{Code, NodeId, ObjectId, Status};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct LogOptions {
-    /// Go on with new lines and new tasks, until the service or the task is removed.
+    /// Keep reading new lines and new tasks, until the service or the task is removed.
     pub follow: bool,
-    /// Only the last so many lines of each task.
+    /// Read only this many lines from the end of each task's log.
     pub tail: Option<u64>,
     /// Only lines at or after this time, in nanoseconds since 1970.
     pub since_ns: u64,
-    /// Let this manager list the tasks alone, so that logs can be read without a leader.
+    /// List the tasks from this manager's local state, so that logs can be read without a leader.
     pub stale: bool,
 }
 
@@ -39,11 +39,11 @@ pub struct LogOptions {
 pub enum LogEvent {
     /// A line of a task.
     Line {
-        /// The task.
+        /// The task that wrote the line.
         task: ObjectId,
-        /// Its name, `SERVICE.SLOT`.
+        /// The task's name, `SERVICE.SLOT`.
         name: String,
-        /// The name of its node.
+        /// The name of the task's node.
         node_name: String,
         /// The line. It is partial if the task has written no line break after it, or if it is too long to hold: the
         /// reader has 32 MiB for the long lines of all tasks together.
@@ -53,7 +53,7 @@ pub enum LogEvent {
     NodeUnavailable {
         /// The name of the node.
         node_name: String,
-        /// Why.
+        /// Why the request to the node failed.
         reason: String,
     },
     /// While following: all lines so far have been yielded, and the next call waits for more.
@@ -70,7 +70,7 @@ pub struct Logs {
     sources: BTreeMap<ObjectId, Source>,
     /// The time of the first buffered line of each task that has one.
     heads: BinaryHeap<Reverse<(u64, ObjectId)>>,
-    /// Tasks whose next page must be read before another line is yielded: it may hold an earlier one.
+    /// Tasks whose next page must be read before another line is yielded, because the page may hold an earlier line.
     unread: BTreeSet<ObjectId>,
     notices: VecDeque<LogEvent>,
     /// Nodes that did not answer, and when to ask them again.
@@ -89,13 +89,14 @@ struct Source {
     node: NodeId,
     node_name: String,
     position: LogPosition,
-    /// Each with the bytes that it adds to [`Logs::joined_bytes`].
+    /// The buffered lines, each with the bytes that it adds to [`Logs::joined_bytes`].
     lines: VecDeque<(LogLine, usize)>,
     /// For each stream, a line whose end has not been read.
     unfinished: Vec<LogLine>,
     more: bool,
     round_end: Option<RoundEnd>,
-    /// Earlier lines are left out. 0 after the first round: what is followed is new, whatever the node's clock says.
+    /// Lines before this time are skipped. Reset to 0 after the first round: followed lines are new, whatever the
+    /// node's clock says.
     since_ns: u64,
     has_ended: bool,
     /// The task had ended before its last page was read.
@@ -106,7 +107,7 @@ struct Source {
 #[derive(Clone, Copy, Debug)]
 enum RoundEnd {
     Position(u64),
-    /// By the node's clock, for an executor that tells no position.
+    /// A time on the node's clock, for an executor that reports no position.
     Time(u64),
 }
 
@@ -115,7 +116,7 @@ impl Source {
         let first_end = page.end.map_or(RoundEnd::Time(page.read_at_ns), RoundEnd::Position);
         let is_within_round = match *self.round_end.get_or_insert(first_end) {
             RoundEnd::Position(end) => page.next < end,
-            // A time that is still ahead comes from a clock that was set back since.
+            // A timestamp in the future means that the clock was set back after the line was written.
             RoundEnd::Time(end_ns) => page
                 .lines
                 .last()
@@ -129,7 +130,7 @@ impl Source {
             self.join(line, joined_bytes);
         }
         if !self.more {
-            // A time that is still ahead applies to the next round too.
+            // A `since_ns` in the future applies to the next round too.
             self.since_ns = if since_ns > page.read_at_ns { since_ns } else { 0 };
             if self.is_exhausted || !is_following {
                 self.give_up_unfinished();
@@ -183,7 +184,7 @@ impl Client {
             joined_bytes: 0,
         };
         logs.begin_round(logs.options.tail)?;
-        // A name may pass to another service while it is followed.
+        // Resolve names to ids, because another service may take over a name while logs are followed.
         for service in &mut logs.filter.services {
             *service = logs.client.service(service, logs.options.stale, timeout)?.service.id.to_string();
         }
@@ -203,7 +204,7 @@ impl Logs {
     fn next_event(&mut self) -> Result<Option<LogEvent>, ClientError> {
         if let Some(at) = self.next_round.take() {
             std::thread::sleep(at.since(monotonic()));
-            // Following goes on without a leader.
+            // Use stale reads, so that following works without a leader.
             self.options.stale = true;
             match self.begin_round(None) {
                 Err(ClientError::Refused(status)) if status.code == Code::NotFound => self.options.follow = false,
@@ -371,13 +372,13 @@ impl Logs {
     }
 }
 
-/// Between two rounds of reads while following.
+/// The interval between two rounds of reads while following.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(200);
-/// A node that takes longer holds up the lines of all others.
+/// The timeout for one node's answer. A slow node delays the lines of all others.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Before a node that did not answer is asked again.
+/// The delay before a node that did not answer is asked again.
 const RETRY_NODE: Duration = Duration::from_secs(5);
-/// Their answers together stay below what a manager queues for one connection.
+/// The most nodes asked concurrently. Their answers together fit in a manager's send queue for one connection.
 const NODES_AT_ONCE: usize = 32;
 const MAX_JOINED_BYTES: usize = 32 << 20;
 
@@ -402,7 +403,7 @@ mod tests {
         }
     }
 
-    /// A text without a final line break is a part.
+    /// Builds a line, which is partial unless `text` ends with a line break.
     fn line(stream: LogStream, text: &str) -> LogLine {
         LogLine { is_partial: !text.ends_with('\n'), ..LogLine::new(1, stream, text.trim_end().into()) }
     }

@@ -28,7 +28,7 @@ impl Client {
         self.write_workload(WorkloadWrite::RemoveNetwork { network: network.to_owned() }, None, timeout)
     }
 
-    /// One network. With `stale` this manager answers alone.
+    /// Reads one network. With `stale`, the manager answers from its local state.
     pub fn network(&mut self, network: &str, stale: bool, timeout: Duration) -> Result<Network, ClientError> {
         match self.read_workload(WorkloadRead::Network(network.to_owned()), stale, timeout)? {
             WorkloadAnswer::Networks(page) => page.items.into_iter().next().ok_or_else(|| self.unexpected()),
@@ -46,8 +46,8 @@ impl Client {
         })
     }
 
-    /// Attaches a container of the calling node to an attachable network, under these DNS names. Returns the attachment's
-    /// task when the container is connected. On a control socket the calling node is the socket's own.
+    /// Attaches a container of the calling node to an attachable network, under these DNS names. Returns the
+    /// attachment's task when the container is connected. On a control socket the calling node is the socket's own.
     pub fn attach_container(
         &mut self,
         network: &str,
@@ -70,7 +70,7 @@ impl Client {
         self.repeat_until_done(network, container_id, AttachmentAction::Detach { is_repeated: false }, timeout)
     }
 
-    /// One request. It can be repeated without harm.
+    /// Sends one attachment request. The request is idempotent.
     pub(crate) fn attachment(
         &mut self,
         request: &AttachmentRequest,

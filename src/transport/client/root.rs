@@ -1,22 +1,22 @@
-//! What a person who wants another root certificate sends. All that takes randomness is made here, once, so that the same
-//! request sent again asks for the same.
+//! Builds the request for a root rotation. All random values are generated here, once, so that a retry requests the
+//! same root and tokens.
 
 use crate::base::pki::{self, JoinToken, PkiError, RootCa};
 use crate::base::sys::entropy::Entropy;
 use crate::base::types::api::NewRoot;
 use crate::base::types::object::{JoinTokens, Sensitive};
 
-/// A root made here, with join tokens for it.
+/// Generates a root CA, with join tokens for it.
 ///
 /// # Errors
-/// When `now_ms`, the wall clock, is no date that a certificate can hold.
+/// Fails if `now_ms`, the wall clock, is outside the range of dates that a certificate can hold.
 pub fn own_root(now_ms: u64, entropy: &mut dyn Entropy) -> Result<NewRoot, PkiError> {
     let root = RootCa::generate(now_ms, entropy)?;
     Ok(with_tokens(root.certificate_pem(), root.key().to_pem().as_bytes().to_vec(), entropy))
 }
 
-/// A root that a person has, with join tokens for it. Whether it will do is for the manager to say; only text around a
-/// certificate is left out, because the tokens hold the digest of the rest.
+/// Wraps a user-supplied root CA, with new join tokens for it. The manager validates the root. This function only
+/// strips text around the certificate, because the tokens hold the digest of the bare certificate.
 pub fn given_root(certificate_pem: &str, key_pem: Vec<u8>, entropy: &mut dyn Entropy) -> NewRoot {
     let facts = pki::root_facts(certificate_pem).unwrap_or_default();
     let certificate = match facts.as_slice() {

@@ -1,7 +1,7 @@
 //! Services and tasks.
 //!
-//! A `service` argument is a name, an id or an unambiguous id prefix. Writes return when they are committed; the tasks follow
-//! afterwards, and [`Client::wait_for_service`] waits for them.
+//! A `service` argument is a name, an id or an unambiguous id prefix. Writes return when they are committed; the tasks
+//! follow afterwards, and [`Client::wait_for_service`] waits for them.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ impl Client {
         self.write_workload(WorkloadWrite::CreateService(Box::new(spec)), None, timeout)
     }
 
-    /// Replaces the spec of a service, if the service still has the version `if_version`. Empty registry credentials keep
-    /// the stored ones. Resumes a paused update. A job runs again if its tasks change.
+    /// Replaces the spec of a service, if the service still has the version `if_version`. Empty registry credentials
+    /// keep the stored ones. Resumes a paused update. A job runs again if its tasks change.
     pub fn update_service(
         &mut self,
         service: &str,
@@ -62,7 +62,7 @@ impl Client {
         self.write_workload(write, None, timeout)
     }
 
-    /// One service with its counts. With `stale` this manager answers alone.
+    /// Reads one service with its task counts. With `stale`, the manager answers from its local state.
     pub fn service(&mut self, service: &str, stale: bool, timeout: Duration) -> Result<ServiceSummary, ClientError> {
         match self.read_workload(WorkloadRead::Service(service.to_owned()), stale, timeout)? {
             WorkloadAnswer::Services(page) => page.items.into_iter().next().ok_or_else(|| self.unexpected()),
@@ -85,7 +85,7 @@ impl Client {
         })
     }
 
-    /// One task: by id, by id prefix, or as `SERVICE.SLOT` the newest task of a slot.
+    /// Reads one task by id or id prefix. `SERVICE.SLOT` names the newest task of a slot.
     pub fn task(&mut self, task: &str, stale: bool, timeout: Duration) -> Result<TaskSummary, ClientError> {
         match self.read_workload(WorkloadRead::Task(task.to_owned()), stale, timeout)? {
             WorkloadAnswer::Tasks(page) => page.items.into_iter().next().ok_or_else(|| self.unexpected()),
@@ -103,7 +103,7 @@ impl Client {
         self.tasks_as(filter, stale, timeout, |task| task)
     }
 
-    /// [`Self::tasks`], of each task only what `take` leaves.
+    /// Like [`Self::tasks`], but keeps only the result of `take` for each task.
     pub(crate) fn tasks_as<T>(
         &mut self,
         filter: &TaskFilter,
@@ -149,8 +149,8 @@ impl Client {
         }
     }
 
-    /// Waits until the update and the tasks of a service have converged or failed, or until `timeout` has passed. Returns
-    /// the last summary in each case.
+    /// Waits until the update and the tasks of a service have converged or failed, or until `timeout` has passed.
+    /// Returns the last summary in each case.
     pub fn wait_for_service(&mut self, service: &str, timeout: Duration) -> Result<ServiceSummary, ClientError> {
         let deadline = monotonic() + timeout;
         let mut pauses = Pauses::default();
@@ -180,7 +180,7 @@ impl Client {
         }
     }
 
-    /// A write under a new id, or with `again` an earlier attempt whose outcome is not known.
+    /// Sends a write under a new id, or retries the write `again`, whose outcome is unknown.
     pub(crate) fn write_workload(
         &mut self,
         write: WorkloadWrite,
@@ -230,5 +230,5 @@ pub(super) fn all_pages<T>(
     }
 }
 
-/// The last read of a wait gets this long, however little of the wait is left.
+/// The minimum timeout of each read in [`Client::wait_for_service`], even just before the deadline.
 const SHORTEST_READ: Duration = Duration::from_secs(1);

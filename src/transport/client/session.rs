@@ -1,4 +1,4 @@
-//! A node's session with a manager: what the swarm wants of it, as long as the connection lasts.
+//! A node's session with a manager, which streams the node's desired state while the connection lasts.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use crate::base::types::api::{Call, Hello, SessionItem, SessionRequest};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Code, Status};
 
-/// A stream of [`SessionItem`]s. It ends with its connection: whoever holds it chooses the next manager.
+/// A stream of [`SessionItem`]s. It ends with its connection, and the caller then chooses the next manager.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
     stream: u32,
-    /// Bytes consumed and not granted again.
+    /// Bytes consumed since credit was last granted.
     ungranted: u32,
-    /// When the manager last said anything.
+    /// When the last frame arrived from the manager.
     heard: Instant,
     ping_at: Instant,
     clock_offset_ms: Option<i64>,
-    /// Between two pings.
+    /// The interval between pings.
     period: Duration,
 }
 
 impl Session {
-    /// Begins one over the connection of `client`.
+    /// Starts a session on the connection of `client`.
     pub fn begin(mut client: Client, request: &SessionRequest, timeout: Duration) -> Result<Self, ClientError> {
         let deadline = monotonic() + timeout;
         let body = request::encode(Call::Session, u32::MAX, None, &envelope::encode(request));
@@ -38,15 +38,15 @@ impl Session {
         Ok(Self { client, stream, ungranted: 0, heard: now, ping_at: now, clock_offset_ms: None, period: PING })
     }
 
-    /// Follows a heartbeat period of the swarm that is shorter than the default.
+    /// Sets the ping interval to the swarm's heartbeat period, up to the default interval.
     pub(crate) fn set_heartbeat(&mut self, period: Duration) {
         if self.period != period.min(PING) {
-            // The last ping may be a longer period ago.
+            // Restart the idle timer: the last ping may have been sent under a longer interval.
             (self.period, self.heard, self.ping_at) = (period.min(PING), monotonic(), monotonic());
         }
     }
 
-    /// What the manager said of itself.
+    /// The hello that the manager sent.
     pub const fn hello(&self) -> &Hello {
         self.client.hello()
     }
@@ -68,13 +68,13 @@ impl Session {
         Ok(())
     }
 
-    /// The next item, or `None` once the deadline has passed. The manager is pinged meanwhile: one that says nothing for
-    /// three heartbeat periods is given up.
+    /// Returns the next item, or `None` once the deadline has passed. Pings the manager meanwhile, and fails if the
+    /// manager is silent for three heartbeat periods.
     pub fn next_until(&mut self, deadline: Instant) -> Result<Option<SessionItem>, ClientError> {
         loop {
             let now = monotonic();
             if now.since(self.ping_at) > self.period {
-                // Nobody has listened for so long: what was said meanwhile lies there.
+                // The caller has not polled for a while, so frames may be waiting unread. Restart the idle timer.
                 self.heard = now;
             }
             if now.since(self.heard) > 3 * self.period {
@@ -128,7 +128,7 @@ fn lost(message: &str) -> ClientError {
     ClientError::Lost(Status::new(Code::Unavailable, message))
 }
 
-/// Between two pings; the period of swarmkit's heartbeats.
+/// The default interval between pings, equal to SwarmKit's heartbeat period.
 const PING: Duration = Duration::from_secs(5);
-/// A manager that says nothing for three of them is gone.
+/// Three default ping intervals. A manager that is unresponsive for this long counts as gone.
 pub const SILENCE: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! A manager made of a script, and the client against it.
+//! Tests of the client against a scripted manager.
 
 #![allow(clippy::unwrap_used)]
 
@@ -91,7 +91,7 @@ impl<S: Read + std::io::Write> Served<S> {
     }
 }
 
-/// Serves connections at a socket, one after the other, each with its script. Nobody listens once they are used up.
+/// Serves one connection. [`serve`] runs the scripts in order, and closes its listener after the last.
 type Script = Box<dyn FnOnce(Served<UnixStream>) + Send>;
 
 fn serve(scripts: Vec<Script>) -> (tempfile::TempDir, PathBuf, JoinHandle<()>) {
@@ -162,7 +162,7 @@ fn a_new_write_is_made_after_a_revision_that_is_not_old() {
                 assert_eq!(request.after, Revision(after));
                 served.answer(stream, &Answer::Written { id: ObjectId(5), revision: Revision(revision) });
             }
-            // Whoever was idle comes on a new connection.
+            // Wait for the close: an idle client reconnects before its next write.
             let _ = served.0.read(&mut [0; 1]);
         }),
         Box::new(move |served| {
@@ -177,7 +177,7 @@ fn a_new_write_is_made_after_a_revision_that_is_not_old() {
         client.recent_until = monotonic() + TIMEOUT;
         client.write(write(), TIMEOUT).unwrap();
     }
-    // As if it had been idle for long. The script's first connection ends only when the client has left it.
+    // Simulate a long idle time. Drop the connection too, because the first script runs until it closes.
     client.recent_until = Instant::from_nanos(0);
     client.connection = None;
     client.write(write(), TIMEOUT).unwrap();
@@ -243,10 +243,10 @@ fn a_write_that_was_lost_stays_in_doubt_until_a_definite_answer() {
     check(unavailable(true), &|error| matches!(error, ClientError::OutcomeUnknown { .. }));
     check(Status::new(Code::Internal, "x"), &|error| matches!(error, ClientError::OutcomeUnknown { .. }));
     check(Status::new(Code::NotFound, "x"), &|error| matches!(error, ClientError::Refused(_)));
-    // The manager was demoted in between, and knows nothing of it.
+    // The manager was demoted between the attempts, and knows nothing about the write.
     let worker = Status::new(Code::FailedPrecondition, "this node is a worker");
     check_by(None, worker.clone(), &|error| matches!(error, ClientError::OutcomeUnknown { .. }));
-    // So does a question about an earlier attempt, from its first answer on.
+    // `write_again` is in doubt from its first attempt.
     for (raft_id, status) in [(None, worker), (Some(RaftId(1)), unavailable(true))] {
         let (_dir, path, server) = serve(vec![Box::new(move |mut served| {
             served.send(FrameKind::Hello, 0, 0, &envelope::encode(&Hello { raft_id, ..hello() }));
@@ -286,7 +286,7 @@ fn a_manager_that_lags_costs_a_new_write_another_id_and_no_answer() {
     ]);
     let mut client = Client::local(&path, TIMEOUT).unwrap();
     assert_eq!(client.write(write(), TIMEOUT).unwrap().revision, Revision(42));
-    // One that is asked about has no other id.
+    // With a caller-supplied id, the client cannot switch to a new id.
     let mut client = Client::local(&path, TIMEOUT).unwrap();
     let id = WriteId { change: ChangeId(7), after: Revision(1) };
     assert_eq!(client.write_as(id, write(), TIMEOUT), Err(ClientError::OutcomeUnknown { id, status: forgotten }));
@@ -425,7 +425,7 @@ fn a_watch_grants_what_it_consumed() {
                 credit -= length;
                 served.item(stream, &item);
             }
-            // Until the client is done with the last item.
+            // Keep the connection open until the client has read the last item.
             while served.0.read(&mut [0; 64]).is_ok_and(|count| count > 0) {}
         }),
     ]);
@@ -629,7 +629,7 @@ fn a_port_that_speaks_no_tls_and_one_that_is_closed_are_told_apart() {
     assert!(matches!(error, ClientError::Unreachable(_)));
 }
 
-/// An address where every connection is treated like this. The listener lives as long as the test.
+/// Starts a listener that runs `treat` on every connection. The listener lives as long as the test.
 fn listen(treat: impl Fn(std::net::TcpStream) + Clone + Send + 'static) -> TlsTarget {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
@@ -665,7 +665,7 @@ fn who_refuses_every_connection_for_its_dates_is_asked_for_the_time_once() {
 #[test]
 fn who_sends_a_byte_now_and_then_holds_nobody_up() {
     let target = listen(|mut socket| {
-        // The longest record, without an end.
+        // Announce a TLS record of the maximum length, then send it one byte at a time.
         let _ = socket.write_all(&[22, 3, 3, 64, 0]);
         while socket.write_all(&[0]).is_ok() {
             std::thread::sleep(SHORT / 10);

@@ -1,4 +1,4 @@
-//! A watch that outlives its connection.
+//! A watch that reconnects and resumes when its connection breaks.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::base::types::api::{Call, WatchItem, WatchRequest};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Code, Lineage, Revision, Status};
 
-/// An attempt to connect again may take so long, whatever the caller's deadline.
+/// The time that a reconnect attempt gets even if the caller's deadline is sooner.
 const ATTEMPT: Duration = Duration::from_secs(1);
 
 /// A stream of [`WatchItem`]s. As an iterator it waits for ever and ends after an error.
@@ -19,29 +19,29 @@ const ATTEMPT: Duration = Duration::from_secs(1);
 pub struct Watch {
     client: Client,
     request: WatchRequest,
-    /// How long to try to connect again.
+    /// How long to keep trying to reconnect.
     patience: Duration,
     /// The stream on the present connection; `None` when there is none.
     stream: Option<u32>,
-    /// Everything up to here was handed out.
+    /// All events up to this position have been returned.
     position: Option<(Lineage, Revision)>,
-    /// A part of the snapshot was handed out and its end was not: there is nothing to resume from.
+    /// The snapshot has been returned only in part, so there is no position to resume from.
     mid_snapshot: bool,
-    /// Whether [`WatchItem::Begin`] was handed out.
+    /// Whether [`WatchItem::Begin`] has been returned.
     begun: bool,
-    /// Since the stream broke; `None` while items arrive.
+    /// Set when the stream breaks, and cleared by the next item.
     outage: Option<Outage>,
-    /// Bytes consumed and not granted again.
+    /// Bytes consumed since credit was last granted.
     ungranted: u32,
     ended: bool,
 }
 
-/// A watch without a stream.
+/// The reconnect state of a watch whose stream broke.
 #[derive(Debug)]
 struct Outage {
     began: Instant,
     pauses: Pauses,
-    /// When to connect again, whoever asks before.
+    /// The earliest time of the next reconnect attempt.
     retry_at: Instant,
 }
 
@@ -64,15 +64,17 @@ impl Watch {
         Ok(watch)
     }
 
-    /// Where the watch stands: a later one resumes here.
+    /// The current position, from which a later watch can resume.
     pub const fn position(&self) -> Option<(Lineage, Revision)> {
         self.position
     }
 
-    /// The next item, or `None` once the deadline has passed; with one that has passed already, what has arrived. Where the
-    /// connection broke, an attempt to connect again may take a second longer. Errors:
-    /// [`Code::OutOfRange`] when the events after the position are gone, and whatever keeps the watch from resuming. Called again
-    /// after an error, it tries again to resume, which a watch that broke within its snapshot cannot.
+    /// Returns the next item, or `None` once the deadline has passed. With a deadline in the past, it returns only an
+    /// item that has already arrived. A reconnect attempt may overrun the deadline by a second.
+    ///
+    /// # Errors
+    /// [`Code::OutOfRange`] if the events after the position are gone, or any error that prevents resuming. The next
+    /// call tries to resume again. A watch that broke during its snapshot cannot resume.
     pub fn next_until(&mut self, deadline: Option<Instant>) -> Result<Option<WatchItem>, ClientError> {
         let deadline = deadline.map(|deadline| deadline.max(monotonic() + SHORTEST_WAIT));
         loop {
@@ -95,7 +97,7 @@ impl Watch {
                 Err(ClientError::Lost(status)) if status.code == Code::DeadlineExceeded && deadline.is_some() => {
                     return Ok(None);
                 }
-                // Without a deadline it is the connection whose time was over: nothing answers there any more.
+                // Without a deadline, a timeout means that the connection is dead, so it leads to a reconnect too.
                 Err(error) if error.may_pass() => self.pause(error)?,
                 Err(error) => {
                     self.put_off();
@@ -105,7 +107,7 @@ impl Watch {
         }
     }
 
-    /// Notes how far the item takes the watch; `None` for one that the caller has seen the like of.
+    /// Advances the position past an item. Returns `None` for the repeated `Begin` after a reconnect.
     fn admit(&mut self, item: WatchItem) -> Option<WatchItem> {
         self.outage = None;
         match &item {
@@ -145,7 +147,7 @@ impl Watch {
                     self.ungranted += header.length;
                     if self.ungranted >= INITIAL_CREDIT / 2 {
                         let credit = self.ungranted.to_le_bytes();
-                        // What has arrived counts all the same, and the watch goes on after it.
+                        // If the grant fails, still return this item. The watch then resumes after it.
                         match connection.send(FrameKind::Credit, header.stream, &credit, monotonic() + self.patience) {
                             Ok(()) => self.ungranted = 0,
                             Err(_) => self.stream = None,
@@ -172,9 +174,9 @@ impl Watch {
         self.client.connection = None;
         let now = monotonic();
         let patience = now + self.patience;
-        // Whoever comes back every few milliseconds could never connect over a long line.
+        // Allow at least `ATTEMPT`, or a caller with short deadlines could never connect over a high-latency link.
         match self.open(deadline.map_or(patience, |deadline| deadline.max(now + ATTEMPT).min(patience))) {
-            // A manager that starts listens before it has read its log, and answers after.
+            // Retry timeouts too: a starting manager listens at once, but answers only after it has read its log.
             Err(error) if error.may_pass() || error.status().code == Code::DeadlineExceeded => self.pause(error),
             Err(error) => {
                 self.put_off();
@@ -184,8 +186,8 @@ impl Watch {
         }
     }
 
-    /// Puts off the next attempt, or gives up with the last one's error once the patience is over; whoever asks again has as much
-    /// of it again.
+    /// Schedules the next attempt, or returns `error` once the reconnect timeout has passed. The timeout then restarts
+    /// for the next call.
     fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
         let patience = self.patience;
         let outage = self.put_off();
@@ -196,7 +198,7 @@ impl Watch {
         Err(error)
     }
 
-    /// Gives up the stream, and has the next attempt wait.
+    /// Drops the stream and schedules the next attempt with backoff.
     fn put_off(&mut self) -> &mut Outage {
         self.stream = None;
         let now = monotonic();
@@ -210,7 +212,7 @@ impl Watch {
         let body = request::encode(Call::Watch, u32::MAX, None, &envelope::encode(&self.request));
         let connection = self.client.connection(deadline)?;
         let stream = connection.open(&body, deadline)?;
-        // One change may be larger than the first credit; with a frame's worth on top every item fits at any time.
+        // One change may exceed the initial credit. With one maximum frame of extra credit, every item always fits.
         let credit = u32::try_from(MAX_FRAME_BYTES).expect("4 MiB fits into 32 bits");
         connection.send(FrameKind::Credit, stream, &credit.to_le_bytes(), deadline)?;
         self.stream = Some(stream);
