@@ -1,8 +1,8 @@
-//! `skep doctor`: looks at a manager from all sides, says what is well and what is not, and what to do about it.
+//! `skep doctor`: checks a node's health, and suggests a fix for each problem.
 //!
-//! [`facts`] collects, from the running manager as far as it answers, from its process, and from its directory, which is
-//! only read; nothing needs a leader, a majority or even a manager. [`checks`] judges, from the facts alone. A new check
-//! is one row of its table.
+//! [`facts`] collects data from the control socket, the process and the data directory, which it only reads. It needs
+//! no leader, no majority and not even a running manager. [`checks`] evaluates only those facts. To add a check, add a
+//! row to its table.
 
 mod addresses;
 mod checks;
@@ -15,7 +15,7 @@ use super::args::Common;
 use super::exit::{Ended, Exit};
 use super::output::{Output, Written, clean};
 
-/// `skep doctor`.
+/// Runs `skep doctor`.
 pub fn run(common: &Common, out: &mut Output) -> Ended {
     let findings = examine(&facts::collect(common)?);
     if out.json {
@@ -30,7 +30,7 @@ pub fn run(common: &Common, out: &mut Output) -> Ended {
     Ok(exit(&findings))
 }
 
-/// One flat row for each finding.
+/// Returns the findings as a JSON array of flat objects.
 pub fn rows(findings: &[Finding]) -> Value {
     let row = |finding: &Finding| {
         json!({
@@ -43,7 +43,7 @@ pub fn rows(findings: &[Finding]) -> Value {
     findings.iter().map(row).collect()
 }
 
-/// `ok|warn|FAIL  check  what  — what to do`.
+/// Formats each finding as `ok|warn|FAIL  check  text  — hint`.
 pub fn lines(findings: &[Finding]) -> Vec<String> {
     let line = |finding: &Finding| {
         let level = match finding.severity {
@@ -60,7 +60,7 @@ pub fn lines(findings: &[Finding]) -> Vec<String> {
     findings.iter().map(line).collect()
 }
 
-/// 0 when nothing fails, whatever there is to warn of; 5 when data is damaged; 4 when something else fails.
+/// Returns the exit code: 5 if data is damaged, 4 for any other failure, and otherwise 0, even with warnings.
 pub fn exit(findings: &[Finding]) -> Exit {
     match findings.iter().map(|finding| finding.severity).max() {
         Some(Severity::Damage) => Exit::Damaged,

@@ -1,4 +1,4 @@
-//! What there is to know of the addresses of a node's ports, and of those of the swarm's nodes.
+//! Collects facts about the addresses of this node's ports and of the swarm's nodes.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -20,16 +20,16 @@ pub struct AddressFacts {
     pub notes: PortNotes,
     /// The addresses of `--publish-addr` that the machine does not have.
     pub absent_ips: Vec<IpAddr>,
-    /// Why the task ports of containers are not guarded.
+    /// Why the firewall rules for the containers' task ports could not be installed.
     pub firewall_error: Option<String>,
-    /// The networks whose subnets contain addresses of nodes, in words.
+    /// A message for each network whose subnet contains a node's address.
     pub subnet_conflicts: Vec<String>,
-    /// The nodes whose stated address is not used: the name, that address, and the one that is used.
+    /// The nodes whose advertised address was rejected, as (host name, advertised address, address in use).
     pub refused: Vec<(String, String, String)>,
 }
 
 impl AddressFacts {
-    /// `manager` is the control socket, if a manager answers there. It needs no leader.
+    /// `manager` is the control socket, if a manager answers there. The reads are stale, so no leader is needed.
     pub fn collect(dir: &Path, manager: Option<&Path>, timeout: Duration) -> Self {
         let notes = PortNotes::read(dir);
         let mut facts = Self {

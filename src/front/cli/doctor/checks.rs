@@ -1,4 +1,4 @@
-//! What the facts mean. No clock, no files: everything comes from [`Facts`].
+//! The checks. They read no clock and no files: all input comes from [`Facts`].
 
 use super::facts::{DirFacts, Facts, JOINING, Silence, Told};
 use crate::base::types::MemberRole;
@@ -8,21 +8,21 @@ use crate::manager::control::{OUTLIVED, even_managers};
 
 mod ports;
 
-/// How bad something is, the worst last.
+/// The severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Works, and will not if something else happens.
+    /// The node works, but is at risk.
     Warn,
-    /// Does not work.
+    /// Something does not work.
     Fail,
     /// Data is damaged.
     Damage,
 }
 
 impl Severity {
-    /// As JSON shows it.
+    /// The name used in JSON output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -38,21 +38,20 @@ impl Severity {
 pub struct Finding {
     /// The check's name: stable, for scripts.
     pub check: &'static str,
-    /// How bad it is.
     pub severity: Severity,
-    /// What is so.
+    /// What the check observed.
     pub text: String,
-    /// What to do about it, or empty.
+    /// The suggested fix, or empty.
     pub hint: String,
 }
 
-/// A finding before it has its check's name.
+/// A finding without its check's name: severity, text and hint.
 type Found = (Severity, String, String);
 
-/// A check: what it finds, or nothing when there is nothing to judge.
+/// A check returns its findings, or none if it does not apply.
 type Check = fn(&Facts) -> Vec<Found>;
 
-/// Every check, in the order in which a person wants to read them.
+/// Every check, in output order.
 const CHECKS: [(&str, Check); 30] = [
     ("daemon", daemon),
     ("stopped", stopped),
@@ -97,23 +96,23 @@ pub fn examine(facts: &Facts) -> Vec<Finding> {
 const MIB: u64 = 1 << 20;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// Clocks further apart confuse people who read logs and certificates.
+/// Warn above this clock offset, which makes the times in logs and certificates confusing.
 const CLOCK_WARNING_MS: u64 = 2000;
-/// Entries: a member so far behind is catching up, or cannot.
+/// Warn if a member is more than this many log entries behind.
 const LAG_ENTRIES: u64 = 10_000;
-/// A disk with less takes no new segment and no snapshot soon.
+/// Warn below this much free space: soon a new segment or snapshot will not fit.
 const SPACE_WARNING: u64 = 512 * MIB;
-/// A segment, its successor made ahead, and nothing else.
+/// Fail below this much free space, which fits only one segment and its preallocated successor.
 const SPACE_FAILURE: u64 = 64 * MIB;
-/// Hold-ups of every write that people notice; etcd asks for 10 ms.
+/// Warn above this 99th-percentile sync latency, which noticeably delays writes. etcd recommends 10 ms.
 const SYNC_WARNING_US: u64 = 100_000;
-/// From here on the disk may make leaders hand over.
+/// Fail if a sync has been pending for this long. Such a stall may make a leader transfer its leadership.
 const STALL_MS: u64 = 2000;
-/// Several times what makes a snapshot due by default.
+/// Warn above this log size, which is several times the default snapshot threshold.
 const LOG_WARNING: u64 = 512 * MIB;
-/// More elections in an hour than stops and starts explain.
+/// Warn above this many elections in an hour, which is more than restarts explain.
 const ELECTIONS: usize = 5;
-/// Before a certificate ends.
+/// Warn this long before the certificate expires.
 const CERTIFICATE_WARNING_MS: u64 = 14 * DAY_MS;
 
 fn ok(text: impl Into<String>) -> Vec<Found> {
@@ -142,7 +141,7 @@ fn status(facts: &Facts) -> Option<&StatusReport> {
 
 fn start(facts: &Facts) -> String {
     if facts.dir.node.is_none() {
-        // An order to start it would begin another swarm.
+        // Do not suggest starting the node: in an empty directory that would create a new swarm.
         let path = facts.dir.path.display();
         return format!(
             "{path} holds no data: check that its disk is mounted, or give the node's directory with --data-dir"
@@ -196,8 +195,8 @@ fn daemon(facts: &Facts) -> Vec<Found> {
     fail(format!("no manager runs: {why}"), start(facts) + then + "; `journalctl -u skep -n 50` says why it stopped")
 }
 
-/// A member that was rolled back, or that a majority contradicts, starts like any other, and stops when the others have
-/// looked at it: only what it left behind tells.
+/// Reports why the node last stopped by itself. A member that was rolled back, or whose state differs from the
+/// majority's, starts normally and stops once its peers have checked it. Only the file that it leaves shows why.
 fn stopped(facts: &Facts) -> Vec<Found> {
     let runs = told(facts).is_some() || facts.worker.is_some();
     let Some(stopped) = facts.dir.stopped.as_ref().filter(|_| !runs) else { return Vec::new() };
@@ -205,7 +204,7 @@ fn stopped(facts: &Facts) -> Vec<Found> {
     if stopped.exit == Exit::Damaged as u8 { damage(said, &stopped.hint) } else { fail(said, &stopped.hint) }
 }
 
-/// The reason on disk is current only while the node runs.
+/// Reports an unavailable executor. The error recorded on disk is current only while the node runs.
 fn executor(facts: &Facts) -> Vec<Found> {
     let runs = told(facts).is_some() || facts.worker.is_some();
     let Some(reason) = facts.dir.executor_error.as_ref().filter(|_| runs) else { return Vec::new() };
@@ -251,7 +250,7 @@ fn version(facts: &Facts) -> Vec<Found> {
 const JOIN_HINT: &str = "see its log; the manager that it joins must be reachable, have a leader, and be able to \
      connect back; if joins need approval, run `skep node approve NODE` on that manager";
 
-/// A worker is well when it has a manager; what it warns of itself is all that it knows.
+/// A worker is healthy if it is connected to a manager. Its own warnings are the only other information available.
 fn worker_state(status: &StatusReport) -> Vec<Found> {
     let said = status.warnings.join("; ");
     match &status.manager {
@@ -295,7 +294,7 @@ fn state(facts: &Facts) -> Vec<Found> {
     }
 }
 
-/// What the manager warns of itself, except what another check judges.
+/// Reports the manager's own warnings, except those that another check covers.
 fn warnings(facts: &Facts) -> Vec<Found> {
     let (Some(told), Some(status)) = (told(facts), status(facts)) else { return Vec::new() };
     let even = even_managers(status.voters as usize);
@@ -344,7 +343,7 @@ fn quorum(facts: &Facts) -> Vec<Found> {
     let said = format!("{reachable} of {voters} voters can be reached from here, and {majority} are needed");
     if reachable < majority {
         let hint = if status.warnings.iter().any(|warning| warning.starts_with(OUTLIVED)) {
-            // Recovering this one too would make yet another swarm.
+            // Do not suggest `skep recover`: it would create yet another swarm.
             format!(
                 "another swarm rejects this manager (see warnings above): to use that swarm, stop this manager and \
                  its tasks (`skep shim --stop --data-dir {0}`), move {0} away \
@@ -504,7 +503,7 @@ fn disk_space(facts: &Facts) -> Vec<Found> {
         let (free, needed) = (size(*free_bytes), size(*needed_bytes));
         return fail(format!("{free} are free at {dir}: writes are refused until {needed} more are free"), hint);
     }
-    // A manager that runs says what it needs, and has kept most of it.
+    // A running manager reports its own shortage (above), and has already reserved most of the space that it needs.
     let least = if told(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
     if free < least || inodes == 0 {
         return fail(said, hint);
@@ -552,7 +551,8 @@ fn log_size(facts: &Facts) -> Vec<Found> {
     }
     let by_kind = told.diagnosis.metrics.lines().filter(|line| line.starts_with("skep_store_object_bytes{"));
     let objects = by_kind.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).fold(0, u64::saturating_add);
-    // One is due at twice the objects, and later for the voters that wait their turn.
+    // A snapshot is due when the log is twice the size of the objects. Allow more, because voters stagger their
+    // snapshots.
     if raft.log_bytes > LOG_WARNING.max(objects.saturating_mul(4)) {
         let hint = "`skep raft snapshot` writes one now; `skep cluster inspect` shows when they are due";
         return warn(said, hint);
@@ -564,11 +564,11 @@ const JOIN_ANEW: &str = "with a majority of the others alive, remove this member
      NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory aside and join \
      again with `skep run --join HOST:PORT --token-file FILE`";
 
-/// The log on disk. While a manager writes it only its surroundings are judged.
+/// Checks the log on disk. Its contents are verified only while no manager is running.
 fn log(facts: &Facts) -> Vec<Found> {
     let dir = &facts.dir;
     let member = matches!(&dir.node, Some(Ok(phase)) if phase == "member");
-    // A worker that was a manager may still have its former log there, and one that manages again has another.
+    // A retired log alone is no failure: a demoted manager keeps one, and gets a new log if it is promoted again.
     if let Some(retired) = dir.retired.as_ref().filter(|_| member && !dir.has_log) {
         let hint = "to join again, stop the node's tasks (`skep shim --stop --data-dir DIR`), move the whole \
              directory aside and start with --join and a token";
@@ -692,7 +692,7 @@ fn token(facts: &Facts) -> Vec<Found> {
     }
 }
 
-/// `1.2 s`, `3 min`, `2 h`, `40 days`.
+/// Formats a duration, such as `1.2 s`, `3 min`, `2 h` or `40 days`.
 fn age(ms: u64) -> String {
     let seconds = ms as f64 / 1000.0;
     match seconds {
@@ -703,7 +703,7 @@ fn age(ms: u64) -> String {
     }
 }
 
-/// `12 KiB`, `3.4 GiB`.
+/// Formats a size, such as `12 KiB` or `3.4 GiB`.
 fn size(bytes: u64) -> String {
     match bytes {
         0..MIB => format!("{} KiB", bytes / 1024),

@@ -1,4 +1,4 @@
-//! What there is to know of a manager: asked, looked up under `/proc`, and read from its directory. Nothing is changed.
+//! Collects facts about a node from its control socket, `/proc` and its data directory. Changes nothing.
 
 use std::fmt;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -20,72 +20,69 @@ use crate::front::cli::{context, wal};
 use crate::node::{repair, retired_logs};
 use crate::transport::client::Client;
 
-/// Everything that the checks judge.
+/// The input of the checks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Facts {
-    /// The wall clock.
+    /// The wall clock, in milliseconds since 1970.
     pub now_ms: u64,
-    /// This build.
+    /// The version of this binary.
     pub version: String,
     /// The control socket that was tried.
     pub socket: PathBuf,
-    /// What the manager says, or why it says nothing.
+    /// The manager's report, or why there is none.
     pub manager: Result<Box<Told>, Silence>,
-    /// What a worker says of itself, where one answers: it keeps nothing else that can be judged.
+    /// The status of the node, if it is a running worker. A worker reports nothing else.
     pub worker: Option<Box<StatusReport>>,
-    /// Its directory.
     pub dir: DirFacts,
-    /// Its process, if there is one that can be looked at.
+    /// The node's process, if it is visible in `/proc`.
     pub process: Option<ProcessFacts>,
-    /// A join token lies here, with these permission bits.
+    /// The path and permission bits of the join token file, if it exists.
     pub token: Option<(PathBuf, u32)>,
-    /// Its ports, and the addresses of the swarm's nodes.
+    /// The node's ports, and the addresses of the swarm's nodes.
     pub addresses: AddressFacts,
 }
 
-/// What a running manager tells.
+/// The answers of a running manager.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Told {
-    /// Its health.
     pub diagnosis: Diagnosis,
-    /// Its status; `None` when it does not tell, such as before it has joined.
+    /// `None` if the status query failed, for example before the manager has joined.
     pub status: Option<StatusReport>,
-    /// The Raft group as it knows it.
+    /// The Raft members that the manager knows.
     pub members: Vec<MemberReport>,
 }
 
-/// A data directory as it lies there.
+/// The state of a data directory on disk.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DirFacts {
-    /// Where.
     pub path: PathBuf,
-    /// Why it cannot be read; `None` when it can.
+    /// Why the directory cannot be read; `None` if it can.
     pub unreadable: Option<String>,
-    /// Permission bits.
+    /// The directory's permission bits.
     pub mode: u32,
-    /// Files that others than the owner may read or write.
+    /// The files that grant any permission to the group or to others.
     pub open_files: Vec<String>,
-    /// `node.json`: absent, unreadable or malformed, or its phase.
+    /// The phase in `node.json`, or why the file is unreadable or malformed; `None` if it is absent.
     pub node: Option<Result<String, String>>,
-    /// The process that holds the lock.
+    /// The id of the process that holds the directory's lock.
     pub locked_by: Option<u32>,
     /// The node's certificate.
     pub certificate: Option<Result<Identity, String>>,
-    /// A file that no node starts without, and that is not there.
+    /// The first required key or certificate file that is missing.
     pub missing: Option<&'static str>,
-    /// Why it must not take part in the group any more, as `node.json` says.
+    /// Why the node must no longer take part in Raft, according to `node.json`.
     pub barred: Option<String>,
     /// The keys are sealed under the unlock key.
     pub is_sealed: bool,
-    /// There is a log.
+    /// `raft/` contains a log segment.
     pub has_log: bool,
-    /// Bytes of log and snapshots.
+    /// The disk usage of the log and the snapshots.
     pub raft_bytes: u64,
-    /// What is wrong with the log, when it was read: only while no manager writes it.
+    /// The damage found in the log. The log is checked only while no manager is running.
     pub damage: Option<String>,
-    /// What recovery cut off and kept.
+    /// The number of files in `raft/lost+found`, where recovery keeps the data that it truncated.
     pub lost_and_found: usize,
-    /// The log of a member that was removed.
+    /// The directory to which the log was moved when this member was removed.
     pub retired: Option<String>,
     /// Why the last process stopped by itself.
     pub stopped: Option<StoppedFacts>,
@@ -95,42 +92,41 @@ pub struct DirFacts {
     pub unreachable_peers: Vec<String>,
     /// The node's container engine, or why it could not be used.
     pub engine: Option<Result<String, String>>,
-    /// Bytes free to its owner, and in all, and free inodes.
+    /// The disk's available bytes, total bytes and free inodes.
     pub disk: Option<(u64, u64, u64)>,
-    /// It, or that of the log, can no longer be written.
+    /// The file system of the data directory or of the log is mounted read-only.
     pub read_only: bool,
 }
 
-/// Why a process stopped by itself, as it left it in its directory.
+/// The record that a node writes to its data directory when it stops by itself.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 pub struct StoppedFacts {
-    /// Its exit code.
+    /// The exit code of the process.
     pub exit: u8,
-    /// Why.
+    /// Why the node stopped.
     pub reason: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub hint: String,
 }
 
-/// A process.
+/// Facts about the node's process, from `/proc`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessFacts {
-    /// Its id.
     pub pid: u32,
-    /// Files it has open, and may have.
+    /// The number of open files, and its limit.
     pub files: Option<(u64, u64)>,
 }
 
-/// Why a manager tells nothing.
+/// Why there is no report from a manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Silence {
-    /// Its keys are locked.
+    /// The manager is waiting for the unlock key.
     Locked,
-    /// It has not joined its swarm yet; what it waits for.
+    /// The node has not joined its swarm yet. The text says what it is waiting for.
     Joining(String),
-    /// It does not listen to whoever asks; why, and what to do about it.
+    /// The user may not use the control socket. Holds the message and the hint.
     Denied(String, String),
-    /// Nobody answers, or not as a manager does.
+    /// Nothing answers on the socket, or the answer is not a manager's.
     Other(String),
 }
 
@@ -144,10 +140,10 @@ impl fmt::Display for Silence {
     }
 }
 
-/// What is said of a node that is about to join.
+/// The message for a node that is still joining.
 pub const JOINING: &str = "it has not joined its swarm yet";
 
-/// Collects everything, from whatever answers.
+/// Collects the facts from every source that is available.
 pub fn collect(common: &Common) -> Result<Facts, Failure> {
     let (dir, socket) = places(common)?;
     let (manager, worker) = ask(common, &socket);
@@ -167,8 +163,8 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
     })
 }
 
-/// The data directory and the control socket. With a socket alone the directory is the one that it lies in, if that is a
-/// manager's.
+/// Returns the data directory and the control socket. If only `--socket` is given, the socket's parent is used as the
+/// data directory, provided that it contains `node.json`.
 pub fn places(common: &Common) -> Result<(PathBuf, PathBuf), Failure> {
     match (common.socket.as_slice(), &common.data_dir) {
         ([], _) => {
@@ -185,7 +181,8 @@ pub fn places(common: &Common) -> Result<(PathBuf, PathBuf), Failure> {
     }
 }
 
-/// What a manager tells, or why there is none that does; what a worker tells, if it is one.
+/// Queries the control socket. Returns the manager's report or why there is none, and the status if the node is a
+/// worker.
 fn ask(common: &Common, socket: &Path) -> (Result<Box<Told>, Silence>, Option<Box<StatusReport>>) {
     let timeout = common.timeout;
     let mut client = match Client::local(socket, timeout) {
@@ -271,14 +268,14 @@ fn look_at(path: &Path, running: bool) -> DirFacts {
     let disks: Vec<_> = [path, &raft].into_iter().filter_map(|dir| rustix::fs::statvfs(dir).ok()).collect();
     facts.read_only = disks.iter().any(|stat| stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
     facts.disk = disks.into_iter().min_by_key(|stat| stat.f_bavail * stat.f_frsize).map(|stat| {
-        // Some file systems, such as btrfs, have no number of inodes to run out of.
+        // Some file systems, such as btrfs, have no inode limit and report a total of 0.
         let inodes = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
         (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize, inodes)
     });
     facts
 }
 
-/// The text of a file; `None` when there is none.
+/// Reads a text file. Returns `None` if it does not exist.
 fn read(path: &Path) -> Option<Result<String, String>> {
     match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -297,7 +294,7 @@ fn phase(text: &str) -> Result<String, String> {
     value["phase"].as_str().map(str::to_owned).ok_or_else(|| "it names no phase".to_owned())
 }
 
-/// The names in a directory, in order; none when it cannot be read.
+/// Returns the sorted names in a directory, or an empty list if it cannot be read.
 pub fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
@@ -305,20 +302,20 @@ pub fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-/// What makes a manager refuse to start from the log in this data directory, in words.
+/// Describes the log damage, if any, that would keep a manager from starting in this data directory.
 fn damage(dir: &Path) -> Option<String> {
-    // What a snapshot holds can be checked with its key only. Where that is locked, headers and checksums are looked at.
+    // Verifying a snapshot's contents needs its key. If the key is locked, only headers and checksums are checked.
     let keys = repair::data_keys(dir, None).ok().flatten();
     match crate::consensus::wal::inspect(&RealDisk, &dir.join("raft"), keys.as_ref()) {
         Ok(mut inspecting) => {
-            // Batches bring their contents along, and a log may be larger than the memory.
+            // Skip batches: the log's data may not fit in memory.
             let found: Vec<Found> = inspecting.by_ref().filter(|found| !matches!(found, Found::Batch { .. })).collect();
             if let Some(error) = inspecting.failure() {
-                // A file that may not be read is no damaged one.
+                // A read error, such as a missing permission, is not damage.
                 debug!("the log in {} cannot be looked at: {error}", dir.display());
                 return None;
             }
-            // Every start makes a segment: that none can be read is not what a crash leaves.
+            // Every start creates a segment, so a crash alone cannot leave the log without a readable one.
             let none = !found.iter().any(|found| matches!(found, Found::Segment { .. }));
             let first = found.iter().find_map(|found| match found {
                 Found::Problem { file, what, .. } if none => Some(format!("{file} is damaged: {what}")),
@@ -330,14 +327,15 @@ fn damage(dir: &Path) -> Option<String> {
     }
 }
 
-/// Who holds the lock on this file. Trying to take it could make a manager that is just starting give up.
+/// Finds the process that holds the lock on this file in `/proc/locks`. Trying to take the lock instead could make a
+/// starting manager fail.
 fn locked_by(path: &Path) -> Option<u32> {
     let inode = std::fs::metadata(path).ok()?.ino().to_string();
     let locks = std::fs::read_to_string("/proc/locks").ok()?;
     holder(&locks, &inode)
 }
 
-/// From proc_locks(5): `1: FLOCK  ADVISORY  WRITE 4711 08:01:123 0 EOF`.
+/// Parses lines in the format of proc_locks(5): `1: FLOCK  ADVISORY  WRITE 4711 08:01:123 0 EOF`.
 fn holder(locks: &str, inode: &str) -> Option<u32> {
     locks.lines().find_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -358,7 +356,8 @@ fn process(pid: u32) -> Option<ProcessFacts> {
     proc.exists().then(|| ProcessFacts { pid, files: open.zip(limit) })
 }
 
-/// The token file that the process was told of, or the one that the service unit's comments name.
+/// Returns the path and mode of the token file: the process's `--token-file`, or else the path that the systemd unit's
+/// comments suggest.
 fn token(pid: Option<u32>) -> Option<(PathBuf, u32)> {
     let line = pid.and_then(|pid| std::fs::read(format!("/proc/{pid}/cmdline")).ok()).unwrap_or_default();
     let words: Vec<String> =
@@ -417,7 +416,7 @@ mod tests {
         std::fs::write(&path, bytes).unwrap();
         let damage = look_at(dir, false).damage.unwrap();
         assert!(damage.starts_with(&format!("{snapshot} is damaged at byte")), "{damage}");
-        // Without it there is nothing to say of the contents, and the rest is looked at all the same.
+        // Without the key the snapshot's contents cannot be verified, and the remaining checks pass.
         std::fs::write(dir.join("pki/node.key"), "no key").unwrap();
         assert_eq!(look_at(dir, false).damage, None);
     }

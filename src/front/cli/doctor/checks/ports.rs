@@ -50,7 +50,7 @@ pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
     found.collect()
 }
 
-/// The notes on disk are current only while the node runs.
+/// Whether the node is running. The port notes on disk are current only then.
 fn runs(facts: &Facts) -> bool {
     told(facts).is_some() || facts.worker.is_some()
 }

@@ -1,4 +1,4 @@
-//! One sound manager, and what each thing that is wrong with it makes the doctor say.
+//! Each test injects a fault into the facts of a healthy manager, and checks the findings.
 
 use std::path::PathBuf;
 
@@ -63,7 +63,7 @@ fn raft() -> RaftReport {
     }
 }
 
-/// A leader of three, with nothing wrong.
+/// The facts of a healthy leader of three managers.
 fn sound() -> Facts {
     let diagnosis = Diagnosis {
         pid: 77,
@@ -132,7 +132,7 @@ fn sound() -> Facts {
     }
 }
 
-/// A worker with a manager; it was a manager once.
+/// The facts of a connected worker that used to be a manager.
 fn worker() -> Facts {
     let mut facts = sound();
     let mut status = status_mut(&mut facts).clone();
@@ -143,8 +143,8 @@ fn worker() -> Facts {
     facts
 }
 
-/// What is wrong after `spoil`: the check, how bad, and parts of what it says and advises. Everything else stays as well
-/// as it was, except what `also` names.
+/// Applies `spoil` to healthy facts. Asserts that `check` reports `severity` with every string of `said` in its text or
+/// hint, and that no finding is more severe.
 #[track_caller]
 fn check(spoil: impl FnOnce(&mut Facts), check: &str, severity: Severity, said: &[&str]) -> Vec<Finding> {
     let mut facts = sound();
@@ -266,7 +266,7 @@ fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
     };
     let findings = check(outlived, "quorum", Severity::Fail, &["rejects this manager", "move /d away"]);
     assert!(findings.iter().all(|finding| !finding.hint.contains("skep recover")), "{findings:#?}");
-    // What the quorum's check says is not said again.
+    // The `warnings` check does not repeat the finding of the `quorum` check.
     let warned: Vec<_> = findings.iter().filter(|finding| finding.check == "warnings").collect();
     assert!(matches!(&warned[..], [warning] if warning.text.ends_with("away: why")), "{findings:#?}");
 }
@@ -300,7 +300,7 @@ fn what_is_wrong_with_the_group_is_a_warning() {
     check(|facts| told_mut(facts).diagnosis.events = events("election", 6, 5), "elections", Warn, &["6 elections"]);
     let findings = check(|facts| facts.version = "1.1".to_owned(), "version", Warn, &["runs 1.0, this is 1.1"]);
     assert_eq!(exit(&findings) as u8, 0);
-    // What happened long ago is history.
+    // Elections more than an hour ago are ignored.
     let mut old = sound();
     told_mut(&mut old).diagnosis.events = events("election", 60, HOUR_MS + 1);
     assert_eq!(exit(&examine(&old)) as u8, 0);
@@ -391,7 +391,7 @@ fn a_member_that_was_turned_away_says_so_when_it_does_not_run() {
     };
     check(turned_away(5), "stopped", Severity::Damage, &["was rolled back", "join"]);
     check(turned_away(3), "stopped", Severity::Fail, &["was rolled back"]);
-    // One that runs has left it behind.
+    // The record of the last stop is ignored while the node runs.
     let mut facts = sound();
     facts.dir.stopped = Some(stopped(5));
     assert!(examine(&facts).iter().all(|finding| finding.check != "stopped"));
@@ -460,7 +460,7 @@ fn a_worker_is_well_while_it_has_a_manager() {
         alone.severity == Severity::Fail && alone.text.contains("9 s ahead") && !alone.hint.is_empty(),
         "{alone:?}"
     );
-    // One that manages again has a log of its own beside the former one.
+    // A node that was promoted again has a new log beside the retired one.
     let mut again = sound();
     again.dir.retired = Some("raft.removed-5".to_owned());
     assert!(examine(&again).iter().all(|finding| finding.severity == Severity::Ok));
