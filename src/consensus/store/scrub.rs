@@ -40,7 +40,7 @@ pub enum Corruption {
         id: ObjectId,
     },
     /// An object is stored under another object's id.
-    #[error("the {kind} in the place of {key} in memory says that it is {found}")]
+    #[error("the {kind} stored under {key} in memory has the id {found}")]
     Place {
         /// The table.
         kind: Kind,
@@ -50,7 +50,7 @@ pub enum Corruption {
         found: ObjectId,
     },
     /// The digests of the remembered changes do not add up.
-    #[error("the remembered changes in memory add up to {found:032x}, and should to {expected:032x}")]
+    #[error("the checksum of the remembered changes in memory is {found:032x}, expected {expected:032x}")]
     Changes {
         /// The incremental sum.
         expected: u128,
@@ -58,7 +58,7 @@ pub enum Corruption {
         found: u128,
     },
     /// The objects' digests do not add up.
-    #[error("the objects in memory add up to {found:032x}, and should to {expected:032x}")]
+    #[error("the checksum of the objects in memory is {found:032x}, expected {expected:032x}")]
     Sum {
         /// The incremental sum.
         expected: u128,
@@ -270,7 +270,7 @@ mod tests {
             let stored = state.get(Kind::Config, ObjectId(4)).unwrap().clone();
             state.tables[Kind::Config as usize].corrupt(ObjectId(5), stored);
         };
-        check(corrupt, Some("says that it is"));
+        check(corrupt, Some("has the id"));
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
             };
             assert!(matches!(rot, Corruption::Sum { .. }), "{rot}");
         }
-        check(|state| state.objects_hash ^= 1 << 100, Some("the objects in memory add up"));
+        check(|state| state.objects_hash ^= 1 << 100, Some("the checksum of the objects"));
     }
 
     #[test]
