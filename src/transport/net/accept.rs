@@ -21,12 +21,12 @@ use crate::base::types::error::{Code, Status};
 use crate::base::types::{Caller, NodeId};
 
 /// The most unsent bytes that the kernel may buffer for one connection (`TCP_NOTSENT_LOWAT`).
-const UNSENT: u32 = 128 << 10;
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 /// How long accepting pauses after the process has run out of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The minimum interval between log lines about failed accepts.
-const COMPLAINTS: Duration = Duration::from_secs(60);
+const ACCEPT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The listening sockets.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(super) struct Listeners {
     /// Out of descriptors: nothing is accepted until the timer fires.
     paused: bool,
     /// When a failed accept was last logged.
-    complained: Option<Instant>,
+    error_logged_at: Option<Instant>,
 }
 
 impl Listeners {
@@ -127,10 +127,10 @@ impl<H: Handler> Net<H> {
             }
         };
         if let Some(Ok(accepted)) = &accepted
-            && accepted.descriptor() as u64 >= most_connected(matches!(accepted, Accepted::Tcp(..)))
+            && accepted.descriptor() as u64 >= descriptor_limit(matches!(accepted, Accepted::Tcp(..)))
         {
             // Make room for the new connection, because it may be from a peer.
-            match self.oldest_stranger(None, ConnectionId(u64::MAX)) {
+            match self.oldest_unauthenticated(None, ConnectionId(u64::MAX)) {
                 Some(oldest) => self.evict(oldest),
                 None => return Err(rustix::io::Errno::MFILE.into()),
             }
@@ -160,12 +160,12 @@ impl<H: Handler> Net<H> {
             return;
         }
         // At the open-file limit accept keeps failing, so rate-limit this log line.
-        if self.listeners.complained.is_none_or(|at| self.now.since(at) >= COMPLAINTS) {
-            self.listeners.complained = Some(self.now);
+        if self.listeners.error_logged_at.is_none_or(|at| self.now.since(at) >= ACCEPT_LOG_INTERVAL) {
+            self.listeners.error_logged_at = Some(self.now);
             error!("cannot accept connections for now: {error} (raise the limit of open files)");
         }
         // Evict an unauthenticated connection to free a descriptor for a peer.
-        if let Some(oldest) = self.oldest_stranger(None, ConnectionId(u64::MAX)) {
+        if let Some(oldest) = self.oldest_unauthenticated(None, ConnectionId(u64::MAX)) {
             self.evict(oldest);
         }
         self.listeners.paused = true;
@@ -204,12 +204,12 @@ impl<H: Handler> Net<H> {
         };
         if self.unauthenticated.len() > limits.unauthenticated_per_source
             && of_source(self) > limits.unauthenticated_per_source
-            && let Some(oldest) = self.oldest_stranger(Some(source), newcomer)
+            && let Some(oldest) = self.oldest_unauthenticated(Some(source), newcomer)
         {
             self.evict(oldest);
         }
         if self.unauthenticated.len() > limits.unauthenticated
-            && let Some(oldest) = self.oldest_stranger(None, newcomer)
+            && let Some(oldest) = self.oldest_unauthenticated(None, newcomer)
         {
             self.evict(oldest);
         }
@@ -217,7 +217,7 @@ impl<H: Handler> Net<H> {
 
     /// Returns the oldest unauthenticated connection other than `but`. Connections with an open request are included:
     /// otherwise a request that cannot be answered now would lock out later callers.
-    fn oldest_stranger(&self, source: Option<IpAddr>, but: ConnectionId) -> Option<ConnectionId> {
+    fn oldest_unauthenticated(&self, source: Option<IpAddr>, but: ConnectionId) -> Option<ConnectionId> {
         self.unauthenticated
             .iter()
             .copied()
@@ -233,13 +233,13 @@ impl<H: Handler> Net<H> {
 
     /// Closes a worker's connection if it uses a reserved descriptor, and returns whether it did. A worker can try
     /// another manager, whereas a manager that cannot connect may cost the quorum.
-    pub(super) fn turns_worker_away(&mut self, id: ConnectionId) -> bool {
+    pub(super) fn shed_worker(&mut self, id: ConnectionId) -> bool {
         let socket = self.connections.get(id).map(|connection| connection.link.socket());
         if !matches!(socket, Some(Socket::Tcp(socket)) if is_kept_back(socket)) {
             return false;
         }
-        if self.listeners.complained.is_none_or(|at| self.now.since(at) >= COMPLAINTS) {
-            self.listeners.complained = Some(self.now);
+        if self.listeners.error_logged_at.is_none_or(|at| self.now.since(at) >= ACCEPT_LOG_INTERVAL) {
+            self.listeners.error_logged_at = Some(self.now);
             error!("cannot accept more workers for now (raise the limit of open files)");
         }
         self.meters.evicted.add(1);
@@ -263,7 +263,7 @@ impl<H: Handler> Net<H> {
     fn refusal_of(&self, socket: &UnixStream) -> Option<Status> {
         let open = self.meters.open(Class::Local).get();
         let most = (self.settings.limits.local as u64).min(allow_open_files(0) / 3);
-        if open >= most || open >= OPERATORS && is_kept_back(socket) {
+        if open >= most || open >= RESERVED_CONNECTIONS && is_kept_back(socket) {
             let message = format!("too many connections on the local socket ({open})");
             let hint = "close idle clients, or raise the daemon's limit of open files (LimitNOFILE, or `ulimit -Hn`)";
             return Some(Status::new(Code::ResourceExhausted, message).with_hint(hint));
@@ -292,7 +292,7 @@ impl<H: Handler> Net<H> {
     }
 
     fn accept_http(&mut self, socket: TcpStream) {
-        if self.exchanges.len() as u64 >= OPERATORS && is_kept_back(&socket) {
+        if self.exchanges.len() as u64 >= RESERVED_CONNECTIONS && is_kept_back(&socket) {
             return self.meters.evicted.add(1);
         }
         let deadline = self.now + self.settings.limits.handshake;
@@ -389,13 +389,13 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Logs a warning about a peer. Repeats within [`WARN_AGAIN`] are logged at debug level.
+    /// Logs a warning about a peer. Repeats within [`WARNING_INTERVAL`] are logged at debug level.
     pub(super) fn warn_of_peer(&mut self, peer: NodeId, message: &str, hint: &str) {
         let hint = if hint.is_empty() { String::new() } else { format!(" (hint: {hint})") };
         // Deduplicate by hint, because a message may contain a time. Keep a list, because problems may alternate.
         let kind = if hint.is_empty() { message } else { &hint };
         let warned = self.warned.entry(peer).or_default();
-        warned.retain(|(when, _)| self.now.since(*when) < WARN_AGAIN);
+        warned.retain(|(when, _)| self.now.since(*when) < WARNING_INTERVAL);
         if warned.iter().any(|(_, of)| of == kind) {
             debug!("manager {peer}: {message}{hint}");
         } else {
@@ -406,7 +406,7 @@ impl<H: Handler> Net<H> {
 }
 
 /// The minimum interval between two warnings of the same kind about one peer.
-const WARN_AGAIN: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sets the socket options for low latency and dead-peer detection. They are optional, so errors are ignored.
 pub(super) fn tune(socket: &TcpStream) {
@@ -418,18 +418,18 @@ pub(super) fn tune(socket: &TcpStream) {
     let keepalive = socket2::TcpKeepalive::new().with_time(idle).with_interval(again).with_retries(3);
     let _ = socket.set_tcp_keepalive(&keepalive);
     // On a slow link the kernel would buffer megabytes of appends, and a heartbeat cannot overtake buffered data.
-    let _ = socket.set_tcp_notsent_lowat(UNSENT);
+    let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
 }
 
 /// This many local clients, and as many probes, may use reserved descriptors.
-const OPERATORS: u64 = 16;
+const RESERVED_CONNECTIONS: u64 = 16;
 
 /// Descriptors that connections from nodes may not use. A manager stops if it cannot open its next log segment.
 const SPARE_FILES: u64 = 64;
 
 /// Returns the lowest descriptor number that a connection may not use. The limit is higher for the local socket and
 /// probes, so that an operator can still inspect a manager that accepts no more nodes.
-fn most_connected(from_node: bool) -> u64 {
+fn descriptor_limit(from_node: bool) -> u64 {
     let allowed = allow_open_files(0);
     let spare = SPARE_FILES.min(allowed / 4);
     allowed - if from_node { spare } else { spare / 2 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::connection::{Connection, Purpose};
 use super::handler::{ConnectionId, Handler, Reply, StreamId, Target};
 use super::meters::Class;
-use super::requests::LAST_WORD;
+use super::requests::REPLY_MARGIN;
 use super::run::{Net, Timer};
 use super::wire::Serial;
 use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
@@ -19,10 +19,10 @@ use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 
 /// The most bytes of answers queued on an unauthenticated connection.
-const STRANGERS_QUEUE_BYTES: usize = 256 << 10;
+const UNAUTHENTICATED_QUEUE_BYTES: usize = 256 << 10;
 /// The most bytes of urgent frames queued on an unauthenticated connection. These are pongs, which are cheap to
 /// request.
-const STRANGERS_URGENT_BYTES: usize = 4 << 10;
+const UNAUTHENTICATED_URGENT_BYTES: usize = 4 << 10;
 /// The most bytes of answers queued on a worker's connection. Answers to workers are short.
 const WORKERS_QUEUE_BYTES: usize = 1 << 20;
 
@@ -36,7 +36,7 @@ pub(super) struct OutgoingCall {
     /// The bytes that the callee may still send; `None` when the answer is a single frame.
     window: Option<u32>,
     /// The timeout for the whole answer, or between two parts of a stream.
-    patience: Duration,
+    timeout: Duration,
     deadline: Instant,
     /// The connection was made for this call.
     owns_connection: bool,
@@ -52,16 +52,16 @@ impl<H: Handler> Net<H> {
         forwarded: Option<&Forwarded>,
         body: &Bytes,
     ) {
-        let last_word_ms = (deadline_ms / 10).min(LAST_WORD.as_millis() as u32);
-        let told_ms = if forwarded.is_some() { deadline_ms - last_word_ms } else { deadline_ms };
-        let request = Bytes::from(request::encode(call, told_ms, forwarded, body));
-        let patience = Duration::from_millis(u64::from(deadline_ms));
-        let deadline = self.now + patience;
+        let margin_ms = (deadline_ms / 10).min(REPLY_MARGIN.as_millis() as u32);
+        let callee_deadline_ms = if forwarded.is_some() { deadline_ms - margin_ms } else { deadline_ms };
+        let request = Bytes::from(request::encode(call, callee_deadline_ms, forwarded, body));
+        let timeout = Duration::from_millis(u64::from(deadline_ms));
+        let deadline = self.now + timeout;
         let mut outgoing = OutgoingCall {
             place: None,
             request: Bytes::new(),
             window: call.is_stream().then_some(INITIAL_CREDIT),
-            patience,
+            timeout,
             deadline,
             owns_connection: false,
         };
@@ -132,7 +132,7 @@ impl<H: Handler> Net<H> {
         } else {
             // Each part restarts the timeout.
             self.timers.remove(&(outgoing.deadline, Timer::Call(token)));
-            outgoing.deadline = now + outgoing.patience;
+            outgoing.deadline = now + outgoing.timeout;
             self.timers.insert((outgoing.deadline, Timer::Call(token)));
         }
         self.handler.replied(now, token, Reply::Answer { body, end }, &mut self.out);
@@ -254,7 +254,7 @@ impl<H: Handler> Net<H> {
         let limits = self.settings.limits;
         let Some(connection) = self.connections.get(id) else { return };
         let (bulk, urgent) = match connection.class {
-            _ if !connection.authenticated => (STRANGERS_QUEUE_BYTES, STRANGERS_URGENT_BYTES),
+            _ if !connection.authenticated => (UNAUTHENTICATED_QUEUE_BYTES, UNAUTHENTICATED_URGENT_BYTES),
             Class::Worker => (limits.queue_bytes.min(WORKERS_QUEUE_BYTES), limits.urgent_queue_bytes),
             _ => (limits.queue_bytes, limits.urgent_queue_bytes),
         };

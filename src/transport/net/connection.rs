@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use mio::Token;
 use rustc_hash::FxHashMap;
 
-use super::handler::{ConnectionId, Shown};
+use super::handler::{ConnectionId, ManagerClaim};
 use super::http::Exchange;
 use super::link::Link;
 use super::meters::Class;
@@ -78,7 +78,7 @@ pub(super) struct Connection {
     /// This is a link between managers: both hellos were accepted, and either side may send any frame.
     pub is_peer_link: bool,
     /// The other side's claim to be a manager, if it makes one.
-    pub shown: Shown,
+    pub shown: ManagerClaim,
     /// Open incoming requests, by stream.
     pub incoming: FxHashMap<u32, Open>,
     /// Tokens of our calls, by stream.
@@ -102,9 +102,9 @@ pub(super) struct Connection {
     /// The connection is in `Net::ready`, to be read.
     pub readable: bool,
     /// The other side may have closed, so keep reading after a short read to find the end of the stream.
-    pub eager: bool,
+    pub reads_to_end: bool,
     /// A write failed. The remaining input may hold the reason, so it is read before the connection is closed.
-    pub doomed: bool,
+    pub write_failed: bool,
     /// When the other side's certificate expires, in milliseconds since 1970.
     pub expires_ms: u64,
     /// The value of `Credentials::changes` when the handshake began.
@@ -127,7 +127,7 @@ impl Connection {
             dial,
             authenticated: false,
             is_peer_link: false,
-            shown: Shown::default(),
+            shown: ManagerClaim::default(),
             incoming: FxHashMap::default(),
             outgoing: HashMap::new(),
             deadline: None,
@@ -138,8 +138,8 @@ impl Connection {
             first_ping_ns: None,
             dirty: false,
             readable: false,
-            eager: false,
-            doomed: false,
+            reads_to_end: false,
+            write_failed: false,
             expires_ms: u64::MAX,
             credentials: 0,
             output_ended: false,
@@ -162,7 +162,7 @@ impl Connection {
     }
 
     /// Whether the other side's certificate had already expired at the handshake.
-    pub(super) const fn is_lent(&self) -> bool {
+    pub(super) const fn is_expired_peer(&self) -> bool {
         matches!(self.caller, Some(Caller::Node { expired: true, .. }))
     }
 

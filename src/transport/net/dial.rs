@@ -32,7 +32,7 @@ type Found = (String, io::Result<Vec<SocketAddr>>);
 /// Resolves host names, with one short-lived thread for each name.
 #[derive(Debug)]
 pub(super) struct Resolver {
-    bell: Arc<Wakeup>,
+    wakeup: Arc<Wakeup>,
     results: queue::Receiver<Found>,
     sender: queue::Sender<Found>,
     /// The dials that wait for each lookup.
@@ -42,9 +42,9 @@ pub(super) struct Resolver {
 }
 
 impl Resolver {
-    pub(super) fn new(bell: Arc<Wakeup>) -> Self {
+    pub(super) fn new(wakeup: Arc<Wakeup>) -> Self {
         let (sender, results) = queue::bounded(LOOKUPS, Gauge::default());
-        Self { bell, results, sender, waiting: BTreeMap::new(), known: BTreeMap::new() }
+        Self { wakeup, results, sender, waiting: BTreeMap::new(), known: BTreeMap::new() }
     }
 
     /// Whether any lookup has finished.
@@ -62,12 +62,12 @@ impl Resolver {
         if self.waiting.len() >= LOOKUPS {
             return Err((dial, io::Error::other("too many names are being looked up")));
         }
-        let (bell, sender, asked) = (self.bell.clone(), self.sender.clone(), name.clone());
+        let (wakeup, sender, asked) = (self.wakeup.clone(), self.sender.clone(), name.clone());
         let started = thread::spawn("resolve", move || {
             let found = asked.to_socket_addrs().map(Iterator::collect);
             // The queue cannot be full: it has one slot for each thread.
             let _ = sender.try_send((asked, found));
-            bell.ring();
+            wakeup.wake();
         });
         match started {
             Ok(_) => {
@@ -83,9 +83,9 @@ impl<H: Handler> Net<H> {
     /// Executes an effect of the `Peers` state machine.
     pub(super) fn peer_effect(&mut self, effect: Effect) {
         match effect {
-            Effect::Dial { peer, attempt, addr, hurried } => {
+            Effect::Dial { peer, attempt, addr, skip_lookup } => {
                 self.attempts.insert(attempt, None);
-                self.dial(peer, addr, Purpose::Peer(attempt), hurried);
+                self.dial(peer, addr, Purpose::Peer(attempt), skip_lookup);
             }
             Effect::Abort(attempt) => {
                 if let Some(Some(connection)) = self.attempts.remove(&attempt) {
@@ -107,13 +107,13 @@ impl<H: Handler> Net<H> {
     }
 
     /// Connects to `addr`, where `peer` must answer.
-    pub(super) fn dial(&mut self, peer: NodeId, addr: String, purpose: Purpose, hurried: bool) {
+    pub(super) fn dial(&mut self, peer: NodeId, addr: String, purpose: Purpose, skip_lookup: bool) {
         let mut dial = Dial { peer, purpose, addr, candidates: Vec::new() };
         if let Ok(literal) = dial.addr.parse() {
             dial.candidates.push(literal);
             return self.connect(dial);
         }
-        if hurried && let Some(known) = self.resolver.known.get(&dial.addr) {
+        if skip_lookup && let Some(known) = self.resolver.known.get(&dial.addr) {
             dial.candidates.clone_from(known);
             return self.connect(dial);
         }
@@ -190,12 +190,12 @@ impl<H: Handler> Net<H> {
         if let Purpose::Peer(attempt) = dial.purpose {
             self.attempts.insert(attempt, Some(id));
         }
-        self.set_deadline(id, Some(self.now + self.share(dial)));
+        self.set_deadline(id, Some(self.now + self.address_timeout(dial)));
         Ok(())
     }
 
     /// The connect timeout for one address. The total is split, so an unresponsive address leaves time for the others.
-    fn share(&self, dial: &Dial) -> Duration {
+    fn address_timeout(&self, dial: &Dial) -> Duration {
         self.settings.limits.handshake / u32::try_from(dial.candidates.len() + 1).unwrap_or(u32::MAX)
     }
 
@@ -227,7 +227,7 @@ impl<H: Handler> Net<H> {
             return self.settle();
         }
         let ends = event.is_read_closed() || event.is_error();
-        connection.eager |= ends;
+        connection.reads_to_end |= ends;
         if (event.is_readable() || ends) && !connection.readable {
             connection.readable = true;
             self.ready.push(id);
@@ -249,8 +249,8 @@ impl<H: Handler> Net<H> {
                     connection.stage = Stage::Handshaking;
                     let dial = connection.dial.clone();
                     if let Some(dial) = dial.filter(|dial| !dial.candidates.is_empty()) {
-                        let share = self.share(&dial);
-                        self.set_deadline(id, Some(self.now + share));
+                        let address_timeout = self.address_timeout(&dial);
+                        self.set_deadline(id, Some(self.now + address_timeout));
                     }
                     return self.mark_dirty(id);
                 }

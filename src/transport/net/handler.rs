@@ -11,12 +11,15 @@ use crate::base::types::{Caller, NodeId, RaftId, Standing, Status};
 
 /// The evidence with which a node claims to be a manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct ManagerClaim {
     /// When the node's certificate expires, in milliseconds since 1970. TLS has verified this value.
     pub certificate_ends_ms: u64,
     /// The Raft id from the node's hello. This value is not verified.
     pub raft_id: Option<RaftId>,
 }
+
+#[doc(hidden)]
+pub use ManagerClaim as Shown;
 
 /// Whether a manager was demoted. A lagging store may not know yet that the node was promoted, and that node may be the
 /// very leader from which the store must catch up.
@@ -176,7 +179,7 @@ pub trait Handler: Send {
     /// removal or demotion, [`Command::Judge`] makes the loop recheck open connections.
     fn standing(&self, node: NodeId) -> Standing;
     /// Classifies a node that connects as a manager although the store lists it as a worker.
-    fn demotion(&self, node: NodeId, shown: Shown) -> Demotion {
+    fn demotion(&self, node: NodeId, shown: ManagerClaim) -> Demotion {
         let _ = (node, shown);
         Demotion::Certain
     }

@@ -26,14 +26,14 @@ pub(super) enum Socket {
 
 /// Why a link failed.
 #[derive(Debug)]
-pub(super) enum Broken {
+pub(super) enum LinkError {
     /// The socket failed.
     Socket(io::Error),
     /// TLS failed, or the other side sent an alert.
     Tls(rustls::Error),
 }
 
-impl From<io::Error> for Broken {
+impl From<io::Error> for LinkError {
     fn from(error: io::Error) -> Self {
         Self::Socket(error)
     }
@@ -144,7 +144,7 @@ impl Link {
     }
 
     /// Reads once from the socket; plain bytes land in `plain`, which must have room for [`PLAIN`].
-    pub(super) fn read(&mut self, raw: &mut [u8], plain: &mut [u8]) -> Result<Received, Broken> {
+    pub(super) fn read(&mut self, raw: &mut [u8], plain: &mut [u8]) -> Result<Received, LinkError> {
         let Some(tls) = self.tls.as_mut() else {
             let Some(length) = read_some(&mut self.socket, &mut plain[..READ])? else {
                 return Ok(Received { drained: true, ..Received::default() });
@@ -163,7 +163,7 @@ impl Link {
                 Err(error) => {
                     // Send the TLS alert, so that the other side learns the reason.
                     let _ = tls.write_tls(&mut self.socket);
-                    return Err(Broken::Tls(error));
+                    return Err(LinkError::Tls(error));
                 }
             }
             while received.plain < plain.len() {

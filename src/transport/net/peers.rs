@@ -5,7 +5,8 @@
 //!
 //! When the last connection to a manager closes, its address is redialled at once, before the loss is reported. This
 //! redial is the probe. A refused connection means that the process is gone, so its followers can elect a new leader
-//! without waiting for a timeout. An unanswered probe proves nothing, and is reported as a plain loss after [`PROBE`].
+//! without waiting for a timeout. An unanswered probe proves nothing, and is reported as a plain loss after
+//! [`PROBE_TIMEOUT`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
 
 /// How long the redial after a loss may take before the loss is reported.
-const PROBE: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The retry delay for a probe that failed without being refused. A dying process closes its sockets one by one, so the
 /// probe may have entered the backlog of a listener that was about to close.
 const PROBE_RETRY: Duration = Duration::from_millis(5);
@@ -25,9 +26,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause between dials.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// A connection that lasted this long resets the backoff, so its peer is redialled at once.
-const STABLE: Duration = Duration::from_secs(1);
+const STABLE_LIFETIME: Duration = Duration::from_secs(1);
 /// A connection that lasted this long proves a running manager, rather than something that accepts and disconnects.
-const PROVED: Duration = Duration::from_millis(100);
+const MIN_HEALTHY_LIFETIME: Duration = Duration::from_millis(100);
 
 /// What the loop must do, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub(super) enum Effect {
         attempt: u64,
         addr: String,
         /// Use the cached addresses: there is no time to resolve the name again.
-        hurried: bool,
+        skip_lookup: bool,
     },
     /// Abort a dial attempt. No result is expected.
     Abort(u64),
@@ -236,16 +237,17 @@ impl Peers {
             }
         }
         let Some(lived) = lived else { return };
-        if lived >= STABLE {
+        if lived >= STABLE_LIFETIME {
             peer.pause = MIN_PAUSE;
         }
         if peer.outbound.is_none() && peer.inbound.is_none() && peer.reported {
             // Do not repeat a recent probe, unless the peer was really up since: a process may be killed twice in a
             // second.
-            let again = lived < PROVED && peer.last_probe.is_some_and(|last| now.since(last) < STABLE);
+            let again =
+                lived < MIN_HEALTHY_LIFETIME && peer.last_probe.is_some_and(|last| now.since(last) < STABLE_LIFETIME);
             if peer.addr.is_some() && !again {
                 peer.last_probe = Some(now);
-                peer.probe = Some(now + PROBE);
+                peer.probe = Some(now + PROBE_TIMEOUT);
                 let fresh = matches!(peer.dialling, Dialling::Running { since, .. } if since == now);
                 if !fresh {
                     if let Dialling::Running { attempt, .. } = peer.dialling {
@@ -253,7 +255,7 @@ impl Peers {
                     }
                     peer.dialling = Dialling::Paused { until: now };
                 }
-            } else if let Some(until) = peer.last_probe.map(|last| last + PROBE)
+            } else if let Some(until) = peer.last_probe.map(|last| last + PROBE_TIMEOUT)
                 && peer.addr.is_some()
                 && was_inbound
                 && now < until
@@ -268,7 +270,7 @@ impl Peers {
             }
         }
         if peer.addr.is_some() && peer.outbound.is_none() && peer.dialling == Dialling::Idle {
-            let until = if lived >= STABLE { now } else { now + pause(peer, &mut self.jitter) };
+            let until = if lived >= STABLE_LIFETIME { now } else { now + pause(peer, &mut self.jitter) };
             peer.dialling = Dialling::Paused { until };
         }
         if peer.addr.is_none() && peer.outbound.is_none() && peer.inbound.is_none() {
@@ -320,8 +322,8 @@ impl Peers {
                     let attempt = self.attempts;
                     peer.dialling = Dialling::Running { attempt, since: now, until: now + self.dial_timeout };
                     peer.renewed = false;
-                    let hurried = peer.probe.is_some();
-                    effects.push(Effect::Dial { peer: *id, attempt, addr: addr.clone(), hurried });
+                    let skip_lookup = peer.probe.is_some();
+                    effects.push(Effect::Dial { peer: *id, attempt, addr: addr.clone(), skip_lookup });
                 }
                 (Dialling::Running { attempt, until, .. }, _) if until <= now => failed.push((*id, attempt)),
                 _ => {}
@@ -419,16 +421,16 @@ mod tests {
     }
 
     /// The state machine, with the effects that it has produced since the last check.
-    struct Bench {
+    struct Fixture {
         peers: Peers,
         effects: Vec<Effect>,
     }
 
-    impl Bench {
+    impl Fixture {
         fn new() -> Self {
-            let mut bench = Self { peers: Peers::new(1, Duration::from_secs(5)), effects: Vec::new() };
-            bench.peers.set(at(0), vec![(PEER, "peer:1".to_owned())], &mut bench.effects);
-            bench
+            let mut fixture = Self { peers: Peers::new(1, Duration::from_secs(5)), effects: Vec::new() };
+            fixture.peers.set(at(0), vec![(PEER, "peer:1".to_owned())], &mut fixture.effects);
+            fixture
         }
 
         fn up(&mut self, ms: u64, number: u64, outbound: bool) {
@@ -460,8 +462,8 @@ mod tests {
         }
     }
 
-    fn dial(attempt: u64, hurried: bool) -> Effect {
-        Effect::Dial { peer: PEER, attempt, addr: "peer:1".to_owned(), hurried }
+    fn dial(attempt: u64, skip_lookup: bool) -> Effect {
+        Effect::Dial { peer: PEER, attempt, addr: "peer:1".to_owned(), skip_lookup }
     }
 
     fn lost(refused: bool) -> Effect {
@@ -470,45 +472,45 @@ mod tests {
 
     #[test]
     fn a_link_is_made_anew_before_the_former_one_closes() {
-        let mut bench = Bench::new();
-        bench.up(0, 1, true);
-        bench.check(&[dial(1, false), Effect::Connected(PEER)]);
-        bench.peers.renew(at(5), &mut bench.effects);
-        bench.check(&[dial(2, false)]);
+        let mut fixture = Fixture::new();
+        fixture.up(0, 1, true);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER)]);
+        fixture.peers.renew(at(5), &mut fixture.effects);
+        fixture.check(&[dial(2, false)]);
         // A second renewal starts no extra dial, and a failed dial is retried.
-        bench.peers.renew(at(6), &mut bench.effects);
-        bench.failed(7, 2, Failure::Other);
-        bench.check(&[]);
-        let next = bench.wait(7);
-        bench.check(&[dial(3, false)]);
-        assert_eq!(bench.peers.best(PEER), Some(connection(1)));
-        bench.up(next, 2, true);
-        bench.check(&[Effect::Close(connection(1))]);
-        bench.down(next, 1);
-        bench.check(&[]);
-        assert_eq!(bench.peers.best(PEER), Some(connection(2)));
+        fixture.peers.renew(at(6), &mut fixture.effects);
+        fixture.failed(7, 2, Failure::Other);
+        fixture.check(&[]);
+        let next = fixture.wait(7);
+        fixture.check(&[dial(3, false)]);
+        assert_eq!(fixture.peers.best(PEER), Some(connection(1)));
+        fixture.up(next, 2, true);
+        fixture.check(&[Effect::Close(connection(1))]);
+        fixture.down(next, 1);
+        fixture.check(&[]);
+        assert_eq!(fixture.peers.best(PEER), Some(connection(2)));
     }
 
     #[test]
     fn a_dial_that_ran_when_certificates_changed_is_followed_by_another() {
-        let mut bench = Bench::new();
-        bench.check(&[dial(1, false)]);
-        bench.peers.renew(at(1), &mut bench.effects);
-        bench.check(&[]);
-        bench.up(2, 1, true);
-        bench.check(&[Effect::Connected(PEER), dial(2, false)]);
-        bench.up(3, 2, true);
-        bench.check(&[Effect::Close(connection(1))]);
+        let mut fixture = Fixture::new();
+        fixture.check(&[dial(1, false)]);
+        fixture.peers.renew(at(1), &mut fixture.effects);
+        fixture.check(&[]);
+        fixture.up(2, 1, true);
+        fixture.check(&[Effect::Connected(PEER), dial(2, false)]);
+        fixture.up(3, 2, true);
+        fixture.check(&[Effect::Close(connection(1))]);
     }
 
     #[test]
     fn failed_dials_come_again_at_growing_intervals() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let (mut now, mut longest) = (0, 0);
         for attempt in 1..12 {
-            bench.check(&[dial(attempt, false)]);
-            bench.failed(now, attempt, Failure::Refused);
-            let next = bench.wait(now);
+            fixture.check(&[dial(attempt, false)]);
+            fixture.failed(now, attempt, Failure::Refused);
+            let next = fixture.wait(now);
             longest = longest.max(next - now);
             let bound = (50 << (attempt - 1)).min(2000);
             assert!((bound / 2..=bound).contains(&(next - now)), "attempt {attempt} after {} ms", next - now);
@@ -519,168 +521,168 @@ mod tests {
 
     #[test]
     fn who_waits_for_the_next_dial_can_be_told_not_to() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let mut now = 0;
         for attempt in 1..8 {
-            bench.check(&[dial(attempt, false)]);
-            bench.failed(now, attempt, Failure::Other);
+            fixture.check(&[dial(attempt, false)]);
+            fixture.failed(now, attempt, Failure::Other);
             if attempt < 7 {
-                now = bench.wait(now);
+                now = fixture.wait(now);
             }
         }
-        let Bench { peers, effects, .. } = &mut bench;
+        let Fixture { peers, effects, .. } = &mut fixture;
         peers.redial(at(now), effects);
-        bench.check(&[dial(8, false)]);
-        bench.failed(now, 8, Failure::Other);
-        assert!(bench.wait(now) - now <= 50);
-        bench.check(&[dial(9, false)]);
+        fixture.check(&[dial(8, false)]);
+        fixture.failed(now, 8, Failure::Other);
+        assert!(fixture.wait(now) - now <= 50);
+        fixture.check(&[dial(9, false)]);
         // A dial in progress is not restarted.
-        let Bench { peers, effects, .. } = &mut bench;
+        let Fixture { peers, effects, .. } = &mut fixture;
         peers.redial(at(now + 50), effects);
-        bench.check(&[]);
+        fixture.check(&[]);
     }
 
     #[test]
     fn a_dial_that_hangs_is_given_up() {
-        let mut bench = Bench::new();
-        bench.check(&[dial(1, false)]);
-        assert_eq!(bench.wait(0), 5000);
-        bench.check(&[Effect::Abort(1)]);
-        bench.wait(5000);
-        bench.check(&[dial(2, false)]);
+        let mut fixture = Fixture::new();
+        fixture.check(&[dial(1, false)]);
+        assert_eq!(fixture.wait(0), 5000);
+        fixture.check(&[Effect::Abort(1)]);
+        fixture.wait(5000);
+        fixture.check(&[dial(2, false)]);
     }
 
     #[test]
     fn a_loss_is_told_after_the_redial_was_refused_and_not_before() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.up(2, 2, false);
-        bench.check(&[dial(1, false), Effect::Connected(PEER)]);
-        bench.down(5000, 1);
-        bench.check(&[dial(2, false)]);
-        bench.down(5000, 2);
-        bench.check(&[]);
-        bench.failed(5001, 2, Failure::Refused);
-        bench.check(&[lost(true)]);
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.up(2, 2, false);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER)]);
+        fixture.down(5000, 1);
+        fixture.check(&[dial(2, false)]);
+        fixture.down(5000, 2);
+        fixture.check(&[]);
+        fixture.failed(5001, 2, Failure::Refused);
+        fixture.check(&[lost(true)]);
     }
 
     #[test]
     fn a_redial_that_fails_otherwise_is_repeated_and_then_told_as_silence() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.down(5000, 1);
-        bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true)]);
-        bench.failed(5002, 2, Failure::Other);
-        assert_eq!(bench.wait(5002), 5007);
-        bench.check(&[dial(3, true)]);
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.down(5000, 1);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true)]);
+        fixture.failed(5002, 2, Failure::Other);
+        assert_eq!(fixture.wait(5002), 5007);
+        fixture.check(&[dial(3, true)]);
         // The third dial hangs.
-        assert_eq!(bench.wait(5007), 5300);
-        bench.check(&[lost(false)]);
+        assert_eq!(fixture.wait(5007), 5300);
+        fixture.check(&[lost(false)]);
     }
 
     #[test]
     fn a_redial_that_succeeds_in_time_is_no_loss() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.down(5000, 1);
-        bench.up(5100, 2, true);
-        bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true), Effect::Reconnected(PEER)]);
-        assert_eq!(bench.peers.best(PEER), Some(connection(2)));
-        assert_eq!(bench.peers.next_deadline(), None, "an idle link needs no timer");
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.down(5000, 1);
+        fixture.up(5100, 2, true);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true), Effect::Reconnected(PEER)]);
+        assert_eq!(fixture.peers.best(PEER), Some(connection(2)));
+        assert_eq!(fixture.peers.next_deadline(), None, "an idle link needs no timer");
     }
 
     #[test]
     fn a_hello_that_is_read_after_its_senders_death_does_not_hide_the_refusal() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.down(2, 1);
-        bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true)]);
-        bench.up(2, 2, false);
-        bench.down(2, 2);
-        bench.check(&[Effect::Reconnected(PEER)]);
-        bench.failed(3, 2, Failure::Refused);
-        bench.check(&[lost(true)]);
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.down(2, 1);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true)]);
+        fixture.up(2, 2, false);
+        fixture.down(2, 2);
+        fixture.check(&[Effect::Reconnected(PEER)]);
+        fixture.failed(3, 2, Failure::Refused);
+        fixture.check(&[lost(true)]);
     }
 
     #[test]
     fn a_refusal_that_came_while_such_a_hello_counted_is_asked_for_again_at_once() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.down(2, 1);
-        bench.up(2, 2, false);
-        bench.failed(3, 2, Failure::Refused);
-        bench.down(3, 2);
-        bench.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true), Effect::Reconnected(PEER)]);
-        assert_eq!(bench.wait(3), 8);
-        bench.failed(9, 3, Failure::Refused);
-        bench.check(&[dial(3, true), lost(true)]);
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.down(2, 1);
+        fixture.up(2, 2, false);
+        fixture.failed(3, 2, Failure::Refused);
+        fixture.down(3, 2);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER), dial(2, true), Effect::Reconnected(PEER)]);
+        assert_eq!(fixture.wait(3), 8);
+        fixture.failed(9, 3, Failure::Refused);
+        fixture.check(&[dial(3, true), lost(true)]);
     }
 
     #[test]
     fn a_process_that_is_killed_twice_in_a_second_is_known_to_be_gone_both_times() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.check(&[dial(1, false), Effect::Connected(PEER)]);
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER)]);
         for (at, attempt) in [(5000, 2), (5300, 4)] {
-            bench.down(at, attempt - 1);
-            bench.check(&[dial(attempt, true)]);
-            bench.failed(at + 1, attempt, Failure::Refused);
-            bench.check(&[lost(true)]);
-            let again = bench.wait(at + 1);
-            bench.check(&[dial(attempt + 1, false)]);
-            bench.up(again, attempt + 1, true);
-            bench.check(&[Effect::Connected(PEER)]);
+            fixture.down(at, attempt - 1);
+            fixture.check(&[dial(attempt, true)]);
+            fixture.failed(at + 1, attempt, Failure::Refused);
+            fixture.check(&[lost(true)]);
+            let again = fixture.wait(at + 1);
+            fixture.check(&[dial(attempt + 1, false)]);
+            fixture.up(again, attempt + 1, true);
+            fixture.check(&[Effect::Connected(PEER)]);
         }
     }
 
     #[test]
     fn a_peer_that_accepts_and_hangs_up_is_not_dialled_without_pause() {
-        let mut bench = Bench::new();
-        bench.check(&[dial(1, false)]);
-        bench.up(1, 1, true);
-        bench.check(&[Effect::Connected(PEER)]);
-        bench.down(2, 1);
+        let mut fixture = Fixture::new();
+        fixture.check(&[dial(1, false)]);
+        fixture.up(1, 1, true);
+        fixture.check(&[Effect::Connected(PEER)]);
+        fixture.down(2, 1);
         // The first loss is probed at once.
-        bench.check(&[dial(2, true)]);
-        bench.up(3, 2, true);
-        bench.down(4, 2);
-        bench.check(&[Effect::Reconnected(PEER), lost(false)]);
-        assert!(bench.wait(4) >= 25);
-        bench.check(&[dial(3, false)]);
+        fixture.check(&[dial(2, true)]);
+        fixture.up(3, 2, true);
+        fixture.down(4, 2);
+        fixture.check(&[Effect::Reconnected(PEER), lost(false)]);
+        assert!(fixture.wait(4) >= 25);
+        fixture.check(&[dial(3, false)]);
     }
 
     #[test]
     fn a_call_from_the_peer_ends_the_pause_and_serves_until_our_own_is_up() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let mut now = 0;
         for attempt in 1..8 {
-            bench.check(&[dial(attempt, false)]);
-            bench.failed(now, attempt, Failure::Refused);
-            now = bench.wait(now);
+            fixture.check(&[dial(attempt, false)]);
+            fixture.failed(now, attempt, Failure::Refused);
+            now = fixture.wait(now);
         }
-        bench.check(&[dial(8, false)]);
-        bench.failed(now, 8, Failure::Refused);
-        bench.up(now + 1, 1, false);
-        bench.check(&[Effect::Connected(PEER), dial(9, false)]);
-        assert_eq!(bench.peers.best(PEER), Some(connection(1)));
-        bench.up(now + 2, 2, true);
-        assert_eq!(bench.peers.best(PEER), Some(connection(2)));
+        fixture.check(&[dial(8, false)]);
+        fixture.failed(now, 8, Failure::Refused);
+        fixture.up(now + 1, 1, false);
+        fixture.check(&[Effect::Connected(PEER), dial(9, false)]);
+        assert_eq!(fixture.peers.best(PEER), Some(connection(1)));
+        fixture.up(now + 2, 2, true);
+        assert_eq!(fixture.peers.best(PEER), Some(connection(2)));
         // The peer dials again, so its older connection must be dead.
-        bench.up(now + 3, 3, false);
-        bench.check(&[Effect::Close(connection(1))]);
+        fixture.up(now + 3, 3, false);
+        fixture.check(&[Effect::Close(connection(1))]);
     }
 
     #[test]
     fn a_peer_that_is_not_wanted_any_more_is_let_go() {
-        let mut bench = Bench::new();
-        bench.up(1, 1, true);
-        bench.check(&[dial(1, false), Effect::Connected(PEER)]);
-        bench.peers.set(at(2), Vec::new(), &mut bench.effects);
-        bench.check(&[Effect::Close(connection(1)), lost(false)]);
-        assert_eq!(bench.peers.next_deadline(), None);
+        let mut fixture = Fixture::new();
+        fixture.up(1, 1, true);
+        fixture.check(&[dial(1, false), Effect::Connected(PEER)]);
+        fixture.peers.set(at(2), Vec::new(), &mut fixture.effects);
+        fixture.check(&[Effect::Close(connection(1)), lost(false)]);
+        assert_eq!(fixture.peers.next_deadline(), None);
         // A manager that is not in the peer list may still connect, and is reported.
-        bench.up(3, 2, false);
-        bench.down(4, 2);
-        bench.check(&[Effect::Connected(PEER), lost(false)]);
+        fixture.up(3, 2, false);
+        fixture.down(4, 2);
+        fixture.check(&[Effect::Connected(PEER), lost(false)]);
     }
 }

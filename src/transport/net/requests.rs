@@ -1,6 +1,6 @@
 //! The life of a request, from its arrival to its one answer.
 //!
-//! The [`Requests`] state machine sits between the socket loop, which delivers complete requests, and a [`Service`],
+//! The [`Requests`] state machine sits between the socket loop, which delivers complete requests, and a [`Responder`],
 //! which answers them from the store. The machine serves a request locally or forwards it to the leader, and holds it
 //! while there is no leader. It proposes changes, retries idempotent requests after a leader change, and ends every
 //! request by its deadline. It reads no clock and does no I/O: [`Event`]s in, [`Effect`]s out.
@@ -20,11 +20,11 @@
 //! * A stream never exceeds its receiver's credit. It keeps only its position in the store's ring and a bounded buffer.
 //!   When 100 or more streams have changes to send, they may wait 30 to 60 ms to batch further changes.
 //!
-//! Not here: what a request means ([`Service`]), who may make it ([`super::routes`]), bytes on sockets.
+//! Not here: what a request means ([`Responder`]), who may make it ([`super::routes`]), bytes on sockets.
 //!
 //! | file | job |
 //! |---|---|
-//! | `interface` | events, effects and the [`Service`] trait |
+//! | `interface` | events, effects and the [`Responder`] trait |
 //! | `pass` | routes a request and starts its next step |
 //! | `held` | requests that wait for a leader |
 //! | `replies` | results from the leader, a joiner and Raft |
@@ -64,20 +64,25 @@ mod tests;
 use commands::Commands;
 pub use end::is_unreachable_joiner;
 use end::{overloaded, unreachable_joiner};
-pub use interface::{Effect, Event, Leadership, Limits, Load, NotProposed, ProposalResult, Pull, Service, Step, Token};
+pub use interface::{
+    Effect, Event, Leadership, Limits, Load, NotProposed, ProposalResult, Pull, Responder, Step, Token,
+};
 use read_throttle::ReadThrottle;
 use streams::Streams;
 
 pub use crate::consensus::raft::Order;
+
+#[doc(hidden)]
+pub use interface::Responder as Service;
 
 /// How many times a write is rebuilt after conflicts before it fails with `Aborted`.
 pub const MAX_REBUILDS: u32 = 8;
 /// The delay before a request is retried, so that the cause of the failure can clear.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The leader times out a forwarded request up to this long before its deadline, so that the reply arrives in time.
-pub(super) const LAST_WORD: Duration = Duration::from_millis(100);
+pub(super) const REPLY_MARGIN: Duration = Duration::from_millis(100);
 /// How long a joiner may take to answer on the address it gave.
-const BACK_DIAL: Duration = Duration::from_secs(5);
+const BACK_DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most slow requests served in one turn of the loop.
 const LONG_PER_TURN: usize = 2;
@@ -113,7 +118,7 @@ enum Phase {
     Proposed {
         token: Token,
         /// The object whose update lock this request holds.
-        turn: Option<ObjectId>,
+        lock: Option<ObjectId>,
         /// The object that the change writes, if there is exactly one.
         object: Option<ObjectId>,
     },
@@ -129,7 +134,7 @@ enum Phase {
 
 /// The state machine that tracks each request from its arrival to its answer.
 #[derive(Debug)]
-pub struct Requests<S: Service> {
+pub struct Requests<S: Responder> {
     service: S,
     node_id: NodeId,
     limits: Limits,
@@ -151,7 +156,7 @@ pub struct Requests<S: Service> {
     long: VecDeque<Key>,
     rounds: BTreeMap<Token, Vec<Key>>,
     /// The update locks: each object with an update in flight, and the requests that wait for it.
-    turns: BTreeMap<ObjectId, BTreeSet<Key>>,
+    locks: BTreeMap<ObjectId, BTreeSet<Key>>,
     queued_bytes: usize,
     streams: Streams<S::Stream>,
     next_key: Key,
@@ -159,7 +164,7 @@ pub struct Requests<S: Service> {
     commands: Commands,
 }
 
-impl<S: Service> Requests<S> {
+impl<S: Responder> Requests<S> {
     /// A machine for the manager `node_id`.
     pub fn new(node_id: NodeId, service: S, limits: Limits) -> Self {
         Self {
@@ -178,7 +183,7 @@ impl<S: Service> Requests<S> {
             read_throttle: ReadThrottle::default(),
             long: VecDeque::new(),
             rounds: BTreeMap::new(),
-            turns: BTreeMap::new(),
+            locks: BTreeMap::new(),
             queued_bytes: 0,
             streams: Streams::default(),
             next_key: 0,
@@ -187,12 +192,12 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Returns the [`Service`] for modification.
+    /// Returns the [`Responder`] for modification.
     pub const fn service_mut(&mut self) -> &mut S {
         &mut self.service
     }
 
-    /// Returns the [`Service`].
+    /// Returns the [`Responder`].
     pub const fn service(&self) -> &S {
         &self.service
     }
@@ -305,7 +310,7 @@ impl<S: Service> Requests<S> {
             assert!(!self.streams.contains(*stream));
         }
         let (mut held_bytes, mut strangers) = (0, 0);
-        let (mut tokens, mut turns, mut queued_bytes) = (0, BTreeSet::new(), 0);
+        let (mut tokens, mut locks, mut queued_bytes) = (0, BTreeSet::new(), 0);
         for (key, pending) in &self.requests {
             assert!(self.timers.contains(&(pending.incoming.deadline, *key)), "a request without a deadline");
             strangers += usize::from(routes::is_stranger(&pending.incoming.caller));
@@ -317,7 +322,7 @@ impl<S: Service> Requests<S> {
                 Phase::Reading(token) => assert!(self.rounds[token].contains(key)),
                 Phase::Queued(object) => {
                     queued_bytes += pending.incoming.body.len();
-                    assert!(self.turns[object].contains(key));
+                    assert!(self.locks[object].contains(key));
                 }
                 Phase::Proposed { token, .. }
                 | Phase::Dialling(token, ..)
@@ -328,11 +333,11 @@ impl<S: Service> Requests<S> {
                 }
             }
             assert_eq!(matches!(pending.phase, Phase::Held(_)), self.held.contains(key));
-            if let Phase::Proposed { turn: Some(object), .. } = &pending.phase {
-                assert!(turns.insert(*object), "two have the turn of one object");
+            if let Phase::Proposed { lock: Some(object), .. } = &pending.phase {
+                assert!(locks.insert(*object), "two have the turn of one object");
             }
         }
-        assert!(turns.iter().eq(self.turns.keys()), "a turn that nobody has");
+        assert!(locks.iter().eq(self.locks.keys()), "a turn that nobody has");
         assert_eq!((held_bytes, tokens), (self.held_bytes, self.tokens.len()));
         assert_eq!(queued_bytes, self.queued_bytes);
         assert_eq!(strangers, self.strangers);

@@ -154,11 +154,11 @@ const RAFT_QUEUE: usize = 4096;
 /// The most bytes of appends queued for the loop.
 const RAFT_QUEUE_BYTES: usize = 32 << 20;
 /// The most incoming handshakes advanced in one turn. Each costs about 0.25 ms.
-const HANDSHAKES: usize = 8;
+const HANDSHAKES_PER_TURN: usize = 8;
 /// The most anonymous connections read in one turn. Each gets a single read.
-const STRANGERS: usize = 8;
+const ANONYMOUS_READS_PER_TURN: usize = 8;
 /// The time budget for reads in one turn: a quarter of the heartbeat interval, and enough for hundreds of busy clients.
-const READING: Duration = Duration::from_millis(50);
+const READ_BUDGET: Duration = Duration::from_millis(50);
 /// The most completions handled in one turn.
 const COMPLETIONS: usize = 8192;
 /// The command buffer is reused if its capacity is at most this.
@@ -175,7 +175,7 @@ pub(super) struct Wakeup {
 }
 
 impl Wakeup {
-    pub(super) fn ring(&self) {
+    pub(super) fn wake(&self) {
         // A sender enqueues, then swaps the flag. The loop clears the flag, then checks its queues. So either the
         // sender sees the cleared flag and wakes the loop, or the loop sees the queued item.
         if !self.awake.swap(true, Ordering::SeqCst) {
@@ -186,25 +186,25 @@ impl Wakeup {
 }
 
 #[derive(Debug)]
-struct Ends<C> {
+struct Senders<C> {
     completions: Sender<C>,
     urgent: Sender<(NodeId, Bytes)>,
     appends: Sender<(NodeId, Bytes)>,
     append_bytes: Arc<AtomicUsize>,
-    bell: Arc<Wakeup>,
+    wakeup: Arc<Wakeup>,
 }
 
-impl<C> Drop for Ends<C> {
+impl<C> Drop for Senders<C> {
     fn drop(&mut self) {
-        self.bell.closed.store(true, Ordering::SeqCst);
-        self.bell.awake.store(false, Ordering::SeqCst);
-        self.bell.ring();
+        self.wakeup.closed.store(true, Ordering::SeqCst);
+        self.wakeup.awake.store(false, Ordering::SeqCst);
+        self.wakeup.wake();
     }
 }
 
 /// A handle through which other threads reach the loop. The loop shuts down when the last clone is dropped.
 #[derive(Debug)]
-pub struct NetHandle<C>(Arc<Ends<C>>);
+pub struct NetHandle<C>(Arc<Senders<C>>);
 
 impl<C> Clone for NetHandle<C> {
     fn clone(&self) -> Self {
@@ -216,7 +216,7 @@ impl<C> NetHandle<C> {
     /// Hands a completion to the loop's handler, or gives it back when the queue is full.
     pub fn send(&self, completion: C) -> Result<(), Full<C>> {
         self.0.completions.try_send(completion)?;
-        self.0.bell.ring();
+        self.0.wakeup.wake();
         Ok(())
     }
 
@@ -230,7 +230,7 @@ impl<C> NetHandle<C> {
                 break;
             }
         }
-        self.0.bell.ring();
+        self.0.wakeup.wake();
         left.extend(completions);
         if left.is_empty() { Ok(()) } else { Err(Full(left)) }
     }
@@ -251,7 +251,7 @@ impl<C> NetHandle<C> {
         }
         let sent = lane.try_send((to, body)).is_ok();
         if sent {
-            self.0.bell.ring();
+            self.0.wakeup.wake();
         } else if !urgent {
             self.0.append_bytes.fetch_sub(length, Ordering::Relaxed);
         }
@@ -269,7 +269,7 @@ pub struct NetInbox<C> {
     urgent: Receiver<(NodeId, Bytes)>,
     appends: Receiver<(NodeId, Bytes)>,
     append_bytes: Arc<AtomicUsize>,
-    bell: Arc<Wakeup>,
+    wakeup: Arc<Wakeup>,
 }
 
 /// Creates both ends of the loop's inbox. This is separate from [`spawn`], so that the threads that the handler depends
@@ -277,7 +277,7 @@ pub struct NetInbox<C> {
 pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C>, NetInbox<C>)> {
     let poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKER)?;
-    let bell = Arc::new(Wakeup { waker, awake: AtomicBool::new(false), closed: AtomicBool::new(false) });
+    let wakeup = Arc::new(Wakeup { waker, awake: AtomicBool::new(false), closed: AtomicBool::new(false) });
     let (completions, completions_in) = queue::bounded(capacity, metrics.queue("net_completions"));
     let (urgent, urgent_in) = queue::bounded(RAFT_QUEUE, metrics.queue("net_urgent"));
     let (appends, appends_in) = queue::bounded(RAFT_QUEUE, metrics.queue("net_appends"));
@@ -289,9 +289,9 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
         urgent: urgent_in,
         appends: appends_in,
         append_bytes: append_bytes.clone(),
-        bell: bell.clone(),
+        wakeup: wakeup.clone(),
     };
-    Ok((NetHandle(Arc::new(Ends { completions, urgent, appends, append_bytes, bell })), inbox))
+    Ok((NetHandle(Arc::new(Senders { completions, urgent, appends, append_bytes, wakeup })), inbox))
 }
 
 /// Starts the `net` thread. It ends after [`Command::Shutdown`], or when every [`NetHandle`] is dropped.
@@ -381,7 +381,7 @@ impl<H: Handler> Net<H> {
     fn new(config: Config, handler: H, inbox: NetInbox<H::Completion>) -> io::Result<Self> {
         let registry = inbox.poll.registry();
         let listeners = Listeners::new(registry, config.listen, config.unix, config.http)?;
-        let resolver = Resolver::new(inbox.bell.clone());
+        let resolver = Resolver::new(inbox.wakeup.clone());
         Ok(Self {
             handler,
             out: Outbox::default(),
@@ -432,7 +432,7 @@ impl<H: Handler> Net<H> {
                 // The only other errors are EBADF and EINVAL, which mean that the poll descriptor is invalid.
                 panic!("waiting for sockets: {error}");
             }
-            self.inbox.bell.awake.store(true, Ordering::SeqCst);
+            self.inbox.wakeup.awake.store(true, Ordering::SeqCst);
             self.meters.calls.add(1);
             self.now = monotonic();
             for event in &events {
@@ -449,7 +449,7 @@ impl<H: Handler> Net<H> {
 
     /// Runs one turn of the loop, after polling.
     fn turn(&mut self) {
-        self.heed_credentials();
+        self.apply_credentials();
         self.accept();
         self.read_ready();
         self.take_inbox();
@@ -513,19 +513,19 @@ impl<H: Handler> Net<H> {
         self.ready.splice(0..0, ready);
         // The handshakes with the highest priority sort last.
         handshakes.sort_unstable();
-        let later = handshakes.len().saturating_sub(HANDSHAKES);
+        let later = handshakes.len().saturating_sub(HANDSHAKES_PER_TURN);
         for (_, id) in handshakes.drain(later..).rev() {
             self.read(id);
         }
         self.ready.extend(handshakes.into_iter().map(|(_, id)| id));
         // Queue the skipped connections first, ahead of those that are read now and have more input.
-        self.ready.extend(strangers.drain(STRANGERS.min(strangers.len())..));
+        self.ready.extend(strangers.drain(ANONYMOUS_READS_PER_TURN.min(strangers.len())..));
         strangers.into_iter().for_each(|id| self.read(id));
     }
 
     /// Whether this turn has used up its read budget. Reading longer would delay heartbeats.
     pub(super) fn has_read_long(&self) -> bool {
-        monotonic().since(self.now) > READING
+        monotonic().since(self.now) > READ_BUDGET
     }
 
     /// Executes the handler's commands and the effects of `Peers` until none are left.
@@ -574,8 +574,8 @@ impl<H: Handler> Net<H> {
             }
             Command::Redial => self.peers.redial(self.now, &mut self.effects),
             Command::Disconnect(node) => self.disconnect(node),
-            Command::TurnOut { node, raft_id, status } => self.turn_out(node, raft_id, &status),
-            Command::Judge(nodes) => self.judge(nodes.as_deref()),
+            Command::TurnOut { node, raft_id, status } => self.close_member_links(node, raft_id, &status),
+            Command::Judge(nodes) => self.recheck_standing(nodes.as_deref()),
             Command::Shutdown => self.shut_down(),
         }
     }
@@ -596,14 +596,14 @@ impl<H: Handler> Net<H> {
             self.handler.completed(self.now, completions, &mut self.out);
             self.settle();
         }
-        if self.inbox.bell.closed.load(Ordering::SeqCst) && self.inbox.completions.is_empty() {
+        if self.inbox.wakeup.closed.load(Ordering::SeqCst) && self.inbox.completions.is_empty() {
             self.shut_down();
         }
     }
 
     /// Returns the poll timeout; `None` waits indefinitely.
     fn timeout(&self) -> Option<Duration> {
-        self.inbox.bell.awake.store(false, Ordering::SeqCst);
+        self.inbox.wakeup.awake.store(false, Ordering::SeqCst);
         let work = !self.ready.is_empty()
             || !self.dirty.is_empty()
             || !self.deferred.is_empty()

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::connection::{Connection, Dial, Entry, Open, Purpose, Stage};
-use super::handler::{ConnectionId, Demotion, Handler, Incoming, Reply, Shown, StreamId};
-use super::link::Broken;
+use super::handler::{ConnectionId, Demotion, Handler, Incoming, ManagerClaim, Reply, StreamId};
+use super::link::LinkError;
 use super::meters::{Class, Malformed};
 use super::peers::Failure;
 use super::routes;
@@ -73,7 +73,7 @@ impl<H: Handler> Net<H> {
             }
             let secured = handshaking && !connection.link.is_handshaking();
             let must_send = connection.link.tls().is_some_and(|tls| tls.wants_write());
-            let eager = connection.eager;
+            let reads_to_end = connection.reads_to_end;
             if must_send {
                 self.mark_dirty(id);
             }
@@ -87,8 +87,8 @@ impl<H: Handler> Net<H> {
             if received.ended {
                 return self.ended(id);
             }
-            if received.drained && !(eager && received.raw > 0) {
-                if self.connections.get(id).is_some_and(|connection| connection.doomed) {
+            if received.drained && !(reads_to_end && received.raw > 0) {
+                if self.connections.get(id).is_some_and(|connection| connection.write_failed) {
                     self.close(id);
                 }
                 return;
@@ -163,7 +163,7 @@ impl<H: Handler> Net<H> {
     /// Flushes every connection with new output. Managers come last, because waking one on this host could preempt this
     /// thread before it has answered its clients. The order costs a remote manager a few microseconds per client.
     pub(super) fn flush(&mut self) {
-        self.ping_in_company();
+        self.piggyback_pings();
         let is_manager = |id: &ConnectionId| self.connections.get(*id).is_some_and(|it| it.class == Class::Manager);
         let (managers, clients): (Vec<_>, Vec<_>) = std::mem::take(&mut self.dirty).into_iter().partition(is_manager);
         for id in clients.into_iter().chain(managers) {
@@ -177,7 +177,7 @@ impl<H: Handler> Net<H> {
     /// Flushes one connection.
     pub(super) fn flush_one(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(id) else { return };
-        if connection.stage == Stage::Connecting || connection.doomed {
+        if connection.stage == Stage::Connecting || connection.write_failed {
             return;
         }
         let sent = match connection.link.flush(&mut self.staging) {

@@ -4,7 +4,7 @@
 use super::*;
 use crate::base::types::api::FORGOTTEN;
 
-impl<S: Service> Requests<S> {
+impl<S: Responder> Requests<S> {
     pub(super) fn on_timer(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get(&key) else { return };
         if pending.incoming.deadline > now {
@@ -47,17 +47,17 @@ impl<S: Service> Requests<S> {
             Status::new(Code::DeadlineExceeded, message).with_hint(hint)
         };
         self.abandon(key, effects);
-        let turn = self.leave_turn(key);
+        let lock = self.release_lock(key);
         self.refuse(key, status, effects);
-        self.pass_turn(now, turn, effects);
+        self.resume_waiters(now, lock, effects);
     }
 
     pub(super) fn on_cancelled(&mut self, now: Instant, stream: StreamId, effects: &mut Vec<Effect>) {
         if let Some(key) = self.by_stream.get(&stream).copied() {
             self.abandon(key, effects);
-            let turn = self.leave_turn(key);
+            let lock = self.release_lock(key);
             self.remove(key);
-            self.pass_turn(now, turn, effects);
+            self.resume_waiters(now, lock, effects);
         } else {
             self.streams.cancel(stream);
         }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl<S: Service> Requests<S> {
+impl<S: Responder> Requests<S> {
     /// Holds a request until there is a leader, and at least until `from`. Refuses it if no majority is reachable.
     pub(super) fn hold(&mut self, now: Instant, key: Key, from: Instant, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };

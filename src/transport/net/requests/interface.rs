@@ -15,7 +15,7 @@ use crate::transport::net::handler::{Incoming, Reply, StreamId};
 pub type Token = u64;
 
 /// Interprets requests against the current state of the store.
-pub trait Service: Send {
+pub trait Responder: Send {
     /// The state of a stream between two parts.
     type Stream: Send;
     /// A batch of store changes, shared by all streams.
@@ -65,7 +65,7 @@ pub trait Service: Send {
     }
 }
 
-/// What a [`Service`] decided to do with a request.
+/// What a [`Responder`] decided to do with a request.
 #[derive(Debug)]
 pub enum Step<W> {
     /// Send this answer.

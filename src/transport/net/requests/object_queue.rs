@@ -7,7 +7,7 @@
 use super::*;
 
 /// A released update lock: the object, and the requests that wait for it.
-pub(super) type Turn = (ObjectId, BTreeSet<Key>);
+pub(super) type ReleasedLock = (ObjectId, BTreeSet<Key>);
 
 /// Returns the object that a change must lock: the first one that it updates.
 pub(super) fn changed(change: &Change) -> Option<ObjectId> {
@@ -17,11 +17,11 @@ pub(super) fn changed(change: &Change) -> Option<ObjectId> {
     })
 }
 
-impl<S: Service> Requests<S> {
+impl<S: Responder> Requests<S> {
     /// Queues the request if the object is locked, or refuses it if the queue is full. Returns false if the object is
     /// not locked.
     pub(super) fn queue(&mut self, key: Key, object: ObjectId, effects: &mut Vec<Effect>) -> bool {
-        let Some(waiting) = self.turns.get_mut(&object) else { return false };
+        let Some(waiting) = self.locks.get_mut(&object) else { return false };
         let Some(pending) = self.requests.get_mut(&key) else { return true };
         let bytes = pending.incoming.body.len();
         if self.queued_bytes + bytes > self.limits.queued_bytes {
@@ -37,24 +37,24 @@ impl<S: Service> Requests<S> {
     /// Removes a finished request from the object's queue.
     pub(super) fn leave_queue(&mut self, object: ObjectId, key: Key, bytes: usize) {
         self.queued_bytes -= bytes;
-        if let Some(waiting) = self.turns.get_mut(&object) {
+        if let Some(waiting) = self.locks.get_mut(&object) {
             waiting.remove(&key);
         }
     }
 
-    /// Releases a request's lock. After advancing that request, the caller must call [`Self::pass_turn`] or
-    /// [`Self::hold_turn`].
-    pub(super) fn leave_turn(&mut self, key: Key) -> Option<Turn> {
-        let Phase::Proposed { turn, .. } = &mut self.requests.get_mut(&key)?.phase else { return None };
-        let object = turn.take()?;
-        Some((object, self.turns.remove(&object)?))
+    /// Releases a request's lock. After advancing that request, the caller must call [`Self::resume_waiters`] or
+    /// [`Self::delay_waiters`].
+    pub(super) fn release_lock(&mut self, key: Key) -> Option<ReleasedLock> {
+        let Phase::Proposed { lock, .. } = &mut self.requests.get_mut(&key)?.phase else { return None };
+        let object = lock.take()?;
+        Some((object, self.locks.remove(&object)?))
     }
 
     /// Resumes the waiting requests in order until one takes the lock. Some may have nothing left to propose.
-    pub(super) fn pass_turn(&mut self, now: Instant, turn: Option<Turn>, effects: &mut Vec<Effect>) {
-        let Some((object, mut waiting)) = turn else { return };
+    pub(super) fn resume_waiters(&mut self, now: Instant, lock: Option<ReleasedLock>, effects: &mut Vec<Effect>) {
+        let Some((object, mut waiting)) = lock else { return };
         while let Some(key) = waiting.pop_first() {
-            if let Some(behind) = self.turns.get_mut(&object) {
+            if let Some(behind) = self.locks.get_mut(&object) {
                 // The lock was only just taken and its queue is empty, so `append` merely moves the tree.
                 waiting.insert(key);
                 behind.append(&mut waiting);
@@ -72,8 +72,8 @@ impl<S: Service> Requests<S> {
     }
 
     /// Retries all waiting requests after a delay. Raft is overloaded, and would now refuse each of them.
-    pub(super) fn hold_turn(&mut self, now: Instant, turn: Option<Turn>, effects: &mut Vec<Effect>) {
-        for key in turn.into_iter().flat_map(|(_, waiting)| waiting) {
+    pub(super) fn delay_waiters(&mut self, now: Instant, lock: Option<ReleasedLock>, effects: &mut Vec<Effect>) {
+        for key in lock.into_iter().flat_map(|(_, waiting)| waiting) {
             let Some(pending) = self.requests.get_mut(&key) else { continue };
             self.queued_bytes -= pending.incoming.body.len();
             pending.phase = Phase::Deciding;

@@ -1,4 +1,4 @@
-//! One pass of a request: routes it, asks the [`Service`], and starts the resulting step.
+//! One pass of a request: routes it, asks the [`Responder`], and starts the resulting step.
 //!
 //! A retry begins a new pass. The request remembers whether an earlier pass may have taken effect.
 
@@ -7,7 +7,7 @@ use super::*;
 /// Allows for stale sessions: a session whose connection broke silently stays open until the loss is detected.
 const SESSIONS_PER_NODE: usize = 8;
 
-impl<S: Service> Requests<S> {
+impl<S: Responder> Requests<S> {
     pub(super) fn on_request(&mut self, now: Instant, incoming: Incoming, effects: &mut Vec<Effect>) {
         let stream = incoming.stream;
         if self.by_stream.contains_key(&stream) || self.streams.contains(stream) {
@@ -47,13 +47,13 @@ impl<S: Service> Requests<S> {
             Served::Leader if leads => self.decide(now, key, effects),
             Served::Leader => {
                 let (call, body) = (pending.incoming.call, pending.incoming.body.clone());
-                self.pass_on(now, key, call, body, effects);
+                self.forward(now, key, call, body, effects);
             }
         }
     }
 
     /// Forwards a call to the leader, or holds it until there is one.
-    fn pass_on(&mut self, now: Instant, key: Key, call: Call, body: Bytes, effects: &mut Vec<Effect>) {
+    fn forward(&mut self, now: Instant, key: Key, call: Call, body: Bytes, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         let leader = self.leadership.leader.filter(|leader| *leader != self.node_id);
         let Some(to) = leader.filter(|_| !pending.incoming.forwarded) else {
@@ -80,7 +80,7 @@ impl<S: Service> Requests<S> {
         }
     }
 
-    /// Calls [`Service::decide`] and executes the resulting step.
+    /// Calls [`Responder::decide`] and executes the resulting step.
     pub(super) fn decide_now(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         pending.phase = Phase::Deciding;
@@ -163,22 +163,22 @@ impl<S: Service> Requests<S> {
         // Only `Write` calls lock. A node's request changes its own object, which is uncontended, and deciding it twice
         // would count twice against the node's rate limit.
         let is_write = self.requests.get(&key).is_some_and(|pending| pending.incoming.call == Call::Write);
-        let turn = object_queue::changed(&change).filter(|_| is_write);
+        let lock = object_queue::changed(&change).filter(|_| is_write);
         let bytes = self.commands.encode(&Command::Change(change));
         if bytes > MAX_CHANGE_BYTES {
             let message = format!("the change takes {bytes} bytes; the limit is {MAX_CHANGE_BYTES}");
             let status = Status::new(Code::InvalidArgument, message).with_hint("split it, or store less per object");
             return self.finish_refused(key, status, effects);
         }
-        if let Some(turn) = turn
-            && self.queue(key, turn, effects)
+        if let Some(lock) = lock
+            && self.queue(key, lock, effects)
         {
             return;
         }
         let token = self.token(key);
         if let Some(pending) = self.requests.get_mut(&key) {
-            pending.phase = Phase::Proposed { token, turn, object };
-            self.turns.extend(turn.map(|object| (object, BTreeSet::new())));
+            pending.phase = Phase::Proposed { token, lock, object };
+            self.locks.extend(lock.map(|object| (object, BTreeSet::new())));
         }
         effects.push(Effect::Propose { token, command: self.commands.take() });
     }
@@ -192,13 +192,13 @@ impl<S: Service> Requests<S> {
             if !(alone && hopeless) {
                 let Some(pending) = self.requests.get(&key) else { return };
                 let (call, body) = call_for(&order, &pending.incoming);
-                return self.pass_on(now, key, call, body, effects);
+                return self.forward(now, key, call, body, effects);
             }
         }
         let token = self.token(key);
         let Some(pending) = self.requests.get_mut(&key) else { return };
         if let Order::Join { node_id: node, ref addr, .. } = order {
-            let (addr, until) = (addr.clone(), now + BACK_DIAL);
+            let (addr, until) = (addr.clone(), now + BACK_DIAL_TIMEOUT);
             pending.phase = Phase::Dialling(token, order, until);
             self.timers.insert((until, key));
             effects.push(Effect::BackDial { token, node, addr });

@@ -2,8 +2,8 @@
 //!
 //! No write waits for a read, but both use the socket thread and the same processors, so clients that read in a loop
 //! slow down writers. While thousands of writes a second queue at this manager, linearizable reads of connections that
-//! only read wait for [`WRITES_PER_READ`] writes each, or for [`PATIENCE`]. They wait before their round starts, so
-//! they are as fresh as any other read.
+//! only read wait for [`WRITES_PER_READ`] writes each, or for [`THROTTLE_WINDOW`]. They wait before their round starts,
+//! so they are as fresh as any other read.
 //!
 //! A follower does the same while it applies as many changes from a leader that advertises the same host, because its
 //! readers compete with that leader for processors. Followers on other hosts delay no reads for it.
@@ -29,8 +29,8 @@ pub(super) struct ReadThrottle {
     /// For each connection, the time of its last read and the number of consecutive reads.
     streaks: FxHashMap<ConnectionId, (Instant, u32)>,
     /// The start of the current window, and the writes in it that queued or came from a leader on this host.
-    crowd: (Instant, usize),
-    crowded_until: Instant,
+    write_window: (Instant, usize),
+    throttled_until: Instant,
     /// Writes that have arrived since reads were last released.
     writes: usize,
     /// Changes from a leader on this host since reads were last released. Overlaps with `writes`.
@@ -50,24 +50,24 @@ impl ReadThrottle {
         self.writes = self.writes.saturating_add(1);
         // A write forwarded to a leader on this host is counted later, in `written_nearby`.
         if now >= self.nearby_until {
-            self.count_crowd(now, usize::from(under_way >= QUEUE));
+            self.count_queued_writes(now, usize::from(under_way >= QUEUE));
         }
     }
 
     /// Counts applied changes from a leader on this host. The leader's queue is not visible here, so every change
     /// counts.
     pub fn written_nearby(&mut self, now: Instant, changes: usize) {
-        (self.nearby, self.nearby_until) = (self.nearby.saturating_add(changes), now + PATIENCE);
-        self.count_crowd(now, changes);
+        (self.nearby, self.nearby_until) = (self.nearby.saturating_add(changes), now + THROTTLE_WINDOW);
+        self.count_queued_writes(now, changes);
     }
 
-    fn count_crowd(&mut self, now: Instant, writes: usize) {
-        if now.since(self.crowd.0) > PATIENCE {
-            self.crowd = (now, 0);
+    fn count_queued_writes(&mut self, now: Instant, writes: usize) {
+        if now.since(self.write_window.0) > THROTTLE_WINDOW {
+            self.write_window = (now, 0);
         }
-        self.crowd.1 = self.crowd.1.saturating_add(writes);
-        if self.crowd.1 >= CROWD {
-            (self.crowd, self.crowded_until) = ((now, 0), now + PATIENCE);
+        self.write_window.1 = self.write_window.1.saturating_add(writes);
+        if self.write_window.1 >= BUSY_WRITES {
+            (self.write_window, self.throttled_until) = ((now, 0), now + THROTTLE_WINDOW);
         }
     }
 
@@ -81,13 +81,13 @@ impl ReadThrottle {
         }
         let (last, streak) = self.streaks.entry(request.stream.connection).or_default();
         (*last, *streak) = (now, if now.since(*last) > PAUSE { 1 } else { streak.saturating_add(1) });
-        *streak > STREAK && now < self.crowded_until && request.deadline > now + 2 * PATIENCE
+        *streak > STREAK && now < self.throttled_until && request.deadline > now + 2 * THROTTLE_WINDOW
     }
 
     /// Keeps a read until [`Self::release`].
     pub fn hold(&mut self, now: Instant, key: Key) {
         self.waiting.push(key);
-        self.due.get_or_insert(now + PATIENCE);
+        self.due.get_or_insert(now + THROTTLE_WINDOW);
     }
 
     /// Moves all delayed reads to `round` if they are due. Sharing one round is cheapest.
@@ -117,9 +117,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 const CONNECTIONS: usize = 8192;
 /// A write counts as queued if at least this many others are in flight.
 const QUEUE: usize = 16;
-/// This many queued writes within [`PATIENCE`] (5,000 a second) turn throttling on for the same duration.
-const CROWD: usize = 250;
+/// This many queued writes within [`THROTTLE_WINDOW`] (5,000 a second) turn throttling on for the same duration.
+const BUSY_WRITES: usize = 250;
 /// A read costs a third to a half of a write's CPU time, so this ratio leaves reads under 5 % of the CPU.
 const WRITES_PER_READ: usize = 12;
 /// The longest that a read is delayed before its ReadIndex round.
-const PATIENCE: Duration = Duration::from_millis(50);
+const THROTTLE_WINDOW: Duration = Duration::from_millis(50);

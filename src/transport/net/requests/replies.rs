@@ -3,7 +3,7 @@
 
 use super::*;
 
-impl<S: Service> Requests<S> {
+impl<S: Responder> Requests<S> {
     pub(super) fn on_replied(&mut self, now: Instant, token: Token, reply: Reply, effects: &mut Vec<Effect>) {
         let Some(key) = self.tokens.remove(&token) else { return };
         let Some(pending) = self.requests.get_mut(&key) else { return };
@@ -58,7 +58,7 @@ impl<S: Service> Requests<S> {
                     pending.in_doubt = true;
                     // A leader that timed out would append the same change again, so retry only if the leader changes.
                     let end = pending.incoming.deadline;
-                    let again = if end.since(now) <= LAST_WORD { end + RETRY_PAUSE } else { again };
+                    let again = if end.since(now) <= REPLY_MARGIN { end + RETRY_PAUSE } else { again };
                     self.hold(now, key, again, effects);
                 }
                 _ => self.refuse(key, status, effects),
@@ -68,7 +68,7 @@ impl<S: Service> Requests<S> {
 
     pub(super) fn on_outcome(&mut self, now: Instant, token: Token, result: ProposalResult, effects: &mut Vec<Effect>) {
         let Some(key) = self.tokens.remove(&token) else { return };
-        let turn = self.leave_turn(key);
+        let lock = self.release_lock(key);
         let Some(pending) = self.requests.get_mut(&key) else { return };
         let Phase::Proposed { object, .. } = pending.phase else { return };
         pending.phase = Phase::Deciding;
@@ -79,7 +79,7 @@ impl<S: Service> Requests<S> {
             }
             ProposalResult::NotProposed(NotProposed::Overloaded) if !pending.in_doubt => {
                 self.refuse(key, overloaded("changes wait to be proposed"), effects);
-                return self.hold_turn(now, turn, effects);
+                return self.delay_waiters(now, lock, effects);
             }
             ProposalResult::Refused(status) if !pending.in_doubt => self.refuse(key, status, effects),
             // The same change id makes it safe to send the change again, wherever the leader is then.
@@ -91,7 +91,7 @@ impl<S: Service> Requests<S> {
                 self.hold(now, key, now + RETRY_PAUSE, effects);
             }
         }
-        self.pass_turn(now, turn, effects);
+        self.resume_waiters(now, lock, effects);
     }
 
     pub(super) fn on_raft_result(

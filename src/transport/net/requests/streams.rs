@@ -4,19 +4,19 @@
 //! maximum frame plus the bytes that it consumes between two grants.
 //!
 //! A socket write costs more than the change that it carries, so changes are batched. After a round of sends to 100 or
-//! more streams, sending pauses for at most [`LONGEST_REST`]. The pause starts after the round's last send, so that
-//! writers get their share of a slow processor. During the pause, streams see new changes only if [`Service::news`]
+//! more streams, sending pauses for at most [`MAX_PAUSE`]. The pause starts after the round's last send, so that
+//! writers get their share of a slow processor. During the pause, streams see new changes only if [`Responder::news`]
 //! cannot defer them. A stream that would then lose changes is pulled at once.
 //!
 //! A stream's source may pin an old state of the store, which costs memory. Such a stream is ended if its receiver
-//! reads nothing for [`STALLED`].
+//! reads nothing for [`STALL_TIMEOUT`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Effect, Pull, Service};
+use super::{Effect, Pull, Responder};
 use crate::base::codec::frame::INITIAL_CREDIT;
 use crate::base::sys::time::Instant;
 use crate::base::types::NodeId;
@@ -32,13 +32,13 @@ const BYTES_PER_TURN: usize = 1 << 20;
 /// The most pulls in one turn from streams that scan an old state. Each takes up to a third of a millisecond.
 const SEARCHES_PER_TURN: usize = 16;
 /// A round of sends to at least this many streams is followed by a pause.
-const MANY: u32 = 100;
+const MIN_STREAMS_FOR_PAUSE: u32 = 100;
 /// The pause after a round of sends, per stream in the round: about twice the cost of a send.
-const REST: Duration = Duration::from_micros(30);
+const PAUSE_PER_STREAM: Duration = Duration::from_micros(30);
 /// The longest pause after a round. However slow a round is, the next one starts within twice the pause.
-const LONGEST_REST: Duration = Duration::from_millis(30);
+const MAX_PAUSE: Duration = Duration::from_millis(30);
 /// How long a stream that pins memory may wait for credit.
-const STALLED: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Streams<W> {
@@ -54,10 +54,10 @@ pub(super) struct Streams<W> {
     /// The store has changed since changes were last distributed.
     moved: bool,
     /// Distributing some changes was deferred until the pause ends.
-    news_wait: bool,
+    changes_deferred: bool,
     /// The streams with buffered changes, to be pulled when the pause ends.
     collecting: BTreeSet<StreamId>,
-    rests_until: Instant,
+    paused_until: Instant,
     /// The last stream of the current round of sends, and the pause that follows the round.
     round: Option<(StreamId, Duration)>,
     timers: BTreeSet<(Instant, StreamId)>,
@@ -85,9 +85,9 @@ impl<W> Default for Streams<W> {
             ready: BTreeSet::new(),
             first: None,
             moved: false,
-            news_wait: false,
+            changes_deferred: false,
             collecting: BTreeSet::new(),
-            rests_until: Instant::default(),
+            paused_until: Instant::default(),
             round: None,
             timers: BTreeSet::new(),
         }
@@ -169,13 +169,13 @@ impl<W> Streams<W> {
 
     /// Offers the store's changes to the streams. Most watchers match few changes, so a stream with a timer and no
     /// match is not pulled. Otherwise a thousand watchers would fill a turn with bookkeeping.
-    fn look_at_what_is_new<S: Service<Stream = W>>(&mut self, service: &mut S, rests: bool) {
-        self.news_wait = false;
+    fn distribute_changes<S: Responder<Stream = W>>(&mut self, service: &mut S, is_paused: bool) {
+        self.changes_deferred = false;
         if self.open.is_empty() {
             return;
         }
-        let Some(news) = service.news(rests) else {
-            self.news_wait = true;
+        let Some(news) = service.news(is_paused) else {
+            self.changes_deferred = true;
             return;
         };
         for (stream, streaming) in &mut self.open {
@@ -189,17 +189,17 @@ impl<W> Streams<W> {
     }
 
     /// Once the pause is over, starts a round of sends for the streams with buffered changes.
-    fn end_rest(&mut self, now: Instant) {
-        if now < self.rests_until {
+    fn end_pause(&mut self, now: Instant) {
+        if now < self.paused_until {
             return;
         }
-        let told = u32::try_from(self.collecting.len()).unwrap_or(u32::MAX);
+        let stream_count = u32::try_from(self.collecting.len()).unwrap_or(u32::MAX);
         self.round = None;
-        if told >= MANY {
-            let rest = (REST * told).min(LONGEST_REST);
-            self.round = self.collecting.last().map(|last| (*last, rest));
+        if stream_count >= MIN_STREAMS_FOR_PAUSE {
+            let pause = (PAUSE_PER_STREAM * stream_count).min(MAX_PAUSE);
+            self.round = self.collecting.last().map(|last| (*last, pause));
             // Set an upper bound now, because the round's last stream may close before it is pulled.
-            self.rests_until = now + 2 * rest;
+            self.paused_until = now + 2 * pause;
         }
         self.ready.append(&mut self.collecting);
     }
@@ -208,21 +208,21 @@ impl<W> Streams<W> {
         if !self.ready.is_empty() || self.moved && !self.open.is_empty() {
             return Some(Instant::default());
         }
-        let rest = (self.news_wait || !self.collecting.is_empty()).then_some(self.rests_until);
-        rest.into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
+        let pause = (self.changes_deferred || !self.collecting.is_empty()).then_some(self.paused_until);
+        pause.into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
     /// Pulls the ready streams, within the budgets of one turn.
-    pub fn pull<S: Service<Stream = W>>(&mut self, now: Instant, service: &mut S, effects: &mut Vec<Effect>) {
+    pub fn pull<S: Responder<Stream = W>>(&mut self, now: Instant, service: &mut S, effects: &mut Vec<Effect>) {
         while let Some(&(at, stream)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.remove(&(at, stream));
             self.ready.insert(stream);
         }
-        let rests = now < self.rests_until;
-        if std::mem::take(&mut self.moved) || self.news_wait && !rests {
-            self.look_at_what_is_new(service, rests);
+        let is_paused = now < self.paused_until;
+        if std::mem::take(&mut self.moved) || self.changes_deferred && !is_paused {
+            self.distribute_changes(service, is_paused);
         }
-        self.end_rest(now);
+        self.end_pause(now);
         let mut before = std::mem::take(&mut self.ready);
         let after = self.first.take().map(|first| before.split_off(&first)).unwrap_or_default();
         let (mut bytes_left, mut searches_left, mut pulls_left) = (BYTES_PER_TURN, SEARCHES_PER_TURN, PULLS_PER_TURN);
@@ -240,8 +240,8 @@ impl<W> Streams<W> {
                 self.ready.insert(stream);
                 continue;
             }
-            if let Some((_, rest)) = self.round.take_if(|(last, _)| *last == stream) {
-                self.rests_until = self.rests_until.min(now + rest);
+            if let Some((_, pause)) = self.round.take_if(|(last, _)| *last == stream) {
+                self.paused_until = self.paused_until.min(now + pause);
             }
             if let Some(at) = streaming.wake.take() {
                 self.timers.remove(&(at, stream));
@@ -303,15 +303,23 @@ impl<W> Streams<W> {
         }
     }
 
-    /// Handles a stream that is blocked on credit. If it pins memory, it is ended after [`STALLED`].
-    fn wait<S: Service<Stream = W>>(&mut self, now: Instant, stream: StreamId, service: &S, effects: &mut Vec<Effect>) {
+    /// Handles a stream that is blocked on credit. If it pins memory, it is ended after [`STALL_TIMEOUT`].
+    fn wait<S: Responder<Stream = W>>(
+        &mut self,
+        now: Instant,
+        stream: StreamId,
+        service: &S,
+        effects: &mut Vec<Effect>,
+    ) {
         let Some(streaming) = self.get_mut(stream).filter(|streaming| service.holds(&streaming.source)) else {
             return;
         };
-        let until = *streaming.stalled.get_or_insert(now) + STALLED;
+        let until = *streaming.stalled.get_or_insert(now) + STALL_TIMEOUT;
         if until <= now {
-            let why =
-                format!("the receiver has read nothing for {} s while data was waiting for it", STALLED.as_secs());
+            let why = format!(
+                "the receiver has read nothing for {} s while data was waiting for it",
+                STALL_TIMEOUT.as_secs()
+            );
             let status = Status::new(Code::DeadlineExceeded, why).with_hint("read faster, or write to a file first");
             effects.push(Effect::Refuse { stream, status });
             self.close(stream);

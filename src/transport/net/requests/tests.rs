@@ -19,7 +19,7 @@ use crate::base::types::api::{FORGOTTEN, Write};
 use crate::base::types::{Caller, ChangeId, ClusterId, Kind, ObjectId, Refusal, Revision, Role, Timestamp};
 use crate::transport::net::handler::ConnectionId;
 
-/// A [`Service`] whose behaviour is selected by the text of each request.
+/// A [`Responder`] whose behaviour is selected by the text of each request.
 #[derive(Debug, Default)]
 struct Scripted {
     /// The sizes in bytes of the parts that its streams will yield.
@@ -41,7 +41,7 @@ struct Scripted {
     gone: bool,
 }
 
-impl Service for Scripted {
+impl Responder for Scripted {
     type Stream = ();
     type News = ();
 

@@ -20,14 +20,14 @@ impl<H: Handler> Net<H> {
     }
 
     /// The socket or TLS failed.
-    pub(super) fn broke(&mut self, id: ConnectionId, broken: &Broken) {
+    pub(super) fn broke(&mut self, id: ConnectionId, broken: &LinkError) {
         let Some(connection) = self.connections.get(id) else { return };
         let error = match broken {
-            Broken::Socket(error) => {
+            LinkError::Socket(error) => {
                 debug!("the connection with {} broke: {error}", connection.addr);
                 return self.close(id);
             }
-            Broken::Tls(error) => error,
+            LinkError::Tls(error) => error,
         };
         if connection.link.is_handshaking() || connection.stage == Stage::Greeting {
             self.meters.failed_handshakes.add(1);
@@ -163,10 +163,10 @@ impl<H: Handler> Net<H> {
                     return self.close(id);
                 }
                 // A link with an expired certificate ends with its timer, even if the wall clock was changed meanwhile.
-                if !connection.is_lent() && connection.expires_ms > wall_ms() {
+                if !connection.is_expired_peer() && connection.expires_ms > wall_ms() {
                     return self.watch_expiry(id);
                 }
-                let level = if connection.is_lent() { log::Level::Debug } else { log::Level::Info };
+                let level = if connection.is_expired_peer() { log::Level::Debug } else { log::Level::Info };
                 log!(level, "closing the connection with {addr}: its certificate has expired");
                 self.close(id);
             }
@@ -204,7 +204,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes the peer links that a node has under this Raft id.
-    pub(in crate::transport::net) fn turn_out(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
+    pub(in crate::transport::net) fn close_member_links(&mut self, node: NodeId, raft_id: RaftId, status: &Status) {
         let is_its = |connection: &&Connection| {
             connection.is_peer_link && connection.node() == Some(node) && connection.shown.raft_id == Some(raft_id)
         };
@@ -214,7 +214,7 @@ impl<H: Handler> Net<H> {
     }
 
     /// Closes the connections of removed or demoted nodes. Checks only `nodes`, or every node if it is `None`.
-    pub(in crate::transport::net) fn judge(&mut self, nodes: Option<&[NodeId]>) {
+    pub(in crate::transport::net) fn recheck_standing(&mut self, nodes: Option<&[NodeId]>) {
         // Skip connections that await a hello. Their lineage must be checked first, and `hello` then checks their
         // standing.
         let judged = |connection: &&Connection| !matches!(connection.stage, Stage::Closing | Stage::Greeting);
@@ -247,7 +247,7 @@ impl<H: Handler> Net<H> {
     pub(super) fn cannot_write(&mut self, id: ConnectionId, error: &std::io::Error) {
         debug!("a connection takes no more: {error}");
         let Some(connection) = self.connections.get_mut(id) else { return };
-        (connection.doomed, connection.eager) = (true, true);
+        (connection.write_failed, connection.reads_to_end) = (true, true);
         if !connection.readable {
             connection.readable = true;
             self.ready.push(id);

@@ -6,7 +6,7 @@ use rustls::pki_types::UnixTime;
 use super::*;
 
 /// The lifetime of a link with a manager whose certificate has expired. The redial picks up any renewed certificate.
-const LENT_MS: u64 = 5000;
+const EXPIRED_LINK_LIFETIME_MS: u64 = 5000;
 
 impl<H: Handler> Net<H> {
     /// Reports that an outgoing connection was refused: by the peer if `by_them`, otherwise by this node.
@@ -85,13 +85,13 @@ impl<H: Handler> Net<H> {
                     self.send_hello(id);
                     return self.refuse(id, &removed(identity.node_id));
                 }
-                if self.turns_worker_away(id) {
+                if self.shed_worker(id) {
                     return;
                 }
                 self.set_caller(id, &identity, false, Stage::Open);
                 self.authenticated(id, Class::Worker);
                 self.send_hello(id);
-                self.keep_to_share(identity.node_id);
+                self.limit_worker_connections(identity.node_id);
                 self.handler.worker_connected(identity.node_id);
             }
             (pki::Class::Expired(identity), None) => {
@@ -127,7 +127,7 @@ impl<H: Handler> Net<H> {
         let Identity { node_id, role, cluster_id, not_after_ms, .. } = *identity;
         // A link with an expired certificate is short-lived, because the other side will soon have a new certificate.
         connection.shown.certificate_ends_ms = not_after_ms;
-        connection.expires_ms = if expired { wall_ms().saturating_add(LENT_MS) } else { not_after_ms };
+        connection.expires_ms = if expired { wall_ms().saturating_add(EXPIRED_LINK_LIFETIME_MS) } else { not_after_ms };
         connection.caller = Some(Caller::Node { node_id, role, cluster_id, expired });
         connection.stage = stage;
     }
@@ -144,7 +144,7 @@ impl<H: Handler> Net<H> {
 
     /// Closes a worker's oldest connection if the worker is over its limit. A stolen worker key must not be able to
     /// exhaust the descriptors.
-    fn keep_to_share(&mut self, worker: NodeId) {
+    fn limit_worker_connections(&mut self, worker: NodeId) {
         let its = |connection: &&Connection| connection.class == Class::Worker && connection.node() == Some(worker);
         let ids = || self.connections.iter().filter(its).map(|connection| connection.id);
         if ids().count() > self.settings.limits.per_worker
@@ -183,9 +183,9 @@ impl<H: Handler> Net<H> {
         };
         let Some(connection) = self.connections.get(id) else { return };
         let Some(caller) = connection.caller.clone() else { return };
-        let shown = Shown { raft_id: hello.raft_id, ..connection.shown };
+        let shown = ManagerClaim { raft_id: hello.raft_id, ..connection.shown };
         let Some(node) = caller.node_id() else { return };
-        let is_lent = matches!(caller, Caller::Node { expired: true, .. });
+        let is_expired_peer = matches!(caller, Caller::Node { expired: true, .. });
         let for_a_call = header.flags & END != 0;
         let standing = self.handler.standing(node);
         let admitted = match standing {
@@ -214,7 +214,7 @@ impl<H: Handler> Net<H> {
         }
         self.authenticated(id, if asks_as_worker { Class::Worker } else { Class::Manager });
         if asks_as_worker {
-            self.keep_to_share(node);
+            self.limit_worker_connections(node);
         }
         let Some(connection) = self.connections.get_mut(id) else { return };
         (connection.stage, connection.shown) = (Stage::Open, shown);
@@ -226,7 +226,7 @@ impl<H: Handler> Net<H> {
             }
             // A caller with an expired certificate already got our hello, since it may request a renewal without
             // sending its own.
-            None if is_lent => {}
+            None if is_expired_peer => {}
             None => self.send_hello(id),
         }
         // A connection opened only for calls does not become a peer link.
@@ -237,7 +237,7 @@ impl<H: Handler> Net<H> {
             self.schedule_ping();
             self.peers.link_up(self.now, node, id, dialled, &mut self.effects);
             if !dialled {
-                self.catch_up_with(node, id);
+                self.redial_if_renewed(node, id);
             }
         }
     }

@@ -71,23 +71,23 @@ impl<H: Handler> Net<H> {
         if self.pings_due.is_none() {
             let due = self.now + self.settings.limits.ping;
             self.pings_due = Some(due);
-            self.timers.insert((due + self.company(), Timer::Ping));
+            self.timers.insert((due + self.piggyback_window(), Timer::Ping));
         }
     }
 
     /// Piggybacks due pings on other output to a manager, such as a heartbeat. This saves both sides a wake-up.
-    pub(super) fn ping_in_company(&mut self) {
+    pub(super) fn piggyback_pings(&mut self) {
         if let Some(due) = self.pings_due
             && due <= self.now
             && self.dirty.iter().any(|id| self.connections.get(*id).is_some_and(|it| it.is_peer_link))
         {
-            self.timers.remove(&(due + self.company(), Timer::Ping));
+            self.timers.remove(&(due + self.piggyback_window(), Timer::Ping));
             self.ping_all();
         }
     }
 
     /// How long a due ping may wait for other output.
-    fn company(&self) -> Duration {
+    fn piggyback_window(&self) -> Duration {
         self.settings.limits.ping / 4
     }
 

@@ -5,7 +5,7 @@ use bytes::Buf;
 use super::*;
 
 /// The most open requests on an unauthenticated connection.
-const STRANGERS_STREAMS: usize = 16;
+const UNAUTHENTICATED_STREAMS: usize = 16;
 
 impl<H: Handler> Net<H> {
     pub(super) fn request(&mut self, id: ConnectionId, header: Header, mut body: Bytes) {
@@ -20,7 +20,7 @@ impl<H: Handler> Net<H> {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let stream = StreamId { connection: id, stream: header.stream };
         let streams = match connection.class {
-            _ if !authenticated => limits.streams.min(STRANGERS_STREAMS),
+            _ if !authenticated => limits.streams.min(UNAUTHENTICATED_STREAMS),
             // A manager may forward the requests of a thousand clients.
             Class::Manager => limits.passed_on,
             _ => limits.streams,
@@ -31,7 +31,7 @@ impl<H: Handler> Net<H> {
             Err(DecodeError::Unknown(what)) => {
                 connection.incoming.insert(header.stream, Open::new(false));
                 let message = format!("this manager does not know the request: unknown {what}");
-                return self.turn_down(stream, &Status::new(Code::Unimplemented, message));
+                return self.refuse_request(stream, &Status::new(Code::Unimplemented, message));
             }
             Err(error) => return self.malformed(id, Malformed::Body, &format!("malformed request: {error}")),
         };
@@ -41,12 +41,12 @@ impl<H: Handler> Net<H> {
         }
         if is_full {
             let message = format!("{streams} requests are open on this connection");
-            return self.turn_down(stream, &Status::new(Code::ResourceExhausted, message));
+            return self.refuse_request(stream, &Status::new(Code::ResourceExhausted, message));
         }
         if self.stopping.is_some() {
             let status =
                 Status::new(Code::Unavailable, "this manager is shutting down").with_hint("ask another manager");
-            return self.turn_down(stream, &status);
+            return self.refuse_request(stream, &status);
         }
         let allowed = match &request.forwarded {
             None => routes::check(request.call, &by),
@@ -67,7 +67,7 @@ impl<H: Handler> Net<H> {
             Err(Status::new(Code::InvalidArgument, message))
         });
         if let Err(status) = allowed {
-            return self.turn_down(stream, &status);
+            return self.refuse_request(stream, &status);
         }
         let Some(connection) = self.connections.get(id) else { return };
         let (caller, addr, forwarded) = match request.forwarded {
@@ -94,7 +94,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    fn turn_down(&mut self, stream: StreamId, status: &Status) {
+    fn refuse_request(&mut self, stream: StreamId, status: &Status) {
         self.meters.refused_requests.add(1);
         self.send_refusal(stream, status);
     }

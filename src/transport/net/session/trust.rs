@@ -9,7 +9,7 @@ const CHECKS: usize = 32;
 impl<H: Handler> Net<H> {
     /// Applies replaced credentials, and closes connections whose root is no longer trusted. Peers stay connected: when
     /// either side moves to the new root, a new link is opened before the old one closes.
-    pub(in crate::transport::net) fn heed_credentials(&mut self) {
+    pub(in crate::transport::net) fn apply_credentials(&mut self) {
         let Some(credentials) = &self.settings.credentials else { return };
         let changes = credentials.changes();
         if changes != self.credentials_seen {
@@ -44,7 +44,7 @@ impl<H: Handler> Net<H> {
 
     /// Redials a peer whose new inbound connection has a different certificate than our outbound one. The outbound
     /// connection must be replaced before the root of the old certificate is dropped.
-    pub(super) fn catch_up_with(&mut self, peer: NodeId, inbound: ConnectionId) {
+    pub(super) fn redial_if_renewed(&mut self, peer: NodeId, inbound: ConnectionId) {
         let shown = |id: ConnectionId| {
             let connection = self.connections.get(id)?;
             connection.link.tls()?.peer_certificates()?.first()

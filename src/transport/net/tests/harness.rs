@@ -29,7 +29,7 @@ use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Caller, ClusterId, Lineage, NodeId, Position, RaftId, Revision, Role, Standing, Status};
 
 /// A generous timeout that only a hung test reaches.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A root and the swarm that it signs for.
 pub struct Authority {
@@ -346,7 +346,7 @@ impl Running {
     /// Waits for an event that `pick` matches. Other events stay in the backlog.
     #[track_caller]
     pub fn wait<T>(&mut self, what: &str, pick: impl Fn(&Event) -> Option<T>) -> T {
-        self.wait_until(Clock::now() + PATIENCE, &pick)
+        self.wait_until(Clock::now() + TIMEOUT, &pick)
             .unwrap_or_else(|| panic!("no {what}; there was {:?}", self.backlog))
     }
 
@@ -402,7 +402,7 @@ impl Running {
         // Dropping the handle works even if the inbox is full or the thread has ended, unlike sending `Shutdown`.
         drop(self.handle.take());
         if let Some(thread) = self.thread.take() {
-            assert!(thread.join(PATIENCE), "the loop does not end");
+            assert!(thread.join(TIMEOUT), "the loop does not end");
         }
     }
 
@@ -426,7 +426,7 @@ impl Drop for Running {
 /// Polls until `done`.
 #[track_caller]
 pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Clock::now() + PATIENCE;
+    let deadline = Clock::now() + TIMEOUT;
     while !done() {
         assert!(Clock::now() < deadline, "never: {what}");
         std::thread::yield_now();
@@ -435,25 +435,25 @@ pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
 
 /// A stream with a read timeout.
 pub trait Stream: Read + Write {
-    fn patience(&self, patience: Duration);
+    fn set_timeout(&self, timeout: Duration);
 }
 
 impl Stream for UnixStream {
-    fn patience(&self, patience: Duration) {
-        self.set_read_timeout(Some(patience)).unwrap();
+    fn set_timeout(&self, timeout: Duration) {
+        self.set_read_timeout(Some(timeout)).unwrap();
     }
 }
 
 impl Stream for Secure {
-    fn patience(&self, patience: Duration) {
-        self.sock.set_read_timeout(Some(patience)).unwrap();
+    fn set_timeout(&self, timeout: Duration) {
+        self.sock.set_read_timeout(Some(timeout)).unwrap();
     }
 }
 
 impl Client<Box<dyn Stream>> {
     /// Returns the next frame if one arrives within 2 ms, or the TLS error if the other side aborted.
     pub fn receive_if_any(&mut self) -> Result<Option<(Header, Bytes)>, String> {
-        self.stream.patience(Duration::from_millis(2));
+        self.stream.set_timeout(Duration::from_millis(2));
         loop {
             let mut input = self.buffer.as_slice();
             let frame = self.parser.next(&mut input, MAX_FRAME_BYTES).unwrap();
@@ -484,7 +484,7 @@ impl Client<UnixStream> {
     /// Connects to the local socket and reads the hello.
     pub fn local(to: &Running) -> Self {
         let stream = UnixStream::connect(&to.socket).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut client = Self::over(stream);
         assert_eq!(client.receive().unwrap().0.kind, FrameKind::Hello);
         client
@@ -497,7 +497,7 @@ impl Client<Secure> {
     /// Connects over TLS, without reading anything.
     pub fn secure(to: &Running, config: std::sync::Arc<ClientConfig>) -> Self {
         let socket = TcpStream::connect(to.addr).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let name = pki::tls::server_name(to.id);
         Self::over(StreamOwned::new(ClientConnection::new(config, name).unwrap(), socket))
     }

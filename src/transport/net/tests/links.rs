@@ -185,7 +185,7 @@ fn manual_manager(swarm: &Authority, net: &mut Running, node: NodeId) -> Client<
     socket.set_recv_buffer_size(32 << 10).unwrap();
     socket.connect(&net.addr.into()).unwrap();
     let socket = std::net::TcpStream::from(socket);
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let config = swarm.client(Some(&swarm.identity(node, Role::Manager)));
     let tls = rustls::ClientConnection::new(config, pki::tls::server_name(net.id)).unwrap();
     let mut client = Client::over(rustls::StreamOwned::new(tls, socket));
@@ -196,7 +196,7 @@ fn manual_manager(swarm: &Authority, net: &mut Running, node: NodeId) -> Client<
 }
 
 /// Sends appends to node 2 until one is dropped.
-fn fill_the_line(net: &Running) {
+fn fill_send_queue(net: &Running) {
     let append = Bytes::from(vec![1; 64 << 10]);
     eventually("the line is full", || {
         net.handle().send_raft(NodeId(2), append.clone(), false);
@@ -246,7 +246,7 @@ fn a_call_that_waits_in_line_until_its_time_is_over_is_never_made() {
     let limits = Limits { queue_bytes: 8 << 20, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
-    fill_the_line(&net);
+    fill_send_queue(&net);
     let (to, body) = (Target::Node(NodeId(2)), Bytes::new());
     net.send(Command::Call { token: 1, to, call: Call::Write, deadline_ms: 50, forwarded: None, body });
     assert!(matches!(net.wait_reply(1), Reply::Lost { sent: false }));
@@ -295,7 +295,7 @@ fn a_peer_that_takes_what_it_is_sent_is_not_silent() {
     let limits = Limits { queue_bytes: 8 << 20, ..Limits::default() };
     let mut net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut peer = manual_manager(&swarm, &mut net, NodeId(2));
-    fill_the_line(&net);
+    fill_send_queue(&net);
     // The peer answers no pings, as if they were stuck behind the appends.
     let append = Bytes::from(vec![1; 64 << 10]);
     let until = Clock::now() + limits.ping * (limits.missed_pings + 3);
@@ -323,7 +323,7 @@ fn what_is_urgent_takes_the_other_connection_while_one_is_full() {
     assert_eq!(full.receive().unwrap().0.kind, FrameKind::Hello);
     full.send(FrameKind::Hello, 0, 0, &envelope::encode(&hello(swarm.cluster, NodeId(2))));
     assert_eq!(full.receive().unwrap().0.kind, FrameKind::Ping);
-    fill_the_line(&net);
+    fill_send_queue(&net);
     // The loop finds the socket blocked only when it flushes at the end of a turn. A pong proves that it has flushed.
     beside.send(FrameKind::Ping, 0, 0, &Ping::default().encode());
     while beside.receive().expect("it stays open").0.kind != FrameKind::Pong {}
@@ -350,17 +350,18 @@ fn who_lost_its_place_is_told_on_the_link_and_keeps_what_else_is_open() {
     let (mut one, mut two) = pair(&swarm);
     let mut other = Client::secure(&one, swarm.client(Some(&swarm.identity(two.id, Role::Worker))));
     let status = Status::new(Code::PermissionDenied, "it has no place any more");
-    let turn_out = |raft_id| Command::TurnOut { node: NodeId(2), raft_id: RaftId(raft_id), status: status.clone() };
+    let close_member_links =
+        |raft_id| Command::TurnOut { node: NodeId(2), raft_id: RaftId(raft_id), status: status.clone() };
     let told = |event: &Event| match event {
         Event::TurnedAway(Some(NodeId(1)), status) => Some(status.clone()),
         _ => None,
     };
     // The command does not affect a link under another Raft id.
-    one.send(turn_out(1));
+    one.send(close_member_links(1));
     one.send(call(1, two.id, Call::Query, b"x"));
     assert!(matches!(one.wait_reply(1), Reply::Answer { .. }));
     assert!(!two.has(told));
-    one.send(turn_out(2));
+    one.send(close_member_links(2));
     assert_eq!(two.wait("a reason", told), status);
     other.ask(1, Call::GetRoot, b"");
     while other.receive().expect("it is still open").0.kind != FrameKind::Answer {}

@@ -64,15 +64,15 @@ fn stand() -> Standings {
 
 /// What became of a request.
 #[derive(Debug)]
-enum Fate {
+enum Outcome {
     /// The request reached the handler, with this caller.
-    Heard(Caller),
+    Handled(Caller),
     /// The request was refused, and the connection stays open.
     Refused(Status),
     /// The connection was closed with an error frame.
     TurnedAway(Status),
     /// The TLS handshake failed with an alert.
-    BrokenOff(String),
+    TlsAlert(String),
 }
 
 struct Matrix {
@@ -120,7 +120,7 @@ impl Matrix {
         client
     }
 
-    fn fate(&mut self, kind: Kind, call: Call, forwarded: Option<&Forwarded>) -> Fate {
+    fn outcome(&mut self, kind: Kind, call: Call, forwarded: Option<&Forwarded>) -> Outcome {
         let mut client = self.connect(kind);
         client.send(FrameKind::Request, 0, 1, &request::encode(call, 5000, forwarded, &[0; 4]));
         // Poll both ends, until the handler sees the request or the client sees an error.
@@ -129,13 +129,13 @@ impl Matrix {
                 Event::Request(Incoming { caller, call: asked, .. }) if *asked == call => Some(caller.clone()),
                 _ => None,
             }) {
-                return Fate::Heard(heard);
+                return Outcome::Handled(heard);
             }
             match client.receive_if_any() {
-                Err(alert) => return Fate::BrokenOff(alert),
+                Err(alert) => return Outcome::TlsAlert(alert),
                 Ok(Some((header, body))) if header.kind == FrameKind::Error => {
                     let status = envelope::decode(&body, 4096).unwrap();
-                    return if header.stream == 0 { Fate::TurnedAway(status) } else { Fate::Refused(status) };
+                    return if header.stream == 0 { Outcome::TurnedAway(status) } else { Outcome::Refused(status) };
                 }
                 _ => std::thread::yield_now(),
             }
@@ -162,26 +162,29 @@ fn letter(caller: &Caller) -> char {
 }
 
 #[track_caller]
-fn check(cell: &str, fate: &Fate, expected: Option<char>, may: bool) {
-    match (fate, expected) {
-        (Fate::Heard(caller), Some(expected)) => {
+fn check(cell: &str, outcome: &Outcome, expected: Option<char>, may: bool) {
+    match (outcome, expected) {
+        (Outcome::Handled(caller), Some(expected)) => {
             assert!(may, "{cell}: reached the handler");
             assert_eq!(letter(caller), expected, "{cell}: as {caller:?}");
         }
-        (Fate::Refused(status), Some(_)) => {
+        (Outcome::Refused(status), Some(_)) => {
             assert!(!may, "{cell}: {status:?}");
             let codes = [Code::PermissionDenied, Code::Unauthenticated, Code::InvalidArgument];
             // An expired manager may briefly be a peer, so its forwarded calls get a retryable error.
-            let is_lent = cell.contains("by Expired(12, Manager)") && status.code == Code::Unavailable;
-            assert!((codes.contains(&status.code) || is_lent) && !status.message.is_empty(), "{cell}: {status:?}");
+            let is_expired_peer = cell.contains("by Expired(12, Manager)") && status.code == Code::Unavailable;
+            assert!(
+                (codes.contains(&status.code) || is_expired_peer) && !status.message.is_empty(),
+                "{cell}: {status:?}"
+            );
         }
         // A refused connection is told the reason.
-        (Fate::TurnedAway(status), None) => {
+        (Outcome::TurnedAway(status), None) => {
             assert!(matches!(status.code, Code::PermissionDenied | Code::Unauthenticated), "{cell}: {status:?}");
             assert!(!status.hint.is_empty(), "{cell}: {status:?} does not say what to do");
         }
-        (Fate::BrokenOff(alert), None) => assert!(alert.contains("alert: CertificateUnknown"), "{cell}: {alert}"),
-        (fate, _) => panic!("{cell}: {fate:?}"),
+        (Outcome::TlsAlert(alert), None) => assert!(alert.contains("alert: CertificateUnknown"), "{cell}: {alert}"),
+        (outcome, _) => panic!("{cell}: {outcome:?}"),
     }
 }
 
@@ -191,9 +194,9 @@ fn every_call_admits_exactly_its_callers() {
     for call in Call::ALL {
         let (callers, _) = promised(call);
         for (kind, letter) in KINDS {
-            let fate = matrix.fate(kind, call, None);
+            let outcome = matrix.outcome(kind, call, None);
             let may = letter.is_some_and(|letter| callers.contains(letter));
-            check(&format!("{call:?} by {kind:?}"), &fate, letter, may);
+            check(&format!("{call:?} by {kind:?}"), &outcome, letter, may);
         }
     }
 }
@@ -218,8 +221,8 @@ fn a_call_is_passed_on_by_managers_only_and_for_those_who_may_make_it() {
             let forwarded = Forwarded { caller: origin.clone(), addr: "10.0.0.9:1".to_owned() };
             let may = forwardable && letter.is_some_and(|letter| callers.contains(letter));
             let cell = format!("{call:?} of {origin:?}");
-            let fate = matrix.fate(Kind::Node(MANAGER, Role::Manager), call, Some(&forwarded));
-            check(&format!("{cell} by a manager"), &fate, letter.or(Some('-')), may);
+            let outcome = matrix.outcome(Kind::Node(MANAGER, Role::Manager), call, Some(&forwarded));
+            check(&format!("{cell} by a manager"), &outcome, letter.or(Some('-')), may);
             for by in [
                 Kind::Local,
                 Kind::NoCertificate,
@@ -227,8 +230,8 @@ fn a_call_is_passed_on_by_managers_only_and_for_those_who_may_make_it() {
                 Kind::Node(DEMOTED, Role::Manager),
                 Kind::Expired(MANAGER, Role::Manager),
             ] {
-                let fate = matrix.fate(by, call, Some(&forwarded));
-                check(&format!("{cell} by {by:?}"), &fate, letter.or(Some('-')), false);
+                let outcome = matrix.outcome(by, call, Some(&forwarded));
+                check(&format!("{cell} by {by:?}"), &outcome, letter.or(Some('-')), false);
             }
         }
     }
@@ -236,7 +239,7 @@ fn a_call_is_passed_on_by_managers_only_and_for_those_who_may_make_it() {
 
 /// Checks that the worker's connection still gets answers.
 #[track_caller]
-fn still_here(worker: &mut Client<Secure>, stream: u32) {
+fn assert_served(worker: &mut Client<Secure>, stream: u32) {
     worker.ask(stream, Call::GetRoot, b"");
     assert_eq!(worker.receive().unwrap().0.kind, FrameKind::Answer);
 }
@@ -270,7 +273,7 @@ fn who_is_removed_or_demoted_loses_what_it_has_open_at_once_in_both_directions()
     assert!(told(&mut two).ends_with("was removed from the swarm"));
     assert!(told(&mut three).ends_with("was demoted to a worker"));
     // The worker stays connected until a `Judge` command names it.
-    still_here(&mut worker, 1);
+    assert_served(&mut worker, 1);
     one.send(Command::Judge(Some(vec![NodeId(4)])));
     assert!(worker.receive_error(0).message.ends_with("was removed from the swarm"));
     assert!(worker.receive().is_none());
@@ -291,5 +294,5 @@ fn after_a_snapshot_every_connection_is_looked_at_and_nobody_is_called_removed_w
     one.send(Command::Judge(None));
     let status = four.receive_error(0);
     assert_eq!(status.code, Code::Unavailable, "{status}");
-    still_here(&mut five, 1);
+    assert_served(&mut five, 1);
 }

@@ -151,7 +151,7 @@ fn what_is_no_tls_is_closed() {
     let net = Running::start(&swarm, 1);
     for input in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"SSH-2.0-scanner\r\n", &[0; 4096], &[0x16, 3, 1, 0xff, 0xff, 1, 1]] {
         let mut socket = TcpStream::connect(net.addr).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.write_all(input).unwrap();
         socket.shutdown(Shutdown::Write).unwrap();
         let mut rest = Vec::new();
@@ -216,7 +216,7 @@ fn who_says_nothing_is_closed_after_a_while() {
     let limits = Limits { handshake: Duration::from_millis(300), ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, ..Setup::default() });
     let mut silent = TcpStream::connect(net.addr).unwrap();
-    silent.set_read_timeout(Some(PATIENCE)).unwrap();
+    silent.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut http = TcpStream::connect(net.http).unwrap();
     http.write_all(b"GET /heal").unwrap();
     let mut anonymous = Client::secure(&net, swarm.client(None));
@@ -317,11 +317,11 @@ fn a_client_that_does_not_read_is_closed_and_only_that_one() {
     let limits = Limits { queue_bytes: 1 << 20, ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, quiet: true, ..Setup::default() });
     let mut bystander = Client::local(&net);
-    let mut deaf = Client::local(&net);
+    let mut slow_reader = Client::local(&net);
     let body = vec![0; 60 << 10];
     for stream in 0..200 {
         let request = ask(2 * stream + 1, Call::Query, &body);
-        if deaf.stream.write_all(&request).is_err() {
+        if slow_reader.stream.write_all(&request).is_err() {
             break;
         }
     }
@@ -335,11 +335,11 @@ fn a_local_caller_that_has_stopped_reading_is_closed_after_a_while() {
     let swarm = Authority::new(13);
     let limits = Limits { unread: Duration::from_millis(100), ..Limits::default() };
     let net = Running::start_with(&swarm, 1, Setup { limits, quiet: true, ..Setup::default() });
-    let (mut bystander, mut deaf) = (Client::local(&net), Client::local(&net));
+    let (mut bystander, mut slow_reader) = (Client::local(&net), Client::local(&net));
     // More than the kernel buffers, but far below the connection's queue limit.
     let body = vec![0; 60 << 10];
     for stream in 0..16 {
-        deaf.ask(2 * stream + 1, Call::Query, &body);
+        slow_reader.ask(2 * stream + 1, Call::Query, &body);
     }
     eventually("who read nothing is gone", || net.gauge("local") == 1);
     assert_eq!(net.counter("skep_net_slow_readers_total"), 1);
@@ -354,7 +354,7 @@ fn a_stranger_that_pings_and_does_not_read_is_closed_after_a_few_kilobytes() {
     let mut stranger = Client::secure(&net, swarm.client(None));
     // Shrink the kernel's buffer, because data in it does not count towards the queue limit.
     socket2::SockRef::from(&stranger.stream.sock).set_recv_buffer_size(4096).unwrap();
-    stranger.stream.sock.set_write_timeout(Some(PATIENCE)).unwrap();
+    stranger.stream.sock.set_write_timeout(Some(TIMEOUT)).unwrap();
     let pings = bytes(FrameKind::Ping, 0, 0, &Ping::default().encode()).repeat(1000);
     let is_closed = || net.counter("skep_net_slow_readers_total") == 1;
     for _ in 0..1000 {
@@ -371,7 +371,7 @@ fn http_answers_a_get_and_nothing_else() {
     let net = Running::start(&swarm, 1);
     let exchange = |request: &[u8]| {
         let mut socket = TcpStream::connect(net.http).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.write_all(request).unwrap();
         let mut answer = String::new();
         socket.read_to_string(&mut answer).unwrap();

@@ -18,7 +18,7 @@ fn updates_of_one_object_take_turns_in_order_of_arrival() {
         .check(committed(6, 13), "answer s3 written at 13 by attempt 0")
         .check(committed(2, 14), "answer s4 written at 14 by attempt 0")
         .idle();
-    assert!(run.machine.turns.is_empty());
+    assert!(run.machine.locks.is_empty());
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_turn_passes_on_from_whoever_cannot_take_it() {
     .check(ended(4, ProposalResult::Lost), "forward t5 to 2 Write 9980 ms; forward t6 to 2 Write 9980 ms")
     .at(40)
     .turn("forward t7 to 2 Write 9960 ms");
-    assert!(run.machine.turns.is_empty());
+    assert!(run.machine.locks.is_empty());
 }
 
 #[test]

@@ -23,7 +23,7 @@ impl Manager {
     }
 
     /// A leader with queueing writes, which has just released the delayed reads.
-    fn crowded() -> Self {
+    fn busy() -> Self {
         let mut manager = Self::new();
         manager.write(WRITER, 300, 40);
         assert_eq!(manager.read(FLOOD, 1), 1);
@@ -75,7 +75,7 @@ impl Manager {
 
 #[test]
 fn a_flood_has_one_read_for_twelve_writes_while_they_queue() {
-    let mut manager = Manager::crowded();
+    let mut manager = Manager::busy();
     for _ in 0..3 {
         assert_eq!([manager.read(FLOOD, 10), manager.write(WRITER, 119, 40), manager.write(WRITER, 1, 40)], [0, 0, 10]);
     }
@@ -102,7 +102,7 @@ fn a_write_that_arrives_here_and_is_made_nearby_counts_once() {
 
 #[test]
 fn no_read_is_held_back_for_more_than_50_ms() {
-    let mut manager = Manager::crowded();
+    let mut manager = Manager::busy();
     assert_eq!(manager.read(FLOOD, 10), 0);
     manager.run.at(49);
     assert_eq!(manager.read(FLOOD, 10), 0);
@@ -114,7 +114,7 @@ fn no_read_is_held_back_for_more_than_50_ms() {
 
 #[test]
 fn who_reads_little_or_writes_in_between_or_has_no_time_passes_the_flood() {
-    let mut manager = Manager::crowded();
+    let mut manager = Manager::busy();
     assert_eq!([manager.read(FLOOD, 10), manager.read(3, 64)], [0, 64]);
     manager.write(3, 1, 40);
     assert_eq!(manager.read(3, 65), 64);
@@ -136,7 +136,7 @@ fn writes_that_find_no_queue_or_are_few_hold_back_nothing() {
 
 #[test]
 fn a_read_that_is_cancelled_while_it_gives_way_is_not_answered() {
-    let mut manager = Manager::crowded();
+    let mut manager = Manager::busy();
     manager.read(FLOOD, 2);
     manager.step(Event::Cancelled(StreamId { connection: ConnectionId(FLOOD), stream: manager.streams }));
     assert_eq!(manager.write(WRITER, 24, 40), 1);
@@ -152,7 +152,7 @@ fn a_pause_ends_a_flood() {
 
 #[test]
 fn lists_and_other_calls_that_need_a_round_are_no_part_of_a_flood() {
-    let mut manager = Manager::crowded();
+    let mut manager = Manager::busy();
     manager.ask(FLOOD, Call::Query, "list");
     manager.ask(FLOOD, Call::Backup, "read");
     assert_eq!(manager.step(Event::TurnEnded) + manager.step(Event::TurnEnded), 2);
@@ -160,7 +160,7 @@ fn lists_and_other_calls_that_need_a_round_are_no_part_of_a_flood() {
 
 #[test]
 fn a_read_that_gives_way_hears_at_once_that_the_majority_is_lost() {
-    let mut manager = Manager::crowded();
+    let mut manager = Manager::busy();
     manager.read(FLOOD, 1);
     manager.run.check(no_majority(), &format!("refuse s{} Unavailable", manager.streams)).at(50).turn("");
 }
