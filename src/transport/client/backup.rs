@@ -17,7 +17,7 @@ pub struct Backup {
     stream: u32,
     info: BackupInfo,
     /// The idle timeout.
-    patience: Duration,
+    idle_timeout: Duration,
     /// Bytes consumed since credit was last granted.
     ungranted: u32,
     done: bool,
@@ -27,15 +27,15 @@ pub struct Backup {
 const WINDOW: u32 = 1 << 20;
 
 impl Backup {
-    pub(super) fn begin(mut client: Client, stale: bool, patience: Duration) -> Result<Self, ClientError> {
-        let deadline = monotonic() + patience;
-        let deadline_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX).max(1);
+    pub(super) fn begin(mut client: Client, stale: bool, idle_timeout: Duration) -> Result<Self, ClientError> {
+        let deadline = monotonic() + idle_timeout;
+        let deadline_ms = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         let body = request::encode(Call::Backup, deadline_ms, None, &envelope::encode(&BackupRequest { stale }));
         let connection = client.connection(deadline)?;
         let stream = connection.open(&body, deadline)?;
         connection.send(FrameKind::Credit, stream, &WINDOW.to_le_bytes(), deadline)?;
         let info = BackupInfo::default();
-        let mut backup = Self { client, stream, info, patience, ungranted: 0, done: false };
+        let mut backup = Self { client, stream, info, idle_timeout, ungranted: 0, done: false };
         let first = backup.next_part()?.unwrap_or_default();
         backup.info = envelope::decode(&first, MAX_FRAME_BYTES).map_err(ClientError::undecodable)?;
         Ok(backup)
@@ -51,10 +51,10 @@ impl Backup {
         if self.done {
             return Ok(None);
         }
-        let connection = self.client.connection(monotonic() + self.patience)?;
+        let connection = self.client.connection(monotonic() + self.idle_timeout)?;
         loop {
             // Wait a little longer than the manager, to receive its explanation of a timeout.
-            let (header, body) = connection.receive(Some(monotonic() + self.patience + super::GRACE))?;
+            let (header, body) = connection.receive(Some(monotonic() + self.idle_timeout + super::GRACE))?;
             if header.stream != self.stream {
                 continue;
             }
@@ -67,7 +67,7 @@ impl Backup {
                     self.ungranted += header.length;
                     if self.ungranted >= INITIAL_CREDIT / 2 {
                         let credit = self.ungranted.to_le_bytes();
-                        connection.send(FrameKind::Credit, self.stream, &credit, monotonic() + self.patience)?;
+                        connection.send(FrameKind::Credit, self.stream, &credit, monotonic() + self.idle_timeout)?;
                         self.ungranted = 0;
                     }
                     return Ok(Some(body));

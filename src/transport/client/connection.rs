@@ -109,10 +109,10 @@ impl Connection {
 
     /// Connects over TLS and completes the handshake.
     pub(super) fn tls(target: &TlsTarget, deadline: Instant) -> Result<Self, ClientError> {
-        Self::shake_hands(target, deadline, true)
+        Self::handshake(target, deadline, true)
     }
 
-    fn shake_hands(target: &TlsTarget, deadline: Instant, compares_clocks: bool) -> Result<Self, ClientError> {
+    fn handshake(target: &TlsTarget, deadline: Instant, compares_clocks: bool) -> Result<Self, ClientError> {
         let handshake_failed = |error| handshake_failed(&target.addr, &error, compares_clocks);
         let socket = Timed { socket: dial(&target.addr, deadline)?, deadline: Some(deadline) };
         socket.socket.set_nodelay(true).map_err(handshake_failed)?;
@@ -374,7 +374,7 @@ fn clock_of(addr: &str) -> Option<String> {
     let target =
         TlsTarget { addr: addr.to_owned(), server_name: pki::manager_name(), config, expected: None, hello: None };
     let deadline = monotonic() + CLOCK_TIMEOUT;
-    let offset_ms = Connection::shake_hands(&target, deadline, false).ok()?.clock_offset_ms(deadline).ok()?;
+    let offset_ms = Connection::handshake(&target, deadline, false).ok()?.clock_offset_ms(deadline).ok()?;
     Some(pki::clock_words("its clock", offset_ms))
 }
 

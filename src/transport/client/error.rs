@@ -71,7 +71,7 @@ impl ClientError {
     }
 
     /// Whether the error is transient, so that a retry may succeed.
-    pub(super) const fn may_pass(&self) -> bool {
+    pub(super) const fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable(status) => matches!(status.code, Code::Unavailable),
             Self::Lost(status) => status.code.is_transient() || matches!(status.code, Code::DeadlineExceeded),

@@ -316,8 +316,8 @@ impl Logs {
         &mut self,
         by_node: BTreeMap<NodeId, Vec<(ObjectId, LogPosition)>>,
     ) -> Result<Vec<NodeAnswer>, ClientError> {
-        let patience = self.timeout.min(NODE_TIMEOUT);
-        let (deadline, deadline_ms) = (monotonic() + patience + GRACE, (patience.as_millis() as u32).max(1));
+        let timeout = self.timeout.min(NODE_TIMEOUT);
+        let (deadline, deadline_ms) = (monotonic() + timeout + GRACE, (timeout.as_millis() as u32).max(1));
         let connection = self.client.connection(deadline)?;
         let mut open = BTreeMap::new();
         for (node, tasks) in by_node {

@@ -150,10 +150,10 @@ impl Client {
         mut attempt: impl FnMut(&mut Self, Instant) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let deadline = monotonic() + timeout;
-        let mut pauses = Pauses::default();
+        let mut backoff = Backoff::default();
         loop {
             match attempt(self, deadline) {
-                Err(error) if error.may_pass() && pauses.wait(deadline) => {}
+                Err(error) if error.is_transient() && backoff.wait(deadline) => {}
                 result => return result,
             }
         }
@@ -232,14 +232,14 @@ impl Client {
         timeout: Duration,
     ) -> Result<Written, ClientError> {
         let deadline = monotonic() + timeout;
-        let mut pauses = Pauses::default();
+        let mut backoff = Backoff::default();
         loop {
             let id = self.write_id();
             match self.send_write(id, &encode(id), false, deadline) {
                 // The manager lags so far that its revision is older than the leader's dedup table. The id was never
                 // used, so it is safe to retry with a new id and a newer revision.
                 Err(ClientError::Refused(status)) if status.message == FORGOTTEN => {
-                    if !pauses.wait(deadline) {
+                    if !backoff.wait(deadline) {
                         let status =
                             Status::new(Code::Unavailable, "this manager has not caught up with the others yet")
                                 .with_hint("nothing was written: try again, or ask another manager");
@@ -278,7 +278,7 @@ impl Client {
         mut in_doubt: bool,
         deadline: Instant,
     ) -> Result<Written, ClientError> {
-        let mut pauses = Pauses::default();
+        let mut backoff = Backoff::default();
         loop {
             let connected = self.connection(deadline).map(|_| ());
             let is_connected = connected.is_ok();
@@ -286,7 +286,7 @@ impl Client {
                 Ok(Answer::Written { id, revision }) => {
                     // A retried write may have been committed long ago, so its revision may be stale.
                     if revision > self.revision {
-                        self.knows(revision);
+                        self.set_revision(revision);
                     }
                     return Ok(Written { id, revision });
                 }
@@ -303,7 +303,7 @@ impl Client {
                 return Err(error);
             }
             in_doubt |= error.leaves_doubt();
-            if error.may_pass() && pauses.wait(deadline) {
+            if error.is_transient() && backoff.wait(deadline) {
                 continue;
             }
             return Err(match in_doubt {
@@ -313,16 +313,16 @@ impl Client {
         }
     }
 
-    /// Starts a watch on a separate connection to the same manager. `patience` is how long the watch tries to reconnect
+    /// Starts a watch on a separate connection to the same manager. `timeout` is how long the watch tries to reconnect
     /// when that connection breaks.
-    pub fn watch(&self, request: WatchRequest, patience: Duration) -> Result<Watch, ClientError> {
-        Watch::begin(Self::connect(self.target.clone(), patience)?, request, patience)
+    pub fn watch(&self, request: WatchRequest, timeout: Duration) -> Result<Watch, ClientError> {
+        Watch::begin(Self::connect(self.target.clone(), timeout)?, request, timeout)
     }
 
     /// Starts a backup on a separate connection to the same manager. With `stale`, the backup is of that manager's
-    /// local state. `patience` is an idle timeout; the total time is not limited.
-    pub fn backup(&self, stale: bool, patience: Duration) -> Result<Backup, ClientError> {
-        Backup::begin(Self::connect(self.target.clone(), patience)?, stale, patience)
+    /// local state. `timeout` is an idle timeout; the total time is not limited.
+    pub fn backup(&self, stale: bool, timeout: Duration) -> Result<Backup, ClientError> {
+        Backup::begin(Self::connect(self.target.clone(), timeout)?, stale, timeout)
     }
 
     fn connect(target: Target, timeout: Duration) -> Result<Self, ClientError> {
@@ -339,10 +339,10 @@ impl Client {
             false => hello.revision,
         };
         self.hello = hello;
-        self.knows(revision);
+        self.set_revision(revision);
     }
 
-    fn knows(&mut self, revision: Revision) {
+    fn set_revision(&mut self, revision: Revision) {
         self.revision = revision;
         self.recent_until = monotonic() + RECENT;
     }
@@ -443,11 +443,11 @@ impl Target {
 
 /// Exponential backoff, with jitter so that callers that were refused together do not retry together.
 #[derive(Debug, Default)]
-struct Pauses {
+struct Backoff {
     count: u32,
 }
 
-impl Pauses {
+impl Backoff {
     /// Returns the next pause.
     fn next(&mut self) -> Duration {
         let full = FIRST_PAUSE.saturating_mul(1 << self.count.min(8)).min(LONGEST_PAUSE);

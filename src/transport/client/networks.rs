@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::services::all_pages;
-use super::{Client, ClientError, Pauses, Written};
+use super::{Backoff, Client, ClientError, Written};
 use crate::base::codec::envelope;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::time::monotonic;
@@ -87,7 +87,7 @@ impl Client {
         action: AttachmentAction,
         timeout: Duration,
     ) -> Result<Written, ClientError> {
-        let (deadline, mut pauses) = (monotonic() + timeout, Pauses::default());
+        let (deadline, mut backoff) = (monotonic() + timeout, Backoff::default());
         let (change, network, container) = (ChangeId(OsEntropy.next_u128()), network.to_owned(), container.to_owned());
         let mut request = AttachmentRequest { change, network, container, action };
         let mut obstacle = "no manager has answered".to_owned();
@@ -102,7 +102,7 @@ impl Client {
                     }
                 }
             }
-            if !pauses.wait(deadline) {
+            if !backoff.wait(deadline) {
                 let status = Status::new(Code::DeadlineExceeded, format!("the node has not finished yet: {obstacle}"));
                 return Err(ClientError::Refused(
                     status.with_hint("it goes on trying; `skep network disconnect` ends that"),

@@ -35,14 +35,22 @@ impl Session {
         let body = request::encode(Call::Session, u32::MAX, None, &envelope::encode(request));
         let stream = client.connection(deadline)?.open(&body, deadline)?;
         let now = monotonic();
-        Ok(Self { client, stream, ungranted: 0, heard: now, ping_at: now, clock_offset_ms: None, period: PING })
+        Ok(Self {
+            client,
+            stream,
+            ungranted: 0,
+            heard: now,
+            ping_at: now,
+            clock_offset_ms: None,
+            period: PING_INTERVAL,
+        })
     }
 
     /// Sets the ping interval to the swarm's heartbeat period, up to the default interval.
     pub(crate) fn set_heartbeat(&mut self, period: Duration) {
-        if self.period != period.min(PING) {
+        if self.period != period.min(PING_INTERVAL) {
             // Restart the idle timer: the last ping may have been sent under a longer interval.
-            (self.period, self.heard, self.ping_at) = (period.min(PING), monotonic(), monotonic());
+            (self.period, self.heard, self.ping_at) = (period.min(PING_INTERVAL), monotonic(), monotonic());
         }
     }
 
@@ -129,6 +137,6 @@ fn lost(message: &str) -> ClientError {
 }
 
 /// The default interval between pings, equal to SwarmKit's heartbeat period.
-const PING: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Three default ping intervals. A manager that is unresponsive for this long counts as gone.
 pub const SILENCE: Duration = Duration::from_secs(15);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::connection::SHORTEST_WAIT;
-use super::{Client, ClientError, Pauses};
+use super::{Backoff, Client, ClientError};
 use crate::base::codec::frame::{END, FrameKind, INITIAL_CREDIT};
 use crate::base::codec::{envelope, request};
 use crate::base::sys::time::{Instant, monotonic};
@@ -12,7 +12,7 @@ use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Code, Lineage, Revision, Status};
 
 /// The time that a reconnect attempt gets even if the caller's deadline is sooner.
-const ATTEMPT: Duration = Duration::from_secs(1);
+const MIN_RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A stream of [`WatchItem`]s. As an iterator it waits for ever and ends after an error.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Watch {
     client: Client,
     request: WatchRequest,
     /// How long to keep trying to reconnect.
-    patience: Duration,
+    reconnect_timeout: Duration,
     /// The stream on the present connection; `None` when there is none.
     stream: Option<u32>,
     /// All events up to this position have been returned.
@@ -40,18 +40,22 @@ pub struct Watch {
 #[derive(Debug)]
 struct Outage {
     began: Instant,
-    pauses: Pauses,
+    backoff: Backoff,
     /// The earliest time of the next reconnect attempt.
     retry_at: Instant,
 }
 
 impl Watch {
-    pub(super) fn begin(client: Client, request: WatchRequest, patience: Duration) -> Result<Self, ClientError> {
+    pub(super) fn begin(
+        client: Client,
+        request: WatchRequest,
+        reconnect_timeout: Duration,
+    ) -> Result<Self, ClientError> {
         let position = request.from;
         let mut watch = Self {
             client,
             request,
-            patience,
+            reconnect_timeout,
             stream: None,
             position,
             mid_snapshot: false,
@@ -60,7 +64,7 @@ impl Watch {
             ungranted: 0,
             ended: false,
         };
-        watch.open(monotonic() + patience)?;
+        watch.open(monotonic() + reconnect_timeout)?;
         Ok(watch)
     }
 
@@ -98,9 +102,9 @@ impl Watch {
                     return Ok(None);
                 }
                 // Without a deadline, a timeout means that the connection is dead, so it leads to a reconnect too.
-                Err(error) if error.may_pass() => self.pause(error)?,
+                Err(error) if error.is_transient() => self.pause(error)?,
                 Err(error) => {
-                    self.put_off();
+                    self.schedule_retry();
                     return Err(error);
                 }
             }
@@ -148,7 +152,12 @@ impl Watch {
                     if self.ungranted >= INITIAL_CREDIT / 2 {
                         let credit = self.ungranted.to_le_bytes();
                         // If the grant fails, still return this item. The watch then resumes after it.
-                        match connection.send(FrameKind::Credit, header.stream, &credit, monotonic() + self.patience) {
+                        match connection.send(
+                            FrameKind::Credit,
+                            header.stream,
+                            &credit,
+                            monotonic() + self.reconnect_timeout,
+                        ) {
                             Ok(()) => self.ungranted = 0,
                             Err(_) => self.stream = None,
                         }
@@ -167,19 +176,22 @@ impl Watch {
         if self.mid_snapshot {
             let status = Status::new(Code::Unavailable, "the connection broke during the snapshot")
                 .with_hint("start the watch again: a partial snapshot cannot be resumed");
-            self.put_off();
+            self.schedule_retry();
             return Err(ClientError::Lost(status));
         }
         self.request.from = self.position;
         self.client.connection = None;
         let now = monotonic();
-        let patience = now + self.patience;
-        // Allow at least `ATTEMPT`, or a caller with short deadlines could never connect over a high-latency link.
-        match self.open(deadline.map_or(patience, |deadline| deadline.max(now + ATTEMPT).min(patience))) {
+        let give_up_at = now + self.reconnect_timeout;
+        // Allow at least `MIN_RECONNECT_TIMEOUT`, or a caller with short deadlines could never connect over a
+        // high-latency link.
+        match self
+            .open(deadline.map_or(give_up_at, |deadline| deadline.max(now + MIN_RECONNECT_TIMEOUT).min(give_up_at)))
+        {
             // Retry timeouts too: a starting manager listens at once, but answers only after it has read its log.
-            Err(error) if error.may_pass() || error.status().code == Code::DeadlineExceeded => self.pause(error),
+            Err(error) if error.is_transient() || error.status().code == Code::DeadlineExceeded => self.pause(error),
             Err(error) => {
-                self.put_off();
+                self.schedule_retry();
                 Err(error)
             }
             Ok(()) => Ok(()),
@@ -189,9 +201,9 @@ impl Watch {
     /// Schedules the next attempt, or returns `error` once the reconnect timeout has passed. The timeout then restarts
     /// for the next call.
     fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
-        let patience = self.patience;
-        let outage = self.put_off();
-        if outage.retry_at < outage.began + patience {
+        let reconnect_timeout = self.reconnect_timeout;
+        let outage = self.schedule_retry();
+        if outage.retry_at < outage.began + reconnect_timeout {
             return Ok(());
         }
         outage.began = outage.retry_at;
@@ -199,12 +211,12 @@ impl Watch {
     }
 
     /// Drops the stream and schedules the next attempt with backoff.
-    fn put_off(&mut self) -> &mut Outage {
+    fn schedule_retry(&mut self) -> &mut Outage {
         self.stream = None;
         let now = monotonic();
-        let new = || Outage { began: now, pauses: Pauses::default(), retry_at: now };
+        let new = || Outage { began: now, backoff: Backoff::default(), retry_at: now };
         let outage = self.outage.get_or_insert_with(new);
-        outage.retry_at = now + outage.pauses.next();
+        outage.retry_at = now + outage.backoff.next();
         outage
     }
 
