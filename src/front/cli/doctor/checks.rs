@@ -1,6 +1,6 @@
 //! The checks. They read no clock and no files: all input comes from [`Facts`].
 
-use super::facts::{DirFacts, Facts, JOINING, Silence, Told};
+use super::facts::{DirFacts, Facts, JOINING, ManagerFacts, NoReport};
 use crate::base::types::MemberRole;
 use crate::base::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
 use crate::front::cli::exit::Exit;
@@ -131,12 +131,12 @@ fn damage(text: impl Into<String>, hint: impl Into<String>) -> Vec<Found> {
     vec![(Severity::Damage, text.into(), hint.into())]
 }
 
-fn told(facts: &Facts) -> Option<&Told> {
-    facts.manager.as_ref().ok().map(|told| &**told)
+fn manager(facts: &Facts) -> Option<&ManagerFacts> {
+    facts.manager.as_ref().ok().map(|manager| &**manager)
 }
 
 fn status(facts: &Facts) -> Option<&StatusReport> {
-    told(facts)?.status.as_ref()
+    manager(facts)?.status.as_ref()
 }
 
 fn start(facts: &Facts) -> String {
@@ -158,23 +158,23 @@ fn daemon(facts: &Facts) -> Vec<Found> {
         return ok(format!("the worker answers on {}", facts.socket.display()));
     }
     let why = match &facts.manager {
-        Ok(told) => {
-            let (pid, uptime) = (told.diagnosis.pid, age(told.diagnosis.uptime_ms));
+        Ok(manager) => {
+            let (pid, uptime) = (manager.diagnosis.pid, age(manager.diagnosis.uptime_ms));
             return ok(format!("the manager answers on {}: process {pid}, up {uptime}", facts.socket.display()));
         }
         Err(why) => why,
     };
     match why {
-        Silence::Locked => {
+        NoReport::Locked => {
             return fail(
                 "the manager is locked and waits for the unlock key",
                 "run `skep unlock`; `skep unlock-key show` prints the key on any running manager (add `--stale` if \
                  there is no leader)",
             );
         }
-        Silence::Joining(_) => return fail(why.to_string(), JOIN_HINT),
-        Silence::Denied(why, hint) => return fail(format!("cannot query the manager: {why}"), hint),
-        Silence::Other(_) => {}
+        NoReport::Joining(_) => return fail(why.to_string(), JOIN_HINT),
+        NoReport::Denied(why, hint) => return fail(format!("cannot query the manager: {why}"), hint),
+        NoReport::Other(_) => {}
     }
     if let Some(pid) = facts.dir.locked_by {
         let hint = format!(
@@ -198,7 +198,7 @@ fn daemon(facts: &Facts) -> Vec<Found> {
 /// Reports why the node last stopped by itself. A member that was rolled back, or whose state differs from the
 /// majority's, starts normally and stops once its peers have checked it. Only the file that it leaves shows why.
 fn stopped(facts: &Facts) -> Vec<Found> {
-    let runs = told(facts).is_some() || facts.worker.is_some();
+    let runs = manager(facts).is_some() || facts.worker.is_some();
     let Some(stopped) = facts.dir.stopped.as_ref().filter(|_| !runs) else { return Vec::new() };
     let said = format!("it stopped by itself the last time: {}", stopped.reason);
     if stopped.exit == Exit::Damaged as u8 { damage(said, &stopped.hint) } else { fail(said, &stopped.hint) }
@@ -206,7 +206,7 @@ fn stopped(facts: &Facts) -> Vec<Found> {
 
 /// Reports an unavailable executor. The error recorded on disk is current only while the node runs.
 fn executor(facts: &Facts) -> Vec<Found> {
-    let runs = told(facts).is_some() || facts.worker.is_some();
+    let runs = manager(facts).is_some() || facts.worker.is_some();
     let Some(reason) = facts.dir.executor_error.as_ref().filter(|_| runs) else { return Vec::new() };
     let hint = match reason.starts_with(crate::worker::shim::HUNG) {
         true => {
@@ -220,7 +220,7 @@ fn executor(facts: &Facts) -> Vec<Found> {
 }
 
 fn engine(facts: &Facts) -> Vec<Found> {
-    let runs = told(facts).is_some() || facts.worker.is_some();
+    let runs = manager(facts).is_some() || facts.worker.is_some();
     match facts.dir.engine.as_ref().filter(|_| runs) {
         None => Vec::new(),
         Some(Ok(engine)) => ok(engine.clone()),
@@ -239,7 +239,9 @@ fn traffic(facts: &Facts) -> Vec<Found> {
 
 fn version(facts: &Facts) -> Vec<Found> {
     let of_worker = facts.worker.as_ref().map(|status| &status.version);
-    let Some(theirs) = told(facts).map(|told| &told.diagnosis.version).or(of_worker) else { return Vec::new() };
+    let Some(theirs) = manager(facts).map(|manager| &manager.diagnosis.version).or(of_worker) else {
+        return Vec::new();
+    };
     let ours = &facts.version;
     match theirs == ours {
         true => ok(format!("{ours}, on both sides")),
@@ -268,12 +270,12 @@ fn state(facts: &Facts) -> Vec<Found> {
     if let Some(status) = &facts.worker {
         return worker_state(status);
     }
-    let Some(told) = told(facts) else { return Vec::new() };
-    let raft = &told.diagnosis.raft;
-    if !told.diagnosis.joined {
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let raft = &manager.diagnosis.raft;
+    if !manager.diagnosis.joined {
         return fail(JOINING, JOIN_HINT);
     }
-    let Some(status) = &told.status else {
+    let Some(status) = &manager.status else {
         return fail("the node does not report its state", "see its log with `journalctl -u skep -n 50`");
     };
     let leader = if status.leader_name.is_empty() { "itself" } else { &status.leader_name };
@@ -296,13 +298,13 @@ fn state(facts: &Facts) -> Vec<Found> {
 
 /// Reports the manager's own warnings, except those that another check covers.
 fn warnings(facts: &Facts) -> Vec<Found> {
-    let (Some(told), Some(status)) = (told(facts), status(facts)) else { return Vec::new() };
+    let (Some(manager), Some(status)) = (manager(facts), status(facts)) else { return Vec::new() };
     let even = even_managers(status.voters as usize);
     let reachable = format!("{} of {} managers can be reached", status.reachable, status.voters);
     let begins = ["the clock of ", "the disk of this manager ", "a member without a log yet", &reachable];
     let is_judged = |warning: &String| {
         let text = warning.strip_prefix("only ").unwrap_or(warning);
-        told.diagnosis.raft.alarms.contains(warning)
+        manager.diagnosis.raft.alarms.contains(warning)
             || even.as_ref() == Some(warning)
             || begins.iter().any(|begin| text.starts_with(begin))
     };
@@ -330,7 +332,7 @@ fn voters(facts: &Facts) -> Vec<Found> {
 }
 
 fn gone(facts: &Facts) -> Vec<&MemberReport> {
-    let members = told(facts).map_or(&[][..], |told| &told.members);
+    let members = manager(facts).map_or(&[][..], |manager| &manager.members);
     members.iter().filter(|member| !member.reachable && member.role == MemberRole::Voter).collect()
 }
 
@@ -369,9 +371,9 @@ fn quorum(facts: &Facts) -> Vec<Found> {
 }
 
 fn members(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts).filter(|told| !told.members.is_empty()) else { return Vec::new() };
+    let Some(manager) = manager(facts).filter(|manager| !manager.members.is_empty()) else { return Vec::new() };
     let mut found = Vec::new();
-    for member in told.members.iter().filter(|member| !member.reachable) {
+    for member in manager.members.iter().filter(|member| !member.reachable) {
         let kind = if member.role == MemberRole::Voter { "voter" } else { "learner" };
         let hint = format!(
             "start it, or check the network; if it is gone for good, remove it with `skep node rm --force {}` while \
@@ -380,17 +382,17 @@ fn members(facts: &Facts) -> Vec<Found> {
         );
         found.extend(warn(format!("no connection with {kind} {} at {}", member.name, member.addr), hint));
     }
-    for member in told.members.iter().filter(|member| member.reachable && member.role == MemberRole::Learner) {
+    for member in manager.members.iter().filter(|member| member.reachable && member.role == MemberRole::Learner) {
         found.extend(warn(format!("{} is a learner: it does not vote until it has caught up", member.name), ""));
     }
-    if found.is_empty() { ok(format!("all {} can be reached", told.members.len())) } else { found }
+    if found.is_empty() { ok(format!("all {} can be reached", manager.members.len())) } else { found }
 }
 
 fn lag(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts) else { return Vec::new() };
-    let raft = &told.diagnosis.raft;
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let raft = &manager.diagnosis.raft;
     let mut found = Vec::new();
-    for member in &told.members {
+    for member in &manager.members {
         let behind = member.matched.map_or(0, |matched| raft.last.0.saturating_sub(matched.0));
         if behind > LAG_ENTRIES {
             let hint = "it catches up by itself if its disk and network are fast enough; `skep raft status` shows \
@@ -411,7 +413,7 @@ fn clock(facts: &Facts) -> Vec<Found> {
     let alive = status.links.iter().filter(|link| link.alive);
     let off = alive.clone().filter(|link| link.clock_offset_ms.unsigned_abs() > CLOCK_WARNING_MS);
     let name = |node_id| {
-        let members = told(facts).map_or(&[][..], |told| &told.members);
+        let members = manager(facts).map_or(&[][..], |manager| &manager.members);
         let member = members.iter().find(|member| member.node_id == node_id);
         member.map_or_else(|| node_id.to_string(), |member| member.name.clone())
     };
@@ -430,13 +432,16 @@ fn clock(facts: &Facts) -> Vec<Found> {
 }
 
 /// Events of a kind in the last hour.
-fn lately<'a>(told: &'a Told, kind: &'a str) -> impl Iterator<Item = &'a crate::base::types::api::RaftEvent> {
-    told.diagnosis.events.iter().filter(move |event| event.kind == kind && event.age_ms < HOUR_MS)
+fn recent_events<'a>(
+    manager: &'a ManagerFacts,
+    kind: &'a str,
+) -> impl Iterator<Item = &'a crate::base::types::api::RaftEvent> {
+    manager.diagnosis.events.iter().filter(move |event| event.kind == kind && event.age_ms < HOUR_MS)
 }
 
 fn elections(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts) else { return Vec::new() };
-    let count = lately(told, "election").count();
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let count = recent_events(manager, "election").count();
     let said = format!("this manager started {count} elections in the last hour");
     match count > ELECTIONS {
         true => warn(
@@ -449,8 +454,8 @@ fn elections(facts: &Facts) -> Vec<Found> {
 }
 
 fn alarm(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts) else { return Vec::new() };
-    let alarms = &told.diagnosis.raft.alarms;
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let alarms = &manager.diagnosis.raft.alarms;
     if alarms.is_empty() {
         return ok("the replicas agreed when they were last compared");
     }
@@ -496,15 +501,15 @@ fn disk_space(facts: &Facts) -> Vec<Found> {
     let Some((free, total, inodes)) = facts.dir.disk else { return Vec::new() };
     let said = format!("{} of {} are free", size(free), size(total));
     let hint = "free space there, or move the directory to a larger disk while the manager is stopped";
-    let low = told(facts)
-        .map(|told| &told.diagnosis.raft.disk)
+    let low = manager(facts)
+        .map(|manager| &manager.diagnosis.raft.disk)
         .filter(|disk| disk.level != DiskLevel::Ok && !disk.is_log_lost());
     if let Some(DiskSpace { free_bytes, needed_bytes, dir, .. }) = low {
         let (free, needed) = (size(*free_bytes), size(*needed_bytes));
         return fail(format!("{free} are free at {dir}: writes are refused until {needed} more are free"), hint);
     }
     // A running manager reports its own shortage (above), and has already reserved most of the space that it needs.
-    let least = if told(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
+    let least = if manager(facts).is_some() { SPACE_FAILURE / 32 } else { SPACE_FAILURE };
     if free < least || inodes == 0 {
         return fail(said, hint);
     }
@@ -512,8 +517,8 @@ fn disk_space(facts: &Facts) -> Vec<Found> {
 }
 
 fn disk_sync(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts).filter(|told| told.diagnosis.sync_count > 0) else { return Vec::new() };
-    let diagnosis = &told.diagnosis;
+    let Some(manager) = manager(facts).filter(|manager| manager.diagnosis.sync_count > 0) else { return Vec::new() };
+    let diagnosis = &manager.diagnosis;
     let millis = |us: u64| format!("{} ms", us as f64 / 1000.0);
     let said = format!(
         "sync latency is at most {} at the median and {} at the 99th percentile ({} so far)",
@@ -521,7 +526,7 @@ fn disk_sync(facts: &Facts) -> Vec<Found> {
         millis(diagnosis.sync_p99_us),
         diagnosis.sync_count
     );
-    let slow = lately(told, "slow-sync").count();
+    let slow = recent_events(manager, "slow-sync").count();
     if diagnosis.sync_p99_us > SYNC_WARNING_US || slow > 10 {
         let hint = "every write waits for a sync: use a dedicated disk, or --profile sdcard for a new swarm on slow \
              flash";
@@ -531,8 +536,8 @@ fn disk_sync(facts: &Facts) -> Vec<Found> {
 }
 
 fn disk_stall(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts) else { return Vec::new() };
-    let stalled = told.diagnosis.raft.unsynced_ms;
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let stalled = manager.diagnosis.raft.unsynced_ms;
     if stalled < STALL_MS {
         return Vec::new();
     }
@@ -541,15 +546,15 @@ fn disk_stall(facts: &Facts) -> Vec<Found> {
 }
 
 fn log_size(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts) else { return Vec::new() };
-    let raft = &told.diagnosis.raft;
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let raft = &manager.diagnosis.raft;
     let said = format!("{} of log since the snapshot at index {}", size(raft.log_bytes), raft.snapshot);
-    let failed = lately(told, "snapshot-failed").count();
+    let failed = recent_events(manager, "snapshot-failed").count();
     if failed > 0 {
         let hint = "see its log for the reason, and disk-space above; `skep raft snapshot` tries again now";
         return warn(format!("{said}; {failed} snapshots failed in the last hour"), hint);
     }
-    let by_kind = told.diagnosis.metrics.lines().filter(|line| line.starts_with("skep_store_object_bytes{"));
+    let by_kind = manager.diagnosis.metrics.lines().filter(|line| line.starts_with("skep_store_object_bytes{"));
     let objects = by_kind.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).fold(0, u64::saturating_add);
     // A snapshot is due when the log is twice the size of the objects. Allow more, because voters stagger their
     // snapshots.
@@ -560,7 +565,7 @@ fn log_size(facts: &Facts) -> Vec<Found> {
     ok(said)
 }
 
-const JOIN_ANEW: &str = "with a majority of the others alive, remove this member there (`skep node rm --force \
+const REJOIN_HINT: &str = "with a majority of the others alive, remove this member there (`skep node rm --force \
      NODE`), stop the node's tasks (`skep shim --stop --data-dir DIR`), move the data directory aside and join \
      again with `skep run --join HOST:PORT --token-file FILE`";
 
@@ -578,14 +583,14 @@ fn log(facts: &Facts) -> Vec<Found> {
         let path = dir.path.display();
         let hint = format!(
             "`skep wal repair {path} --dry-run` shows whether a repair would lose data, and `skep wal inspect \
-             {path}` shows all damage; {JOIN_ANEW}"
+             {path}` shows all damage; {REJOIN_HINT}"
         );
         return damage(what, hint);
     }
     if member && !dir.has_log && dir.unreadable.is_none() {
         return damage(
             "its log is gone: raft/ is missing or empty",
-            format!("check that its disk is mounted, or restore raft/; {JOIN_ANEW}"),
+            format!("check that its disk is mounted, or restore raft/; {REJOIN_HINT}"),
         );
     }
     if !dir.has_log {
@@ -600,8 +605,8 @@ fn log(facts: &Facts) -> Vec<Found> {
 }
 
 fn queues(facts: &Facts) -> Vec<Found> {
-    let Some(told) = told(facts) else { return Vec::new() };
-    let queues = &told.diagnosis.queues;
+    let Some(manager) = manager(facts) else { return Vec::new() };
+    let queues = &manager.diagnosis.queues;
     let near = queues.iter().filter(|queue| queue.capacity > 4 && queue.depth * 5 >= queue.capacity * 4);
     let found: Vec<Found> = near
         .flat_map(|queue| {
@@ -622,10 +627,10 @@ fn directory(facts: &Facts) -> Vec<Found> {
     if let Some(why) = unreadable {
         let said = format!("{path} cannot be read: {why}");
         let hint = "give the node's directory with --data-dir, and run this command as its owner or as root";
-        return if told(facts).is_some() { warn(said, hint) } else { fail(said, hint) };
+        return if manager(facts).is_some() { warn(said, hint) } else { fail(said, hint) };
     }
     match node {
-        None if told(facts).is_some() => {
+        None if manager(facts).is_some() => {
             warn(format!("{path} is not the directory of this manager"), "give the manager's directory with --data-dir")
         }
         None => fail(format!("{path} holds no manager"), "give a node's data directory with --data-dir"),
@@ -647,7 +652,7 @@ fn directory(facts: &Facts) -> Vec<Found> {
                 return damage(format!("{path}/{name} is missing"), hint);
             }
             if let Some(why) = barred {
-                let hint = format!("{JOIN_ANEW}; without a majority elsewhere: `skep recover --data-dir {path}`");
+                let hint = format!("{REJOIN_HINT}; without a majority elsewhere: `skep recover --data-dir {path}`");
                 return fail(format!("{path} must not vote any more: {why}"), hint);
             }
             ok(format!("{path}, phase {phase}"))

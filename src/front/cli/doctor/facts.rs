@@ -30,7 +30,7 @@ pub struct Facts {
     /// The control socket that was tried.
     pub socket: PathBuf,
     /// The manager's report, or why there is none.
-    pub manager: Result<Box<Told>, Silence>,
+    pub manager: Result<Box<ManagerFacts>, NoReport>,
     /// The status of the node, if it is a running worker. A worker reports nothing else.
     pub worker: Option<Box<StatusReport>>,
     pub dir: DirFacts,
@@ -44,7 +44,7 @@ pub struct Facts {
 
 /// The answers of a running manager.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Told {
+pub struct ManagerFacts {
     pub diagnosis: Diagnosis,
     /// `None` if the status query failed, for example before the manager has joined.
     pub status: Option<StatusReport>,
@@ -119,7 +119,7 @@ pub struct ProcessFacts {
 
 /// Why there is no report from a manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Silence {
+pub enum NoReport {
     /// The manager is waiting for the unlock key.
     Locked,
     /// The node has not joined its swarm yet. The text says what it is waiting for.
@@ -130,7 +130,7 @@ pub enum Silence {
     Other(String),
 }
 
-impl fmt::Display for Silence {
+impl fmt::Display for NoReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Locked => f.write_str("it is locked"),
@@ -148,8 +148,8 @@ pub fn collect(common: &Common) -> Result<Facts, Failure> {
     let (dir, socket) = places(common)?;
     let (manager, worker) = ask(common, &socket);
     let running = manager.is_ok();
-    let dir = look_at(&dir, running);
-    let pid = manager.as_ref().ok().map(|told| told.diagnosis.pid).or(dir.locked_by);
+    let dir = inspect_dir(&dir, running);
+    let pid = manager.as_ref().ok().map(|manager| manager.diagnosis.pid).or(dir.locked_by);
     Ok(Facts {
         now_ms: wall_ms(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -183,14 +183,14 @@ pub fn places(common: &Common) -> Result<(PathBuf, PathBuf), Failure> {
 
 /// Queries the control socket. Returns the manager's report or why there is none, and the status if the node is a
 /// worker.
-fn ask(common: &Common, socket: &Path) -> (Result<Box<Told>, Silence>, Option<Box<StatusReport>>) {
+fn ask(common: &Common, socket: &Path) -> (Result<Box<ManagerFacts>, NoReport>, Option<Box<StatusReport>>) {
     let timeout = common.timeout;
     let mut client = match Client::local(socket, timeout) {
         Ok(client) => client,
         Err(error) => {
             let Status { code, message, hint, .. } = error.into_status();
             let is_denied = code == Code::PermissionDenied;
-            return (Err(if is_denied { Silence::Denied(message, hint) } else { Silence::Other(message) }), None);
+            return (Err(if is_denied { NoReport::Denied(message, hint) } else { NoReport::Other(message) }), None);
         }
     };
     let status = |client: &mut Client| match client.query(QueryKind::Status, true, timeout) {
@@ -201,13 +201,13 @@ fn ask(common: &Common, socket: &Path) -> (Result<Box<Told>, Silence>, Option<Bo
         Ok(Answer::Diagnosis(diagnosis)) => *diagnosis,
         Ok(_) => {
             let why = "it sent an unexpected answer; it may run another version";
-            return (Err(Silence::Other(why.to_owned())), None);
+            return (Err(NoReport::Other(why.to_owned())), None);
         }
         Err(error) => {
-            let why = Silence::Other(error.into_status().message);
+            let why = NoReport::Other(error.into_status().message);
             return match status(&mut client) {
-                Some(status) if status.state == "locked" => (Err(Silence::Locked), None),
-                Some(status) if status.state == "joining" => (Err(Silence::Joining(status.warnings.join("; "))), None),
+                Some(status) if status.state == "locked" => (Err(NoReport::Locked), None),
+                Some(status) if status.state == "joining" => (Err(NoReport::Joining(status.warnings.join("; "))), None),
                 Some(status) if status.role == RaftState::Worker => (Err(why), Some(Box::new(status))),
                 _ => (Err(why), None),
             };
@@ -218,10 +218,10 @@ fn ask(common: &Common, socket: &Path) -> (Result<Box<Told>, Silence>, Option<Bo
         Ok(Answer::Members(members)) => members,
         _ => Vec::new(),
     };
-    (Ok(Box::new(Told { diagnosis, status, members })), None)
+    (Ok(Box::new(ManagerFacts { diagnosis, status, members })), None)
 }
 
-fn look_at(path: &Path, running: bool) -> DirFacts {
+fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     let mut facts = DirFacts { path: path.to_owned(), ..DirFacts::default() };
     match std::fs::metadata(path) {
         Ok(metadata) => facts.mode = metadata.permissions().mode() & 0o7777,
@@ -408,32 +408,32 @@ mod tests {
         context.admin(&Admin::Snapshot).unwrap();
         drop(context);
         node.stop(Duration::from_secs(5));
-        assert_eq!(look_at(dir, false).damage, None);
+        assert_eq!(inspect_dir(dir, false).damage, None);
         let snapshot = names(&dir.join("raft")).into_iter().rfind(|name| name.starts_with("snap-")).unwrap();
         let path = dir.join("raft").join(&snapshot);
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[140] ^= 1;
         std::fs::write(&path, bytes).unwrap();
-        let damage = look_at(dir, false).damage.unwrap();
+        let damage = inspect_dir(dir, false).damage.unwrap();
         assert!(damage.starts_with(&format!("{snapshot} is damaged at byte")), "{damage}");
         // Without the key the snapshot's contents cannot be verified, and the remaining checks pass.
         std::fs::write(dir.join("pki/node.key"), "no key").unwrap();
-        assert_eq!(look_at(dir, false).damage, None);
+        assert_eq!(inspect_dir(dir, false).damage, None);
     }
 
     #[test]
     fn a_directory_is_looked_at_and_not_changed() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("d");
-        assert!(look_at(&dir, false).unreadable.is_some());
+        assert!(inspect_dir(&dir, false).unreadable.is_some());
         std::fs::create_dir(&dir).unwrap();
         std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let empty = look_at(&dir, false);
+        let empty = inspect_dir(&dir, false);
         assert_eq!((empty.mode, empty.node, empty.has_log), (0o755, None, false));
         std::fs::write(dir.join("node.json"), "{").unwrap();
         std::fs::create_dir_all(dir.join("raft/lost+found")).unwrap();
         std::fs::write(dir.join("raft/wal-00000001"), b"not a log").unwrap();
-        let odd = look_at(&dir, false);
+        let odd = inspect_dir(&dir, false);
         assert!(odd.node.unwrap().unwrap_err().contains("not JSON"));
         assert!(odd.damage.is_some());
         assert_eq!(names(&dir), ["node.json", "raft"]);

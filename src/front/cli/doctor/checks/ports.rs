@@ -1,6 +1,6 @@
 //! The checks of ports, subnets and addresses.
 
-use super::{Facts, Found, told, warn};
+use super::{Facts, Found, manager, warn};
 
 pub(super) fn published(facts: &Facts) -> Vec<Found> {
     let old = facts.addresses.notes.old_publish_ip.iter().flat_map(|ip| {
@@ -52,5 +52,5 @@ pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
 
 /// Whether the node is running. The port notes on disk are current only then.
 fn runs(facts: &Facts) -> bool {
-    told(facts).is_some() || facts.worker.is_some()
+    manager(facts).is_some() || facts.worker.is_some()
 }

@@ -64,7 +64,7 @@ fn raft() -> RaftReport {
 }
 
 /// The facts of a healthy leader of three managers.
-fn sound() -> Facts {
+fn healthy() -> Facts {
     let diagnosis = Diagnosis {
         pid: 77,
         version: "1.0".to_owned(),
@@ -113,7 +113,7 @@ fn sound() -> Facts {
         now_ms: NOW,
         version: "1.0".to_owned(),
         socket: PathBuf::from("/d/skep.sock"),
-        manager: Ok(Box::new(Told { diagnosis, status: Some(status), members: (1..=3).map(member).collect() })),
+        manager: Ok(Box::new(ManagerFacts { diagnosis, status: Some(status), members: (1..=3).map(member).collect() })),
         dir: DirFacts {
             path: PathBuf::from("/d"),
             mode: 0o700,
@@ -134,21 +134,21 @@ fn sound() -> Facts {
 
 /// The facts of a connected worker that used to be a manager.
 fn worker() -> Facts {
-    let mut facts = sound();
+    let mut facts = healthy();
     let mut status = status_mut(&mut facts).clone();
     (status.role, status.manager) = (RaftState::Worker, Some((NodeId(2), "10.0.0.2:4242".to_owned())));
-    (facts.manager, facts.worker) = (Err(Silence::Other("this node is a worker".to_owned())), Some(Box::new(status)));
+    (facts.manager, facts.worker) = (Err(NoReport::Other("this node is a worker".to_owned())), Some(Box::new(status)));
     (facts.dir.node, facts.dir.has_log) = (Some(Ok("worker".to_owned())), false);
     facts.dir.retired = Some("raft.removed-5".to_owned());
     facts
 }
 
-/// Applies `spoil` to healthy facts. Asserts that `check` reports `severity` with every string of `said` in its text or
-/// hint, and that no finding is more severe.
+/// Applies `inject_fault` to healthy facts. Asserts that `check` reports `severity` with every string of `said` in its
+/// text or hint, and that no finding is more severe.
 #[track_caller]
-fn check(spoil: impl FnOnce(&mut Facts), check: &str, severity: Severity, said: &[&str]) -> Vec<Finding> {
-    let mut facts = sound();
-    spoil(&mut facts);
+fn check(inject_fault: impl FnOnce(&mut Facts), check: &str, severity: Severity, said: &[&str]) -> Vec<Finding> {
+    let mut facts = healthy();
+    inject_fault(&mut facts);
     let findings = examine(&facts);
     let found = findings.iter().filter(|finding| finding.check == check && finding.severity == severity);
     let line = found.map(|finding| format!("{} — {}", finding.text, finding.hint)).collect::<Vec<_>>().join("\n");
@@ -160,12 +160,12 @@ fn check(spoil: impl FnOnce(&mut Facts), check: &str, severity: Severity, said: 
     findings
 }
 
-fn told_mut(facts: &mut Facts) -> &mut Told {
+fn manager_mut(facts: &mut Facts) -> &mut ManagerFacts {
     facts.manager.as_mut().unwrap()
 }
 
 fn status_mut(facts: &mut Facts) -> &mut StatusReport {
-    told_mut(facts).status.as_mut().unwrap()
+    manager_mut(facts).status.as_mut().unwrap()
 }
 
 fn events(kind: &str, count: usize, age_ms: u64) -> Vec<RaftEvent> {
@@ -174,7 +174,7 @@ fn events(kind: &str, count: usize, age_ms: u64) -> Vec<RaftEvent> {
 
 #[test]
 fn nothing_is_wrong_with_a_sound_manager() {
-    let findings = examine(&sound());
+    let findings = examine(&healthy());
     assert!(
         findings.iter().all(|finding| finding.severity == Severity::Ok && finding.hint.is_empty()),
         "{findings:#?}"
@@ -188,14 +188,20 @@ fn nothing_is_wrong_with_a_sound_manager() {
 
 #[test]
 fn a_node_that_does_not_answer_probes_is_a_warning_with_the_ports_to_open() {
-    let spoil = |facts: &mut Facts| facts.dir.unreachable_peers = vec!["node 192.0.2.3 does not answer".to_owned()];
-    check(spoil, "traffic", Severity::Warn, &["192.0.2.3", "4789/udp"]);
+    let inject_fault =
+        |facts: &mut Facts| facts.dir.unreachable_peers = vec!["node 192.0.2.3 does not answer".to_owned()];
+    check(inject_fault, "traffic", Severity::Warn, &["192.0.2.3", "4789/udp"]);
 }
 
 #[test]
 fn an_unavailable_executor_is_a_warning_with_the_reason() {
-    let spoil = |facts: &mut Facts| facts.dir.executor_error = Some("no shim answers".to_owned());
-    check(spoil, "executor", Severity::Warn, &["cannot start processes", "no shim answers", "skep-shim.service"]);
+    let inject_fault = |facts: &mut Facts| facts.dir.executor_error = Some("no shim answers".to_owned());
+    check(
+        inject_fault,
+        "executor",
+        Severity::Warn,
+        &["cannot start processes", "no shim answers", "skep-shim.service"],
+    );
     let hang = |facts: &mut Facts| facts.dir.executor_error = Some(crate::worker::shim::HUNG.to_owned());
     check(hang, "executor", Severity::Warn, &["the shim does not answer", "recovers by itself"]);
 }
@@ -212,16 +218,16 @@ fn every_check_has_a_name_of_its_own() {
 fn a_manager_that_does_not_run_is_told_from_one_that_hangs() {
     use Severity::Fail;
     let gone = |facts: &mut Facts| {
-        facts.manager = Err(Silence::Other("nobody listens".to_owned()));
+        facts.manager = Err(NoReport::Other("nobody listens".to_owned()));
         facts.dir.locked_by = None;
         facts.process = None;
     };
     let findings = check(gone, "daemon", Fail, &["no manager runs: nobody listens", "`skep run --data-dir /d`"]);
     assert_eq!(exit(&findings) as u8, 4);
-    let waits = |facts: &mut Facts| facts.manager = Err(Silence::Locked);
+    let waits = |facts: &mut Facts| facts.manager = Err(NoReport::Locked);
     check(waits, "daemon", Fail, &["the manager is locked", "`skep unlock`"]);
     check(
-        |facts| facts.manager = Err(Silence::Other("timed out".to_owned())),
+        |facts| facts.manager = Err(NoReport::Other("timed out".to_owned())),
         "daemon",
         Fail,
         &["process 77 holds the data directory"],
@@ -231,7 +237,7 @@ fn a_manager_that_does_not_run_is_told_from_one_that_hangs() {
 #[test]
 fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
     let lose = |facts: &mut Facts| {
-        for member in &mut told_mut(facts).members[1..] {
+        for member in &mut manager_mut(facts).members[1..] {
             member.reachable = false;
         }
         let status = status_mut(facts);
@@ -256,7 +262,7 @@ fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
 #[test]
 fn a_manager_that_a_later_history_turns_away_is_not_told_to_recover() {
     let outlived = |facts: &mut Facts| {
-        for member in &mut told_mut(facts).members[1..] {
+        for member in &mut manager_mut(facts).members[1..] {
             member.reachable = false;
         }
         let status = status_mut(facts);
@@ -283,13 +289,13 @@ fn what_is_wrong_with_the_group_is_a_warning() {
         &["no more failures than 3"],
     );
     let one_gone = |facts: &mut Facts| {
-        told_mut(facts).members[1].reachable = false;
+        manager_mut(facts).members[1].reachable = false;
         status_mut(facts).reachable = 2;
     };
     check(one_gone, "quorum", Warn, &["one more loss stops the swarm", "bring m2 (10.0.0.2:4242) back"]);
     check(one_gone, "members", Warn, &["no connection with voter m2"]);
-    check(|facts| told_mut(facts).members[2].role = MemberRole::Learner, "members", Warn, &["m3 is a learner"]);
-    let behind = |facts: &mut Facts| told_mut(facts).diagnosis.raft.last = Index(20_000);
+    check(|facts| manager_mut(facts).members[2].role = MemberRole::Learner, "members", Warn, &["m3 is a learner"]);
+    let behind = |facts: &mut Facts| manager_mut(facts).diagnosis.raft.last = Index(20_000);
     check(behind, "lag", Warn, &["19900 log entries behind"]);
     check(
         |facts| status_mut(facts).links[0].clock_offset_ms = -9000,
@@ -297,12 +303,12 @@ fn what_is_wrong_with_the_group_is_a_warning() {
         Warn,
         &["clock of m2 differs from this one by -9000 ms", "NTP"],
     );
-    check(|facts| told_mut(facts).diagnosis.events = events("election", 6, 5), "elections", Warn, &["6 elections"]);
+    check(|facts| manager_mut(facts).diagnosis.events = events("election", 6, 5), "elections", Warn, &["6 elections"]);
     let findings = check(|facts| facts.version = "1.1".to_owned(), "version", Warn, &["runs 1.0, this is 1.1"]);
     assert_eq!(exit(&findings) as u8, 0);
     // Elections more than an hour ago are ignored.
-    let mut old = sound();
-    told_mut(&mut old).diagnosis.events = events("election", 60, HOUR_MS + 1);
+    let mut old = healthy();
+    manager_mut(&mut old).diagnosis.events = events("election", 60, HOUR_MS + 1);
     assert_eq!(exit(&examine(&old)) as u8, 0);
     assert!(examine(&old).iter().all(|finding| finding.severity == Severity::Ok));
 }
@@ -314,45 +320,45 @@ fn what_is_wrong_with_the_disk() {
     check(|facts| facts.dir.disk = Some((1 << 20, 20 << 30, 9)), "disk-space", Fail, &["1 MiB", "free space"]);
     check(|facts| facts.dir.disk = Some((9 << 30, 20 << 30, 0)), "disk-space", Fail, &["free"]);
     check(|facts| facts.dir.read_only = true, "disk-space", Fail, &["read-only", "`dmesg`"]);
-    let low = |facts: &mut Facts| told_mut(facts).diagnosis.raft.disk.level = DiskLevel::Low;
+    let low = |facts: &mut Facts| manager_mut(facts).diagnosis.raft.disk.level = DiskLevel::Low;
     check(low, "disk-space", Fail, &["writes are refused"]);
     check(
-        |facts| told_mut(facts).diagnosis.sync_p99_us = 524_288,
+        |facts| manager_mut(facts).diagnosis.sync_p99_us = 524_288,
         "disk-sync",
         Warn,
         &["524.288 ms at the 99th percentile"],
     );
     check(
-        |facts| told_mut(facts).diagnosis.events = events("slow-sync", 11, 5),
+        |facts| manager_mut(facts).diagnosis.events = events("slow-sync", 11, 5),
         "disk-sync",
         Warn,
         &["11 took longer"],
     );
     check(
-        |facts| told_mut(facts).diagnosis.raft.unsynced_ms = 7000,
+        |facts| manager_mut(facts).diagnosis.raft.unsynced_ms = 7000,
         "disk-stall",
         Fail,
         &["7.0 s", "`skep raft transfer`"],
     );
-    check(|facts| told_mut(facts).diagnosis.raft.log_bytes = 1 << 30, "log-size", Warn, &["1.0 GiB of log since"]);
+    check(|facts| manager_mut(facts).diagnosis.raft.log_bytes = 1 << 30, "log-size", Warn, &["1.0 GiB of log since"]);
     let grown = |facts: &mut Facts| {
-        let diagnosis = &mut told_mut(facts).diagnosis;
+        let diagnosis = &mut manager_mut(facts).diagnosis;
         diagnosis.raft.log_bytes = 1 << 30;
         diagnosis.metrics = ["config", "resource"]
             .map(|kind| format!("skep_store_object_bytes{{kind=\"{kind}\"}} 200000000\n"))
             .concat();
     };
     check(grown, "log-size", Severity::Ok, &["1.0 GiB of log since"]);
-    let failed = |facts: &mut Facts| told_mut(facts).diagnosis.events = events("snapshot-failed", 2, 5);
+    let failed = |facts: &mut Facts| manager_mut(facts).diagnosis.events = events("snapshot-failed", 2, 5);
     check(failed, "log-size", Warn, &["2 snapshots failed"]);
-    let full = |facts: &mut Facts| told_mut(facts).diagnosis.queues[0].depth = 1000;
+    let full = |facts: &mut Facts| manager_mut(facts).diagnosis.queues[0].depth = 1000;
     check(full, "queues", Warn, &["1000 of 1024 slots", "queue wal"]);
 }
 
 #[test]
 fn damage_is_told_from_what_passes() {
     use Severity::{Damage, Fail};
-    let alarm = |facts: &mut Facts| told_mut(facts).diagnosis.raft.alarms = vec!["member 3 differs".to_owned()];
+    let alarm = |facts: &mut Facts| manager_mut(facts).diagnosis.raft.alarms = vec!["member 3 differs".to_owned()];
     let findings = check(alarm, "alarm", Damage, &["member 3 differs", "`skep debug bundle FILE`"]);
     assert_eq!(exit(&findings) as u8, 5);
     check(|facts| facts.dir.has_log = false, "log", Damage, &["its log is gone"]);
@@ -367,7 +373,7 @@ fn damage_is_told_from_what_passes() {
     let barred = |facts: &mut Facts| facts.dir.barred = Some("it was rolled back".to_owned());
     check(barred, "directory", Fail, &["must not vote any more: it was rolled back", "without a majority elsewhere"]);
     let torn = |facts: &mut Facts| {
-        facts.manager = Err(Silence::Other("nobody".to_owned()));
+        facts.manager = Err(NoReport::Other("nobody".to_owned()));
         facts.dir.damage = Some("wal-00000002 is damaged at byte 512: x".to_owned());
     };
     let first = "wal-00000002 is damaged at byte 512: x — `skep wal repair /d --dry-run` shows whether a repair";
@@ -385,14 +391,14 @@ fn a_member_that_was_turned_away_says_so_when_it_does_not_run() {
     let stopped = |exit| StoppedFacts { exit, reason: "node x was rolled back".to_owned(), hint: "join".to_owned() };
     let turned_away = |exit| {
         move |facts: &mut Facts| {
-            facts.manager = Err(Silence::Other("nobody".to_owned()));
+            facts.manager = Err(NoReport::Other("nobody".to_owned()));
             facts.dir.stopped = Some(stopped(exit));
         }
     };
     check(turned_away(5), "stopped", Severity::Damage, &["was rolled back", "join"]);
     check(turned_away(3), "stopped", Severity::Fail, &["was rolled back"]);
     // The record of the last stop is ignored while the node runs.
-    let mut facts = sound();
+    let mut facts = healthy();
     facts.dir.stopped = Some(stopped(5));
     assert!(examine(&facts).iter().all(|finding| finding.check != "stopped"));
 }
@@ -425,7 +431,7 @@ fn permissions_and_limits() {
     check(|facts| facts.token = Some((PathBuf::from("/t"), 0o644)), "token", Warn, &["`chmod 600 /t`"]);
     check(|facts| facts.dir.unreadable = Some("permission denied".to_owned()), "directory", Warn, &["as its owner"]);
     let nothing = |facts: &mut Facts| {
-        facts.manager = Err(Silence::Other("nobody".to_owned()));
+        facts.manager = Err(NoReport::Other("nobody".to_owned()));
         facts.dir = DirFacts { path: PathBuf::from("/d"), ..DirFacts::default() };
     };
     check(nothing, "directory", Fail, &["/d holds no manager"]);
@@ -434,14 +440,14 @@ fn permissions_and_limits() {
 #[test]
 fn a_manager_that_has_not_joined_is_no_use_yet() {
     let joining = |facts: &mut Facts| {
-        let told = told_mut(facts);
-        (told.diagnosis.joined, told.status) = (false, None);
-        told.members.clear();
+        let manager = manager_mut(facts);
+        (manager.diagnosis.joined, manager.status) = (false, None);
+        manager.members.clear();
         facts.dir.node = Some(Ok("joining".to_owned()));
         facts.dir.has_log = false;
     };
     check(joining, "state", Severity::Fail, &["has not joined its swarm yet"]);
-    let asks = |facts: &mut Facts| facts.manager = Err(Silence::Joining("asking h:1 for a certificate".to_owned()));
+    let asks = |facts: &mut Facts| facts.manager = Err(NoReport::Joining("asking h:1 for a certificate".to_owned()));
     check(asks, "daemon", Severity::Fail, &["has not joined its swarm yet: asking h:1", "`skep node approve NODE`"]);
 }
 
@@ -461,14 +467,14 @@ fn a_worker_is_well_while_it_has_a_manager() {
         "{alone:?}"
     );
     // A node that was promoted again has a new log beside the retired one.
-    let mut again = sound();
+    let mut again = healthy();
     again.dir.retired = Some("raft.removed-5".to_owned());
     assert!(examine(&again).iter().all(|finding| finding.severity == Severity::Ok));
 }
 
 #[test]
 fn the_defaults_of_an_earlier_version_are_named_with_the_flags_that_change_them() {
-    let mut facts = sound();
+    let mut facts = healthy();
     facts.addresses.notes.old_publish_ip = Some([10, 0, 0, 1].into());
     facts.addresses.notes.has_old_task_ports = true;
     let hint = |facts: &Facts, check| examine(facts).into_iter().find(|it| it.check == check).map(|it| it.hint);
