@@ -21,7 +21,7 @@ pub enum Invalid {
     #[error("it carries no term")]
     NoTerm,
     /// The term is higher than elections can reach, and could overflow. Also a read request that has a term.
-    #[error("its term cannot be")]
+    #[error("its term is invalid")]
     Term,
     /// The entries have a gap, decreasing terms, a term above the message's, or a type that skep never writes.
     #[error("its entries do not follow each other")]
