@@ -17,8 +17,8 @@ pub struct Options {
     pub executors: Vec<Arc<dyn Executor>>,
     /// Resources that tasks can reserve besides CPU and memory.
     pub generic_resources: Vec<GenericResource>,
-    /// The addresses of published ports; `::` is every IPv4 and IPv6 address. Empty means every address, unless the node listens
-    /// on the loopback or its data directory is from version 0.1.0.
+    /// The addresses of published ports; `::` is every IPv4 and IPv6 address. Empty means every address, unless the
+    /// node listens on the loopback or its data directory is from version 0.1.0.
     pub publish_ips: Vec<IpAddr>,
     /// `None` for the default of the data directory.
     pub(crate) task_port_clients: Option<TaskPortClients>,

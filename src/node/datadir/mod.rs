@@ -547,7 +547,8 @@ fn start(path: &Path) -> Option<Start> {
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Whether `dir` counts as empty although it holds `name`. Dot files with contents do not: they may mean a home directory.
+/// Whether `dir` counts as empty although it holds `name`. Dot files with contents do not: they may mean a home
+/// directory.
 pub(in crate::node) fn is_harmless(dir: &Path, name: &str) -> bool {
     let is_empty_file =
         || std::fs::symlink_metadata(dir.join(name)).is_ok_and(|file| file.is_file() && file.len() == 0);

@@ -1,7 +1,7 @@
 //! Passes a worker's requests for attachments from its control socket to a manager.
 //!
-//! The control socket's thread must not wait for a manager. It answers `Relaying` until the manager's answer is here, and the
-//! caller repeats the request.
+//! The control socket's thread must not wait for a manager. It answers `Relaying` until the manager's answer is here,
+//! and the caller repeats the request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -335,7 +335,8 @@ impl StartupHandler for WorkerHandler {
 }
 
 impl WorkerHandler {
-    /// Blocks the control socket while it asks the leader. The removal ends the node, so a later answer could not be fetched.
+    /// Blocks the control socket while it asks the leader. The removal ends the node, so a later answer could not be
+    /// fetched.
     fn leave(&self, force: bool) -> Result<(), Status> {
         let asked =
             self.tasks.connect().and_then(|mut it| it.leave_as_worker(LEAVE_TIMEOUT).map_err(ClientError::into_status));

@@ -1,6 +1,7 @@
 //! The `controllers` thread: runs the controllers of services and tasks while this manager leads.
 //!
-//! It is apart from the `leader` thread, so that a burst of scheduling delays neither certificates nor roles nor presence.
+//! It is apart from the `leader` thread, so that a burst of scheduling delays neither certificates nor roles nor
+//! presence.
 
 use std::collections::BTreeMap;
 use std::io;

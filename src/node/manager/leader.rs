@@ -5,8 +5,9 @@
 //! follower, the thread sleeps.
 //!
 //! Leadership changes, outcomes, deadlines and store changes wake the thread. The apply thread wakes it at most once
-//! between two polls of the store, so a busy store costs apply one atomic load per batch. Polls are at least [`POLL_INTERVAL`]
-//! apart. Each reads the new events, and takes a snapshot of the state only if a service has work to do.
+//! between two polls of the store, so a busy store costs apply one atomic load per batch. Polls are at least
+//! [`POLL_INTERVAL`] apart. Each reads the new events, and takes a snapshot of the state only if a service has work to
+//! do.
 
 use std::collections::VecDeque;
 use std::io;

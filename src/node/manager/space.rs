@@ -1,4 +1,5 @@
-//! The thread that watches how full the disk is, keeps the log's reserve, and checks that the log's files are still there.
+//! The thread that watches how full the disk is, keeps the log's reserve, and checks that the log's files are still
+//! there.
 
 use std::io;
 use std::path::Path;

@@ -59,7 +59,8 @@ impl Workloads {
         lock(&self.assignments)
     }
 
-    /// As [`Service::decide`](crate::transport::net::requests::Service::decide). Reads and logs go [`Step::Elsewhere`], to the handler.
+    /// As [`Service::decide`](crate::transport::net::requests::Service::decide). Reads and logs go [`Step::Elsewhere`],
+    /// to the handler.
     pub fn decide(
         &self,
         control: &Control,

@@ -1,4 +1,5 @@
-//! Carries reads of services and tasks to their thread, reads of logs to their node, and store events to assignment streams.
+//! Carries reads of services and tasks to their thread, reads of logs to their node, and store events to assignment
+//! streams.
 
 use super::*;
 use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
