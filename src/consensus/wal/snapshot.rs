@@ -211,7 +211,7 @@ struct Stream {
 }
 
 impl Stream {
-    /// Starts at the first record. `total` includes the header, so the sealed end record covers the header too.
+    /// Starts at the first record. `total` starts as the checksum of the header and the configuration.
     fn new(key: SegmentKey, header: &[u8]) -> Self {
         Self { key, at: header.len() as u64, number: 0, plain: 0, total: crc32fast::hash(header) }
     }
