@@ -40,6 +40,13 @@ pub(crate) fn target(module_path: &str) -> String {
 /// The modules that log and have moved since a release, each with its released target.
 const MOVED: &[(&str, &str)] = &[
     ("consensus::wal::preallocate", "wal::ahead"),
+    ("front::cli::common::advertise", "cli::advertise"),
+    ("front::cli::daemon::docker_socket", "cli::docker_socket"),
+    ("front::cli::daemon::notify", "cli::notify"),
+    ("front::cli::daemon::run", "cli::run"),
+    ("front::cli::daemon::socket_links", "cli::socket_links"),
+    ("front::cli::daemon::start", "cli::shim"),
+    ("front::cli::recovery::doctor::facts", "cli::doctor::facts"),
     ("manager::ca::gc", "ca::janitor"),
     ("node::common::startup_server", "node::lobby"),
     ("node::common::stop", "node::stop"),

@@ -9,7 +9,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules whose `mod.rs` has a table.
-const LAYERED: &[&str] = &["node", "worker/linux", "worker/network", "worker/shim"];
+const LAYERED: &[&str] = &[
+    "node",
+    "worker/linux",
+    "worker/network",
+    "worker/shim",
+    "front/cli",
+    "front/cli/common",
+    "front/cli/daemon",
+    "front/cli/workload",
+    "front/cli/recovery",
+    "front/cli/swarm",
+];
 
 /// A path from the root of the crate, such as `["consensus", "raft"]`.
 type ModulePath = Vec<String>;

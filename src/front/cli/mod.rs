@@ -24,66 +24,48 @@
 //!
 //! Not here: decisions. Whether a name is valid or a change allowed is for the manager to say; the command line refuses
 //! only what cannot be sent.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `common` | what the commands share |
+//! | `daemon` | `run`, `shim`, `shutdown`, `install` |
+//! | `workload` | `service`, `task`, `network`, `stack` |
+//! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
+//! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
+//! | `bench` | `bench` |
+//! | `grammar` | the list of commands |
+//! | `review` | warnings about a command line as it was typed |
+//! | `fuzz` | exports for the fuzz targets |
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
 
-mod address;
-mod advertise;
-mod args;
-mod backup;
+use crate::base::types::Kind;
+
 mod bench;
-mod bundle;
-mod ca;
-mod commands;
-mod context;
+mod common;
 mod daemon;
-mod docker_socket;
-mod doctor;
-mod exit;
-mod format;
 #[doc(hidden)]
 pub mod fuzz;
-mod install;
-mod journal;
-mod labels;
-mod logger;
-mod network;
-mod nodes;
-mod notify;
-mod objects;
-mod output;
-mod parse;
-mod passphrase;
-mod question;
-mod raft;
-mod recover;
+mod grammar;
+mod recovery;
 mod review;
-mod run;
-mod service;
-mod several;
-mod shim;
-mod shutdown;
-mod snapshot;
-mod socket_links;
-mod stack;
-mod status;
-mod tar;
-mod text;
-mod tokens;
-mod unlock;
-mod wal;
-mod watch;
+mod swarm;
+mod workload;
 
-use args::{Cli, Command};
-use context::CommandContext;
-pub use daemon::{Daemon, Options, Stopped};
-use exit::Ended;
-pub use exit::{Exit, Failure};
-use output::Output;
-use service::CommandError;
+use common::context::CommandContext;
+use common::exit::{DONE, Ended};
+pub use common::exit::{Exit, Failure};
+use common::output::{self, Output};
+use common::{escape, journal, unlock_key};
+pub use daemon::lifecycle::{Daemon, Options, Stopped};
+use grammar::{Cli, Command};
+use recovery::args::DebugCommand;
+use workload::service::CommandError;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
@@ -98,14 +80,7 @@ pub fn main() -> ExitCode {
     };
     let json = cli.common.json;
     review::warnings(&arguments).iter().for_each(|warning| output::warn(json, warning));
-    let result = match &cli.command {
-        Command::Service(command) => {
-            service::service(&cli.common, command, Output::new(Box::new(std::io::stdout()), json))
-        }
-        Command::Stack(command) => stack::stack(&cli.common, command, Output::new(Box::new(std::io::stdout()), json)),
-        _ => dispatch(cli).map_err(CommandError::from),
-    };
-    match result {
+    match dispatch(&cli) {
         Ok(exit) => exit.into(),
         Err(error) => {
             complain(&error, json);
@@ -114,122 +89,81 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn dispatch(cli: Cli) -> Ended {
-    let mut out = Output::new(Box::new(std::io::stdout()), cli.common.json);
-    match &cli.command {
-        Command::Run(args) => return shim::run_node(&cli.common, args),
-        Command::Shim(args) => return shim::run(&cli.common, args),
-        Command::Install(args) => {
-            return install::install(&cli.common, args, &mut out).and_then(|exit| out.flush().and(Ok(exit)));
+fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
+    let output = || Output::new(Box::new(std::io::stdout()), common.json);
+    let offline = |run: &dyn Fn(&mut Output) -> Ended| {
+        let mut out = output();
+        run(&mut out).and_then(|exit| out.flush().and(Ok(exit)))
+    };
+    // A command reads its input first, so that a person who types keeps no connection waiting.
+    let connected = |run: &dyn Fn(&mut CommandContext) -> Ended| {
+        let mut context = CommandContext::open(common, output())?;
+        run(&mut context).and_then(|exit| context.out.flush().and(Ok(exit)))
+    };
+    let ended = match command {
+        Command::Run(args) => daemon::start::run_node(common, args),
+        Command::Shim(args) => daemon::shim::run(common, args),
+        Command::Install(args) => offline(&|out| daemon::install::install(common, args, out)),
+        Command::Uninstall(args) => offline(&|out| daemon::install::uninstall(common, args, out)),
+        Command::Shutdown(args) => daemon::shutdown::run(common, args, output()),
+
+        Command::Service(command) => return workload::service::service(common, command, output()),
+        Command::Stack(command) => return workload::stack::stack(common, command, output()),
+        Command::Task(command) => connected(&|context| workload::service::task(context, command)),
+        Command::Network(command) => connected(&|context| workload::network::network(context, command)),
+
+        Command::Backup(command) => recovery::backup::run(common, command, output()),
+        Command::Recover(args) => offline(&|out| recovery::recover::run(common, args, out)),
+        Command::Wal(command) => offline(&|out| recovery::wal::run(out, command)),
+        Command::Snapshot(command) => offline(&|out| recovery::snapshot::run(common, out, command)),
+        Command::Doctor => offline(&|out| recovery::doctor::run(common, out)),
+        Command::Debug(DebugCommand::Bundle(args)) => offline(&|out| recovery::bundle::run(common, args, out)),
+
+        Command::Status => connected(&swarm::status::status),
+        Command::Members(format) => connected(&|context| swarm::nodes::members(context, format)),
+        Command::Node(command) => connected(&|context| swarm::nodes::node(context, command)),
+        Command::Watch(args) => connected(&|context| swarm::watch::watch(context, args)),
+        Command::Cluster(command) => connected(&|context| swarm::cluster::cluster(context, command)),
+        Command::Token(command) => connected(&|context| swarm::tokens::token(context, command)),
+        Command::Ca(command) => swarm::ca::run(common, command, output()),
+        Command::Raft(command) => connected(&|context| swarm::raft::raft(context, command)),
+        Command::Leave(args) => connected(&|context| swarm::raft::leave(context, args)),
+        Command::UnlockKey(command) => connected(&|context| swarm::unlock::key(context, command)),
+        Command::Unlock(args) => {
+            let key = unlock_key::key_to_unlock_with(args)?;
+            connected(&|context| swarm::unlock::unlock(context, &key))
         }
-        Command::Uninstall(args) => {
-            return install::uninstall(&cli.common, args, &mut out).and_then(|exit| out.flush().and(Ok(exit)));
+        Command::Config(data) | Command::Secret(data) => {
+            let kind = if matches!(command, Command::Secret(_)) { Kind::Secret } else { Kind::Config };
+            let input = data.input(kind)?;
+            connected(&|context| swarm::resources::data(context, kind, data, input.clone()))
         }
-        Command::Shutdown(args) => return shutdown::run(&cli.common, args, out),
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut Cli::command(), "skep", &mut script);
-            out.text(&String::from_utf8_lossy(&script))?;
-            out.flush()?;
-            return Ok(Exit::Done);
+        Command::Resource(command) => {
+            let input = command.input()?;
+            connected(&|context| swarm::resources::resource(context, command, input.clone()))
         }
-        Command::Version => {
-            match out.json {
-                true => out.document(&serde_json::json!({ "version": env!("CARGO_PKG_VERSION") }))?,
-                false => out.text(&Cli::command().render_version())?,
-            };
-            out.flush()?;
-            return Ok(Exit::Done);
-        }
-        Command::Doctor => {
-            let exit = doctor::run(&cli.common, &mut out)?;
-            out.flush()?;
-            return Ok(exit);
-        }
-        Command::Debug(args::DebugCommand::Bundle(args)) => {
-            let exit = bundle::run(&cli.common, args, &mut out)?;
-            out.flush()?;
-            return Ok(exit);
-        }
-        Command::Wal(command) => {
-            let exit = wal::run(&mut out, command)?;
-            out.flush()?;
-            return Ok(exit);
-        }
-        Command::Snapshot(command) => {
-            let exit = snapshot::run(&cli.common, &mut out, command)?;
-            out.flush()?;
-            return Ok(exit);
-        }
-        Command::Backup(command) => return backup::run(&cli.common, command, out),
-        Command::Ca(command) => return ca::run(&cli.common, command, out),
-        Command::Recover(args) => {
-            let exit = recover::run(&cli.common, args, &mut out)?;
-            out.flush()?;
-            return Ok(exit);
-        }
-        Command::Bench(command) => {
-            let exit = bench::run(&cli.common, command, &mut out)?;
-            out.flush()?;
-            return Ok(exit);
-        }
-        _ => {}
-    }
-    if let Command::Unlock(args) = &cli.command {
-        // Before a manager is asked: a person who types keeps no connection waiting.
-        let key = unlock::key_to_unlock_with(args)?;
-        let mut context = CommandContext::open(&cli.common, out)?;
-        let exit = unlock::unlock(&mut context, &key)?;
-        context.out.flush()?;
-        return Ok(exit);
-    }
-    let input = commands::input(&cli.command)?;
-    let mut context = CommandContext::open(&cli.common, out)?;
-    let exit = ask(&mut context, &cli.command, input)?;
-    context.out.flush()?;
-    Ok(exit)
+        Command::Extension(command) => connected(&|context| swarm::resources::extension(context, command)),
+
+        Command::Bench(command) => offline(&|out| bench::run(common, command, out)),
+        Command::Completions { shell } => offline(&|out| completions(*shell, out)),
+        Command::Version => offline(&version),
+    };
+    Ok(ended?)
 }
 
-/// Commands that are questions to a manager; `input` is what the command read.
-fn ask(context: &mut CommandContext, command: &Command, input: Vec<u8>) -> Ended {
-    use crate::base::types::Kind;
-    match command {
-        Command::Status => status::status(context),
-        Command::Members(format) => nodes::members(context, format),
-        Command::Watch(args) => watch::watch(context, args),
-        Command::Node(command) => nodes::node(context, command),
-        Command::Task(command) => service::task(context, command),
-        Command::Network(command) => network::network(context, command),
-        Command::Config(command) => commands::data(context, Kind::Config, command, input),
-        Command::Secret(command) => commands::data(context, Kind::Secret, command, input),
-        Command::Extension(command) => commands::extension(context, command),
-        Command::Resource(command) => commands::resource(context, command, input),
-        Command::Cluster(command) => commands::cluster(context, command),
-        Command::Token(command) => tokens::token(context, command),
-        Command::UnlockKey(command) => unlock::key(context, command),
-        Command::Raft(command) => raft::raft(context, command),
-        Command::Leave(args) => raft::leave(context, args),
-        Command::Run(_)
-        | Command::Shim(_)
-        | Command::Install(_)
-        | Command::Uninstall(_)
-        | Command::Shutdown(_)
-        | Command::Service(_)
-        | Command::Stack(_)
-        | Command::Unlock(_)
-        | Command::Completions { .. }
-        | Command::Version
-        | Command::Doctor
-        | Command::Debug(_)
-        | Command::Wal(_)
-        | Command::Snapshot(_)
-        | Command::Recover(_)
-        | Command::Backup(_)
-        | Command::Ca(_)
-        | Command::Bench(_) => {
-            unreachable!("dispatch has handled the commands that ask nobody, or in their own way")
-        }
-    }
+fn completions(shell: clap_complete::Shell, out: &mut Output) -> Ended {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "skep", &mut script);
+    out.text(&String::from_utf8_lossy(&script))?;
+    DONE
+}
+
+fn version(out: &mut Output) -> Ended {
+    match out.json {
+        true => out.document(&serde_json::json!({ "version": env!("CARGO_PKG_VERSION") }))?,
+        false => out.text(&Cli::command().render_version())?,
+    };
+    DONE
 }
 
 /// A command line that is wrong, or a question for help.
@@ -245,7 +179,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> Exit {
     for part in
         typed.flat_map(|it| it.splitn(2, '=').chain([it])).filter(|it| it.contains('\n') && !it.trim().is_empty())
     {
-        text = text.replace(part, &output::clean(part));
+        text = text.replace(part, &escape::clean(part));
     }
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let text = text.replace("For more information, try '--help'.", "hint: add --help to see the usage");

@@ -12,7 +12,7 @@ use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 
-use super::args::Cli;
+use super::grammar::Cli;
 use crate::front::syntax::values;
 
 /// The warnings for a valid command line.

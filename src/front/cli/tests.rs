@@ -150,7 +150,7 @@ fn wrong_command_lines_are_refused() {
 #[test]
 fn an_operation_on_several_sockets_is_for_bench_only() {
     let cli = Cli::try_parse_from(["skep", "status", "--socket", "/a", "--socket", "/b"]).unwrap();
-    assert_eq!(dispatch(cli).unwrap_err().exit, Exit::Usage);
+    assert_eq!(dispatch(&cli).unwrap_err().exit_code(), Exit::Usage as u8);
 }
 
 #[test]
@@ -161,14 +161,16 @@ fn status_succeeds_on_a_manager_that_is_ready_and_on_no_other() {
         ("no leader", Exit::Unavailable),
         ("", Exit::Unavailable),
     ] {
-        assert_eq!(status::status_exit(state), exit, "{state}");
+        assert_eq!(swarm::status::status_exit(state), exit, "{state}");
     }
 }
 
 #[test]
 fn what_a_command_sends_is_read_before_a_manager_is_sought() {
     let line = ["skep", "config", "create", "web", "/nonexistent/file", "--socket", "/nonexistent/socket"];
-    let failure = dispatch(Cli::try_parse_from(line).unwrap()).unwrap_err();
+    let Err(CommandError::Failure(failure)) = dispatch(&Cli::try_parse_from(line).unwrap()) else {
+        panic!("no failure")
+    };
     assert_eq!(failure.attempted, "cannot create config web");
     assert!(failure.message.starts_with("cannot read /nonexistent/file"), "{}", failure.message);
     assert!(failure.hint.contains("an existing file"), "{}", failure.hint);

@@ -11,9 +11,9 @@ use mio::{Events, Poll, Token};
 use super::connection::{Connection, next_frame};
 use super::seen::Seen;
 use super::{Measured, Plan, Work};
+use crate::base::codec::envelope;
 use crate::base::codec::frame::{FrameKind, Header, INITIAL_CREDIT};
-use crate::base::codec::request::Ping;
-use crate::base::codec::{envelope, request};
+use crate::base::codec::request::{self, Ping};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy, SeededEntropy};
 use crate::base::sys::limits::allow_open_files;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
@@ -23,7 +23,7 @@ use crate::base::types::api::{
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::object::Sensitive;
 use crate::base::types::{ChangeId, Code, Kind, Object, Revision, Status};
-use crate::front::cli::exit::Failure;
+use crate::front::cli::common::exit::Failure;
 
 /// Runs the plan to its end, or until it is told to stop.
 pub fn drive(plan: &Plan) -> Result<Measured, Failure> {

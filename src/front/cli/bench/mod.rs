@@ -14,17 +14,19 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use args::{BenchArgs, BenchCommand, WatchBenchArgs, WriteBenchArgs};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use super::args::{BenchArgs, BenchCommand, Common, WatchBenchArgs, WriteBenchArgs};
-use super::context::{default_socket, unexpected};
-use super::exit::{Exit, Failure};
-use super::output::{Output, tell};
+use super::common::args::Common;
+use super::common::context::{default_socket, unexpected};
+use super::common::exit::{Exit, Failure};
+use super::common::output::{Output, tell};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::{Answer, Write};
 use crate::base::types::{Kind, ObjectId};
 use crate::transport::client::Client;
 
+pub mod args;
 mod connection;
 mod counters;
 mod driver;

@@ -20,10 +20,10 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::{Answer, Call, Filter, QueryKind, Write};
 use crate::base::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec};
 use crate::base::types::{Code, Kind, ObjectId, Role, Status};
-use crate::front::cli::args::Common;
-use crate::front::cli::context::{CommandContext, unexpected};
-use crate::front::cli::exit::{Exit, Failure};
-use crate::front::cli::output::{Output, tell};
+use crate::front::cli::common::args::Common;
+use crate::front::cli::common::context::{CommandContext, unexpected};
+use crate::front::cli::common::exit::{Exit, Failure};
+use crate::front::cli::common::output::{Output, tell};
 use crate::transport::client::{Client, ClientError};
 
 mod dial;

@@ -1,0 +1,33 @@
+//! Makes other people's text safe to print on a terminal.
+
+use std::borrow::Cow;
+
+/// Whether a character could move the cursor, recolour a terminal, or reorder the text around it: a control character, one of
+/// Unicode's line separators, or a control of bidirectional text.
+pub fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{206f}')
+}
+
+/// One line of what others have stored, without unsafe characters.
+pub fn clean(text: &str) -> String {
+    text.trim_end_matches('\n').replace(is_unsafe, "\u{FFFD}")
+}
+
+/// [`clean`] for text whose line breaks and tabs are meant.
+pub fn clean_lines(text: &str) -> Cow<'_, str> {
+    let is_replaced = |character| !matches!(character, '\n' | '\t') && is_unsafe(character);
+    if text.contains(is_replaced) { text.replace(is_replaced, "\u{FFFD}").into() } else { text.into() }
+}
+
+/// JSON by itself escapes only the characters below U+0020.
+pub fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character > ' ' && is_unsafe(character) {
+            true => escaped += &format!("\\u{:04x}", u32::from(character)),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}

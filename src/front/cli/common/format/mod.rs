@@ -1,0 +1,184 @@
+//! `--format` of the commands that list, as in Docker: `json`, `table`, a Go template, or `table` and a template.
+//!
+//! `rows` has Docker's fields for each kind of object, and `pretty` its page for a node.
+
+pub mod pretty;
+pub mod rows;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde_json::Value;
+
+use super::escape::clean;
+use super::exit::{DONE, Ended, Failure};
+use super::output::Output;
+use crate::base::template::{RowTemplate, TemplateError};
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct FormatArg {
+    /// json, table, a Go template such as '{{.ID}}', or 'table TEMPLATE'; the fields are Docker's
+    #[arg(long, value_name = "TEMPLATE", value_parser = Format::parse)]
+    format: Option<Format>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Format {
+    /// One object on each line.
+    Json,
+    /// Without a template, the table has the list's default columns.
+    Table(Option<RowTemplate>),
+    Lines(RowTemplate),
+}
+
+/// The fields of one kind of list.
+pub struct Fields<'a> {
+    /// Each with its heading.
+    pub headings: &'a [(&'a str, &'a str)],
+    /// The template of `--format table`.
+    pub table: &'a str,
+}
+
+pub struct Row {
+    /// A flat object.
+    pub fields: Value,
+    /// For `.Label "KEY"`.
+    pub labels: BTreeMap<String, String>,
+}
+
+impl FormatArg {
+    /// As in Docker, `--quiet` goes before `table` alone, and after any other format.
+    pub fn get(&self, is_quiet: bool) -> Option<&Format> {
+        self.format.as_ref().filter(|format| !(is_quiet && matches!(format, Format::Table(None))))
+    }
+}
+
+impl Format {
+    fn parse(text: &str) -> Result<Self, String> {
+        let template = |text: &str| {
+            let text = text.trim_matches(' ').replace("\\t", "\t").replace("\\n", "\n");
+            RowTemplate::new(&text).map_err(|error| error.message)
+        };
+        Ok(match text.strip_prefix("table") {
+            _ if text == "json" => Self::Json,
+            _ if text.is_empty() => Self::Table(None),
+            Some(rest) if rest.trim().is_empty() => Self::Table(None),
+            Some(rest) => Self::Table(Some(template(rest)?)),
+            None => Self::Lines(template(text)?),
+        })
+    }
+
+    pub fn print(&self, out: &mut Output, fields: &Fields<'_>, rows: impl IntoIterator<Item = Row>) -> Ended {
+        if out.json {
+            return Err(Failure::usage("--format cannot be used with --json").with_hint("use `--format json`"));
+        }
+        let wrong = |error: TemplateError| {
+            let names: Vec<String> = fields.headings.iter().map(|(name, _)| format!(".{name}")).collect();
+            let why = error.message.split("; there are").next().unwrap_or_default();
+            Failure::usage(format!("--format: {why}")).with_hint(format!("the fields are {}", names.join(", ")))
+        };
+        let template = match self {
+            Self::Json => return rows.into_iter().try_for_each(|row| out.record(&row.fields).map(drop)).and(DONE),
+            Self::Table(None) => RowTemplate::new(fields.table).map_err(wrong)?,
+            Self::Table(Some(template)) | Self::Lines(template) => template.clone(),
+        };
+        let mut lines = Vec::new();
+        if matches!(self, Self::Table(_)) {
+            lines.push(template.header(&fields.headings.iter().copied().collect()).map_err(wrong)?);
+        }
+        for row in rows.into_iter().map(Row::cleaned) {
+            lines.push(template.row(&row.fields, &row.labels).map_err(wrong)?);
+        }
+        let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
+        // The values are clean, and the user's own template may have colours.
+        out.bytes(if matches!(self, Self::Table(_)) { align(&text) } else { text }.as_bytes())?;
+        out.flush().and(DONE)
+    }
+
+    /// For a list that Docker lacks. The fields are those of `--json`, spelled as Docker would: `created_at` is `CreatedAt`.
+    pub fn print_own(&self, out: &mut Output, columns: &[(&str, &str)], rows: &[Value]) -> Ended {
+        let keys = rows.first().and_then(Value::as_object).into_iter().flat_map(|row| row.keys());
+        let mut headings = BTreeMap::from_iter(keys.map(|key| (field_name(key), key.replace('_', " ").to_uppercase())));
+        headings.extend(columns.iter().map(|(heading, key)| (field_name(key), (*heading).to_owned())));
+        let headings = Vec::from_iter(headings.iter().map(|(name, heading)| (name.as_str(), heading.as_str())));
+        let table = Vec::from_iter(columns.iter().map(|(_, key)| format!("{{{{.{}}}}}", field_name(key)))).join("\t");
+        let rename = |row: &Value| {
+            let fields = row.as_object().into_iter().flatten();
+            Row::new(fields.map(|(key, value)| (field_name(key), value.clone())).collect())
+        };
+        self.print(out, &Fields { headings: &headings, table: &table }, rows.iter().map(rename))
+    }
+}
+
+impl Row {
+    pub const fn new(fields: Value) -> Self {
+        Self { fields, labels: BTreeMap::new() }
+    }
+
+    fn cleaned(mut self) -> Self {
+        for value in self.fields.as_object_mut().into_iter().flat_map(|fields| fields.values_mut()) {
+            if let Value::String(text) = value {
+                *text = clean(text);
+            }
+        }
+        self.labels.values_mut().for_each(|value| *value = clean(value));
+        self
+    }
+}
+
+fn field_name(key: &str) -> String {
+    key.split('_').map(|word| if word == "id" { "ID".to_owned() } else { rows::capitalized(word) }).collect()
+}
+
+/// Pads the cells that end in a tab, with the measures of Docker's tables.
+fn align(text: &str) -> String {
+    let mut widths = Vec::new();
+    for line in text.lines() {
+        for (column, cell) in line.split('\t').enumerate().take(line.matches('\t').count()) {
+            widths.resize(widths.len().max(column + 1), NARROWEST_COLUMN);
+            widths[column] = widths[column].max(cell.chars().count() + COLUMN_GAP);
+        }
+    }
+    let mut aligned = String::new();
+    for line in text.lines() {
+        let (cells, last) = line.rsplit_once('\t').map_or((None, line), |(cells, last)| (Some(cells), last));
+        for (cell, width) in cells.into_iter().flat_map(|cells| cells.split('\t')).zip(&widths) {
+            aligned.extend(cell.chars().chain(std::iter::repeat(' ')).take(*width));
+        }
+        aligned.extend([last, "\n"]);
+    }
+    aligned
+}
+
+const NARROWEST_COLUMN: usize = 10;
+const COLUMN_GAP: usize = 3;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn printed(format: &str) -> Result<String, String> {
+        let (reader, writer) = std::io::pipe().unwrap();
+        let rows = [json!({ "node_id": "a", "name": "a-long-name\t" }), json!({ "node_id": "b", "name": null })];
+        let columns = [("NAME", "name"), ("NODE", "node_id")];
+        let ended = Format::parse(format)?.print_own(&mut Output::new(Box::new(writer), false), &columns, &rows);
+        ended.map(|_| std::io::read_to_string(reader).unwrap()).map_err(|failure| failure.message)
+    }
+
+    #[test]
+    fn each_kind_of_format_prints_as_dockers_does() {
+        for (format, expected) in [
+            ("{{.NodeID}}\\t.", "a\t.\nb\t.\n"),
+            ("table {{.NodeID}}\\t{{len .NodeID}}", "NODE      4\na         1\nb         1\n"),
+            ("table", "NAME           NODE\na-long-name\u{FFFD}   a\n               b\n"),
+            ("json", "{\"Name\":\"a-long-name\\t\",\"NodeID\":\"a\"}\n{\"Name\":null,\"NodeID\":\"b\"}\n"),
+        ] {
+            assert_eq!(printed(format).as_deref(), Ok(expected));
+        }
+        assert_eq!(printed("{{.Nme}}"), Err("--format: there is no field .Nme".to_owned()));
+        assert!(printed("{{.Name").is_err());
+    }
+}

@@ -1,0 +1,45 @@
+//! What the commands share: the connection, flags, input, output and failures.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `escape` | makes other people's text safe to print |
+//! | `journal` | priorities of lines in systemd's journal |
+//! | `exit` | exit codes and failures |
+//! | `output` | tables, trees and JSON |
+//! | `parse` | sizes, durations, filters and ids |
+//! | `objects` | objects as rows and documents |
+//! | `format` | `--format` |
+//! | `args` | shared flags |
+//! | `context` | the connection to a node |
+//! | `text` | text files as people save them |
+//! | `advertise` | a node's address, if none is given |
+//! | `address` | addresses as people type them |
+//! | `question` | confirmations |
+//! | `passphrase` | reads the passphrase of a backup |
+//! | `unlock_key` | reads the unlock key |
+//! | `several` | commands that take several names |
+//! | `labels` | `--label-rm` |
+//! | `nodes` | questions about nodes |
+//! | `steps` | list, inspect, write, remove |
+
+pub mod address;
+pub mod advertise;
+pub mod args;
+pub mod context;
+pub mod escape;
+pub mod exit;
+pub mod format;
+pub mod journal;
+pub mod labels;
+pub mod nodes;
+pub mod objects;
+pub mod output;
+pub mod parse;
+pub mod passphrase;
+pub mod question;
+pub mod several;
+pub mod steps;
+pub mod text;
+pub mod unlock_key;

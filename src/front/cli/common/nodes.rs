@@ -1,0 +1,46 @@
+//! Questions about nodes that several commands ask.
+
+use std::collections::BTreeMap;
+
+use super::context::{CommandContext, unexpected};
+use super::exit::Failure;
+use crate::base::types::api::{Answer, MemberReport, QueryKind, Write};
+use crate::base::types::object::Kind;
+use crate::base::types::{Code, Role};
+use crate::transport::client::ClientError;
+
+/// Replaces `self` by the id of the node that answers, unless a node has that name.
+pub fn resolve_self(context: &mut CommandContext, node: &str) -> Result<String, Failure> {
+    if node == "self"
+        && let Err(ClientError::Refused(status)) =
+            context.client.query(QueryKind::Inspect(Kind::Node, node.to_owned()), true, context.timeout)
+        && status.code == Code::NotFound
+    {
+        let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
+        return Ok(status.node_id.to_string());
+    }
+    Ok(node.to_owned())
+}
+
+/// [`resolve_self`] for each of `nodes`.
+pub fn resolve_all(context: &mut CommandContext, nodes: &[String]) -> Result<Vec<String>, Failure> {
+    nodes.iter().map(|node| resolve_self(context, node)).collect()
+}
+
+pub fn role_of(node: String, role: Role) -> Write {
+    Write::UpdateNode {
+        node,
+        role: Some(role),
+        availability: None,
+        set: BTreeMap::new(),
+        remove: Vec::new(),
+        if_version: None,
+    }
+}
+
+pub fn member_reports(context: &mut CommandContext) -> Result<Vec<MemberReport>, Failure> {
+    match context.query(QueryKind::Members)? {
+        Answer::Members(members) => Ok(members),
+        _ => Err(unexpected()),
+    }
+}

@@ -1,0 +1,80 @@
+//! Commands that take several names. With `--json`, one name gives an object and several give an array.
+
+use serde_json::{Value, json};
+
+use super::args::WriteArgs;
+use super::context::CommandContext;
+use super::escape::clean;
+use super::exit::{DONE, Ended, Failure};
+use super::output::tree;
+use crate::base::types::api::Write;
+use crate::transport::client::Written;
+
+/// Prints the document that `read` returns for each name. Prints nothing if one of them fails.
+pub fn show(
+    context: &mut CommandContext,
+    names: &[String],
+    read: impl Fn(&mut CommandContext, &str) -> Result<Value, Failure>,
+) -> Ended {
+    let documents = names.iter().map(|name| read(context, name)).collect::<Result<Vec<_>, _>>()?;
+    match context.out.json {
+        true => context.out.document(&one_or_array(documents, names))?,
+        false => context.out.text(&documents.iter().map(tree).collect::<Vec<_>>().join("\n"))?,
+    };
+    context.out.flush()?;
+    DONE
+}
+
+/// Sends `request` for each name in turn and prints the ids. Stops at the first failure. `action` is like `remove secret`.
+pub fn write(
+    context: &mut CommandContext,
+    names: &[String],
+    args: &WriteArgs,
+    action: &str,
+    request: impl Fn(String) -> Write,
+) -> Ended {
+    write_each(context, names, args, action, |context, name| context.write(args, request(name.to_owned())).map(Some))
+}
+
+/// [`write()`] for any kind of request. `send` returns `None` for a name that needed no write.
+pub fn write_each(
+    context: &mut CommandContext,
+    names: &[String],
+    args: &WriteArgs,
+    action: &str,
+    send: impl Fn(&mut CommandContext, &str) -> Result<Option<Written>, Failure>,
+) -> Ended {
+    if args.change_id.is_some() && names.len() > 1 {
+        return Err(Failure::usage("--change-id repeats one change; give the one name that it is about"));
+    }
+    let mut rows = Vec::new();
+    let done = names.iter().enumerate().try_for_each(|(place, name)| {
+        let written = send(context, name).map_err(|failure| {
+            at_name(failure, names, place).while_attempting(|| format!("cannot {action} {}", clean(name)))
+        })?;
+        let Some(written) = written else { return Ok(()) };
+        rows.push(json!({ "id": written.id, "version": written.revision }));
+        if context.out.json { Ok(()) } else { context.out.line(&written.id.to_string()).map(drop) }
+    });
+    if context.out.json && !rows.is_empty() {
+        context.out.document(&one_or_array(rows, names))?;
+    }
+    context.out.flush()?;
+    done.and(DONE)
+}
+
+/// Adds to the failure of `names[place]` which names were not tried.
+pub fn at_name(mut failure: Failure, names: &[String], place: usize) -> Failure {
+    if names.len() > 1 {
+        failure = failure.of_part(&format!("the same command for {} alone", clean(&names[place])));
+    }
+    let left: Vec<_> = names[place + 1..].iter().map(|name| clean(name)).collect();
+    if !left.is_empty() {
+        failure.message += &format!("; not attempted: {}", left.join(" "));
+    }
+    failure
+}
+
+fn one_or_array(mut values: Vec<Value>, names: &[String]) -> Value {
+    if names.len() == 1 { values.remove(0) } else { Value::Array(values) }
+}

@@ -1,0 +1,137 @@
+//! Steps that the commands about stored objects share: list, inspect, write, remove.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::args::{LsArgs, RmArgs, WriteArgs};
+use super::context::{CommandContext, unexpected};
+use super::escape::clean;
+use super::exit::{DONE, Ended, Failure};
+use super::format::rows;
+use super::nodes::member_reports;
+use super::output::{Written, warn};
+use super::{objects, parse, several};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::{Answer, QueryKind, Write};
+use crate::base::types::object::Kind;
+use crate::base::types::{Object, ObjectId};
+use crate::transport::client;
+
+pub fn list(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Result<Vec<Object>, Failure> {
+    list_as(context, kind, args, |object| object)
+}
+
+/// Of each object what `take` leaves, oldest first.
+fn list_as<T>(
+    context: &mut CommandContext,
+    kind: Kind,
+    args: &LsArgs,
+    take: impl Fn(Object) -> T,
+) -> Result<Vec<T>, Failure> {
+    let filter = parse::filters(&args.filter)?;
+    if kind != Kind::Resource && !filter.kinds.is_empty() {
+        warn(context.out.json, "--filter kind= is only for resources");
+    }
+    let mut listed = context
+        .client
+        .list_as(kind, &filter, context.stale, context.timeout, |object| (object.meta().created_at, take(object)))
+        .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot list {kind}s")))?;
+    // They come in the order of their ids, which are random: people look for what is new.
+    listed.sort_by_key(|(created_at, _)| *created_at);
+    Ok(listed.into_iter().map(|(_, taken)| taken).collect())
+}
+
+pub fn ls(context: &mut CommandContext, kind: Kind, args: &LsArgs) -> Ended {
+    if let Some(format) = args.format.get(args.quiet) {
+        let fields = match kind {
+            Kind::Secret => &rows::SECRET,
+            Kind::Config => &rows::CONFIG,
+            _ => {
+                let rows = list_as(context, kind, args, |object| objects::row(&object))?;
+                return format.print_own(&mut context.out, objects::columns(kind), &rows);
+            }
+        };
+        let mut rows = list_as(context, kind, args, |object| rows::data(&object, wall_ms()))?;
+        rows.sort_by(|a, b| a.fields["Name"].as_str().cmp(&b.fields["Name"].as_str()));
+        return format.print(&mut context.out, fields, rows);
+    }
+    if args.quiet && !context.out.json {
+        let listed = list_as(context, kind, args, |object| object.id())?;
+        return ids(context, listed);
+    }
+    let rows: Vec<Value> = list_as(context, kind, args, |object| objects::row(&object))?;
+    context.out.rows(objects::columns(kind), &rows)?;
+    DONE
+}
+
+pub fn ids(context: &mut CommandContext, ids: impl IntoIterator<Item = ObjectId>) -> Ended {
+    for id in ids {
+        if let Written::Closed = context.out.line(&id.to_string())? {
+            break;
+        }
+    }
+    DONE
+}
+
+pub fn inspect(context: &mut CommandContext, kind: Kind, names: &[String]) -> Ended {
+    several::show(context, names, |context, name| document(context, kind, name))
+}
+
+fn document(context: &mut CommandContext, kind: Kind, object: &str) -> Result<Value, Failure> {
+    let answer = context
+        .query(QueryKind::Inspect(kind, object.to_owned()))
+        .map_err(|failure| failure.while_attempting(|| format!("cannot show {kind} {}", clean(object))))?;
+    let Answer::Object(mut object) = answer else { return Err(unexpected()) };
+    let mut phase = None;
+    if let Object::Node(node) = &mut *object {
+        let members = member_reports(context)?;
+        phase = Some(objects::phase(node, &members));
+        node.status.state = objects::shown_state(node, &members);
+    }
+    let mut document =
+        if context.out.json { objects::document(&object) } else { objects::document_for_people(&object) };
+    if let Some(phase) = phase {
+        document["phase"] = phase.into();
+    }
+    Ok(document)
+}
+
+pub fn rm(context: &mut CommandContext, kind: Kind, args: &RmArgs) -> Ended {
+    let (names, if_version) = (&args.objects.objects, args.version.if_version);
+    if if_version.is_some() && names.len() > 1 {
+        return Err(Failure::usage("--if-version is about one object; give one name"));
+    }
+    several::write(context, names, &args.write, &format!("remove {kind}"), |object| Write::Remove {
+        kind,
+        object,
+        if_version,
+    })
+}
+
+pub fn write_and_show(
+    context: &mut CommandContext,
+    args: &WriteArgs,
+    request: Write,
+    attempted: impl FnOnce() -> String,
+) -> Ended {
+    let written = context.write(args, request).map_err(|failure| failure.while_attempting(attempted))?;
+    show_written(context, written)
+}
+
+pub fn show_written(context: &mut CommandContext, written: client::Written) -> Ended {
+    match context.out.json {
+        true => context.out.document(&json!({ "id": written.id, "version": written.revision }))?,
+        false => context.out.line(&written.id.to_string())?,
+    };
+    DONE
+}
+
+pub fn pairs(pairs: &[(String, String)]) -> BTreeMap<String, String> {
+    pairs.iter().cloned().collect()
+}
+
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

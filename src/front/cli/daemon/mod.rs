@@ -1,0 +1,31 @@
+//! Runs and installs a node: `run`, `shim`, `shutdown`, `install` and `uninstall`.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `logger` | the daemon's logger |
+//! | `notify` | messages to the service manager |
+//! | `socket_links` | links from the default paths of the sockets |
+//! | `lifecycle` | starts and stops the node |
+//! | `docker_socket` | opens the Docker API |
+//! | `executors` | the flags that choose how tasks run |
+//! | `args` | the other flags of `run` |
+//! | `run` | signals, logger and service manager around the node |
+//! | `start` | `skep run` |
+//! | `shim` | `skep shim` |
+//! | `shutdown` | `skep shutdown` |
+//! | `install` | `skep install` and `skep uninstall` |
+
+pub mod args;
+pub mod docker_socket;
+pub mod executors;
+pub mod install;
+pub mod lifecycle;
+pub mod logger;
+pub mod notify;
+pub mod run;
+pub mod shim;
+pub mod shutdown;
+pub mod socket_links;
+pub mod start;

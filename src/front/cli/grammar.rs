@@ -1,0 +1,158 @@
+//! The list of commands. Each command's flags stand beside its code.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::builder::Resettable;
+use clap::parser::ValueSource;
+use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap_complete::Shell;
+
+use super::bench::args::BenchCommand;
+use super::common::args::Common;
+use super::common::format::FormatArg;
+use super::common::unlock_key::UnlockArgs;
+use super::daemon::args::RunArgs;
+use super::daemon::install::{InstallArgs, UninstallArgs};
+use super::daemon::shim::ShimArgs;
+use super::daemon::shutdown::ShutdownArgs;
+use super::recovery::args::{BackupCommand, DebugCommand, RecoverArgs, SnapshotCommand, WalCommand};
+use super::swarm::ca::CaCommand;
+use super::swarm::cluster::ClusterCommand;
+use super::swarm::nodes::NodeCommand;
+use super::swarm::raft::{LeaveArgs, RaftCommand};
+use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
+use super::swarm::tokens::TokenCommand;
+use super::swarm::unlock::UnlockKeyCommand;
+use super::swarm::watch::WatchArgs;
+use super::workload::network::NetworkCommand;
+use super::workload::service::{ServiceCommand, TaskCommand};
+use super::workload::stack::StackCommand;
+
+/// Docker Swarm mode in one binary: run services across a group of machines
+#[derive(Clone, Debug, Parser)]
+#[command(name = "skep", version, propagate_version = false, max_term_width = 100)]
+pub struct Cli {
+    #[command(flatten)]
+    pub common: Common,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+impl Cli {
+    /// Parses the arguments and the environment.
+    pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        // An empty variable counts as unset.
+        let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
+        let heed = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
+        let command = Self::command().mut_args(heed).mut_subcommands(|below| below.mut_args(heed));
+        let matches = command.try_get_matches_from(arguments)?;
+        let mut cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
+        let given = |name, source| matches.value_source(name) == Some(source);
+        cli.common.is_limited = given("timeout", ValueSource::CommandLine);
+        if given("data_dir", ValueSource::CommandLine) && given("socket", ValueSource::EnvVariable) {
+            // An explicit directory overrides a socket from the environment.
+            cli.common.socket.clear();
+        }
+        cli.common.is_dir_given = given("data_dir", ValueSource::CommandLine);
+        let looks_beside = matches!(cli.command, Command::Doctor | Command::Debug(_));
+        if looks_beside && given("socket", ValueSource::CommandLine) && given("data_dir", ValueSource::EnvVariable) {
+            // These commands then examine the directory that holds the socket.
+            cli.common.data_dir = None;
+        }
+        Ok(cli)
+    }
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    /// Install or upgrade this machine's node as a systemd service; it takes the flags of `run`, and remembers them
+    Install(InstallArgs),
+    /// Stop this machine's node and its tasks, and remove the service
+    Uninstall(UninstallArgs),
+    /// Run a node: create a swarm, join one with --join, or restart from the data directory
+    Run(RunArgs),
+    /// Run the parent process of this node's tasks; `skep run` starts it when needed
+    Shim(ShimArgs),
+    /// Show this node's state; exits 4 unless the node is ready
+    Status,
+    /// List the managers
+    Members(FormatArg),
+    /// Print changes as they are committed
+    Watch(WatchArgs),
+    /// Manage services
+    #[command(subcommand)]
+    Service(ServiceCommand),
+    /// Inspect tasks, the instances of services
+    #[command(subcommand)]
+    Task(TaskCommand),
+    /// Manage stacks: services that are deployed together from Compose files
+    #[command(subcommand)]
+    Stack(StackCommand),
+    /// Manage overlay networks
+    #[command(subcommand)]
+    Network(NetworkCommand),
+    /// Manage nodes
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Manage configs: non-sensitive files for services
+    #[command(subcommand)]
+    Config(DataCommand),
+    /// Manage secrets: sensitive files for services
+    #[command(subcommand)]
+    Secret(DataCommand),
+    /// Manage extensions: custom kinds of resource
+    #[command(subcommand)]
+    Extension(ExtensionCommand),
+    /// Manage resources: objects of a custom kind
+    #[command(subcommand)]
+    Resource(ResourceCommand),
+    /// Show or change the swarm's settings
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// Manage join tokens
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Show or rotate the root certificate
+    #[command(subcommand)]
+    Ca(CaCommand),
+    /// Unlock a locked manager, with the key from --unlock-key-file or standard input
+    Unlock(UnlockArgs),
+    /// Show or rotate the key that unlocks managers when autolock is on
+    #[command(subcommand)]
+    UnlockKey(UnlockKeyCommand),
+    /// Inspect and operate the Raft group
+    #[command(subcommand)]
+    Raft(RaftCommand),
+    /// Remove this node from the swarm and stop it
+    Leave(LeaveArgs),
+    /// Stop this node's tasks before its machine goes down; an installed node does that by itself
+    Shutdown(ShutdownArgs),
+    /// Save, check or restore a backup of the swarm
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Recover from a lost majority: make this manager a swarm of its own
+    Recover(RecoverArgs),
+    /// Check a running or stopped node and suggest fixes; exits 4 if a check fails,
+    /// and 5 if data is damaged
+    Doctor,
+    /// Collect diagnostics
+    #[command(subcommand)]
+    Debug(DebugCommand),
+    /// Inspect or repair a manager's log on disk
+    #[command(subcommand)]
+    Wal(WalCommand),
+    /// Inspect a snapshot file
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Benchmark a running swarm
+    #[command(subcommand)]
+    Bench(BenchCommand),
+    /// Print a completion script for a shell
+    Completions {
+        /// The shell
+        #[arg(ignore_case = true)]
+        shell: Shell,
+    },
+    /// Print the version
+    Version,
+}

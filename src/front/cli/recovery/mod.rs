@@ -1,0 +1,23 @@
+//! Commands for diagnosis and repair. Most work on the files of a node that does not run.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `args` | their flags |
+//! | `tar` | writes a tar archive |
+//! | `wal` | `skep wal` |
+//! | `snapshot` | `skep snapshot` |
+//! | `backup` | `skep backup` |
+//! | `recover` | `skep recover` |
+//! | `doctor` | `skep doctor` |
+//! | `bundle` | `skep debug bundle` |
+
+pub mod args;
+pub mod backup;
+pub mod bundle;
+pub mod doctor;
+pub mod recover;
+pub mod snapshot;
+pub mod tar;
+pub mod wal;

@@ -1,0 +1,168 @@
+//! `skep cluster`: the swarm's settings.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use super::unlock;
+use crate::base::types::api::{Autolock, Write};
+use crate::base::types::object::Kind;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::front::cli::common::args::{VersionArg, WriteArgs, boolean};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::{DONE, Ended, Failure};
+use crate::front::cli::common::output::{tell, tell_first};
+use crate::front::cli::common::parse;
+use crate::front::cli::common::steps::{inspect, milliseconds, show_written, write_and_show};
+use crate::front::syntax::values;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the settings
+    Inspect,
+    /// Change settings; they take effect on all managers at once
+    #[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
+    Update {
+        /// Amount of log between two snapshots, such as 64MiB; skep uses more if the state is large or grows fast
+        #[arg(long, value_name = "SIZE", value_parser = parse::size, group = "settings")]
+        snapshot_bytes: Option<u64>,
+        /// Amount of log kept for managers that lag, such as 64MiB
+        #[arg(long, value_name = "SIZE", value_parser = parse::size, group = "settings")]
+        keep_bytes: Option<u64>,
+        /// Validity of node certificates, such as 90d
+        #[arg(long, value_name = "D", value_parser = parse::duration, group = "settings")]
+        cert_expiry: Option<Duration>,
+        /// How long after its expiry a node certificate can still be renewed, such as 365d
+        #[arg(long, value_name = "D", value_parser = parse::duration, group = "settings")]
+        expired_grace: Option<Duration>,
+        /// Make joining nodes wait for `skep node approve`; `--approve-joins=false` turns this off
+        #[arg(
+            long,
+            value_name = "BOOL",
+            value_parser = boolean(),
+            ignore_case = true,
+            num_args = 0..=1,
+            require_equals = true,
+            default_missing_value = "true",
+            group = "settings"
+        )]
+        approve_joins: Option<bool>,
+        /// Encrypt the managers' keys on disk, so that each start needs the unlock key; `--autolock=false` turns this
+        /// off
+        #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
+        autolock: Option<bool>,
+        /// Time between a node's heartbeats, such as 5s; a node that misses six is down
+        #[arg(long, alias = "dispatcher-heartbeat", value_name = "DURATION", value_parser = values::duration_ms, group = "settings")]
+        heartbeat: Option<u64>,
+        /// Tasks kept for each slot; a negative number keeps all
+        #[arg(long, value_name = "N", allow_negative_numbers = true, group = "settings")]
+        task_history_limit: Option<i64>,
+        /// Where new networks get their subnets, such as 10.200.0.0/16; may be repeated, and replaces the earlier pools
+        #[arg(long, value_name = "CIDR", value_delimiter = ',', group = "settings")]
+        default_addr_pool: Vec<String>,
+        /// The prefix length of the subnets of new networks, such as 24
+        #[arg(long, value_name = "N", group = "settings")]
+        default_addr_pool_mask_length: Option<u32>,
+        #[command(flatten)]
+        version: VersionArg,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+}
+
+/// `skep cluster`.
+pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended {
+    match command {
+        ClusterCommand::Inspect => {
+            let id = context.client.hello().cluster_id.to_string();
+            inspect(context, Kind::Cluster, &[id])
+        }
+        ClusterCommand::Update {
+            snapshot_bytes,
+            keep_bytes,
+            cert_expiry,
+            expired_grace,
+            approve_joins,
+            autolock,
+            heartbeat,
+            task_history_limit,
+            default_addr_pool,
+            default_addr_pool_mask_length,
+            version,
+            write,
+        } => {
+            let attempted = || "cannot update the swarm's settings".to_owned();
+            let mut if_version = version.if_version;
+            let has_timing = heartbeat.is_some() || task_history_limit.is_some();
+            let has_pool = !default_addr_pool.is_empty() || default_addr_pool_mask_length.is_some();
+            let has_others = snapshot_bytes.or(*keep_bytes).is_some()
+                || cert_expiry.or(*expired_grace).is_some()
+                || approve_joins.or(*autolock).is_some();
+            if write.change_id.is_some() && u8::from(has_timing) + u8::from(has_pool) + u8::from(has_others) > 1 {
+                return Err(Failure::usage("--change-id repeats one change, and these settings are several")
+                    .with_hint(
+                        "give --heartbeat and --task-history-limit in a command of their own, and the address pool too",
+                    ));
+            }
+            let mut last = None;
+            if has_pool {
+                let (pools, mask_length) = (default_addr_pool.clone(), *default_addr_pool_mask_length);
+                let request = WorkloadWrite::SetAddressPool { pools, mask_length, if_version };
+                let written = context.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
+                if_version = if_version.and(Some(written.revision));
+                last = Some(written);
+            }
+            if has_timing {
+                let request = WorkloadWrite::UpdateCluster {
+                    heartbeat_period_ms: *heartbeat,
+                    task_history_limit: *task_history_limit,
+                    if_version,
+                };
+                let written = context.write_workload(write, request).map_err(|it| it.while_attempting(attempted))?;
+                if_version = if_version.and(Some(written.revision));
+                last = Some(written);
+            }
+            if let Some(written) = last.filter(|_| !has_others) {
+                return show_written(context, written);
+            }
+            let key = unlock::generate();
+            let request = Write::UpdateCluster {
+                autolock: autolock.map(|on| match on {
+                    true => Autolock::On { key: key.clone() },
+                    false => Autolock::Off,
+                }),
+                snapshot_bytes: *snapshot_bytes,
+                keep_bytes: *keep_bytes,
+                node_certificate_expiry_ms: cert_expiry.map(milliseconds),
+                expired_grace_ms: expired_grace.map(milliseconds),
+                approve_joins: *approve_joins,
+                if_version,
+            };
+            if *autolock == Some(false) {
+                // Before the change: after it nobody can show the key, even if the answer is lost.
+                if let Some(text) = unlock::parting(context).map_err(|failure| failure.while_attempting(attempted))? {
+                    tell_first(context.out.json, &text);
+                }
+            }
+            if *autolock != Some(true) {
+                return write_and_show(context, write, request, attempted);
+            }
+            context
+                .write(write, request)
+                .map_err(|failure| unlock::in_doubt(failure, write, &key, UNLESS))
+                .map_err(|failure| failure.while_attempting(attempted))?;
+            unlock::show(context).map_err(|failure| unlock::perhaps(failure, write, &key, UNLESS))?;
+            if context.out.json {
+                return DONE;
+            }
+            tell(
+                "hint: this is the unlock key; store it away from the managers. From its next start, each manager \
+                 waits for this key (`skep unlock`). `skep unlock-key show` prints it again on any running manager",
+            );
+            DONE
+        }
+    }
+}
+
+/// Managers that lock already keep their key.
+const UNLESS: &str = ", unless there was one before";

@@ -1,0 +1,27 @@
+//! Commands about the swarm itself: its nodes, settings, keys and stored objects.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `status` | `skep status` |
+//! | `watch` | `skep watch` |
+//! | `tokens` | `skep token` |
+//! | `add` | `skep node add` |
+//! | `nodes` | `skep node` and `skep members` |
+//! | `unlock` | `skep unlock` and `skep unlock-key` |
+//! | `cluster` | `skep cluster` |
+//! | `ca` | `skep ca` |
+//! | `raft` | `skep raft` and `skep leave` |
+//! | `resources` | `skep config`, `secret`, `extension` and `resource` |
+
+pub mod add;
+pub mod ca;
+pub mod cluster;
+pub mod nodes;
+pub mod raft;
+pub mod resources;
+pub mod status;
+pub mod tokens;
+pub mod unlock;
+pub mod watch;

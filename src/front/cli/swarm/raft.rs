@@ -1,0 +1,193 @@
+//! `skep raft` and `skep leave`: the group of managers as Raft sees it, and orders to it.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::base::sys::time::monotonic;
+use crate::base::types::MemberRole;
+use crate::base::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
+use crate::front::cli::common::context::{CommandContext, unexpected};
+use crate::front::cli::common::exit::{DONE, Ended, Failure};
+use crate::front::cli::common::nodes::resolve_self;
+use crate::front::cli::common::output::{seconds, table, tell, warn, word};
+use crate::front::cli::daemon::shutdown;
+use crate::front::cli::recovery::bundle;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum RaftCommand {
+    /// Show Raft's state on this manager
+    Status {
+        /// Also list recent Raft events, oldest first
+        #[arg(long)]
+        events: bool,
+    },
+    /// Transfer leadership to another manager
+    Transfer {
+        /// A manager's name or id, or `self` [default: the manager with the most up-to-date log]
+        #[arg(value_name = "NODE")]
+        to: Option<String>,
+    },
+    /// Write a snapshot on this manager now and shorten its log
+    Snapshot,
+    /// Encrypt this manager's log and snapshots with a new key, and delete the files that the old key encrypted
+    RotateKey,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct LeaveArgs {
+    /// Leave even if the other managers lose their majority, or no leader answers
+    #[arg(short, long)]
+    pub force: bool,
+}
+
+/// `skep raft`.
+pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
+    match command {
+        RaftCommand::Status { events } => {
+            let Answer::Raft(report) = context.query(QueryKind::Raft)? else { return Err(unexpected()) };
+            let (mut document, mut text) = (json!(report), raft_text(&report));
+            if *events {
+                let answer = context.client.call(Call::Diagnose, &(), context.timeout)?;
+                let Answer::Diagnosis(diagnosis) = answer else { return Err(unexpected()) };
+                document["events"] = json!(diagnosis.events);
+                text.push_str(&format!("\n{}", bundle::events(&diagnosis.events)));
+            }
+            match context.out.json {
+                true => context.out.document(&document)?,
+                false => context.out.text(&text)?,
+            };
+            DONE
+        }
+        RaftCommand::RotateKey => {
+            context.admin(&Admin::RotateDataKey).map_err(|error| {
+                Failure::of_order(error, "the rotation may have started; it is safe to run the command again")
+                    .while_attempting(|| "cannot replace the data key".to_owned())
+            })?;
+            match context.out.json {
+                true => context.out.document(&json!({ "begun": true }))?,
+                false => context.out.line("started: new data is encrypted with a new key")?,
+            };
+            DONE
+        }
+        RaftCommand::Transfer { to } => {
+            let request = Admin::Transfer { to: to.as_deref().map(|node| resolve_self(context, node)).transpose()? };
+            let answer = context.admin(&request).map_err(|error| {
+                Failure::of_order(error, "leadership may have moved: `skep status` shows who leads")
+                    .while_attempting(|| "cannot transfer leadership".to_owned())
+            })?;
+            let Answer::Leader(leader) = answer else { return Err(unexpected()) };
+            match context.out.json {
+                true => context.out.document(&json!({ "leader": leader }))?,
+                false => context.out.line(&leader.to_string())?,
+            };
+            DONE
+        }
+        RaftCommand::Snapshot => {
+            let answer = context.admin(&Admin::Snapshot).map_err(|error| {
+                Failure::of_order(error, "it may have been written: `skep raft status` shows the newest snapshot")
+                    .while_attempting(|| "cannot write a snapshot".to_owned())
+            })?;
+            let Answer::SnapshotWritten { position, bytes } = answer else { return Err(unexpected()) };
+            match context.out.json {
+                true => {
+                    context.out.document(&json!({ "index": position.index, "term": position.term, "bytes": bytes }))?
+                }
+                false => context
+                    .out
+                    .line(&format!("snapshot at index {}, term {}: {bytes} bytes", position.index, position.term))?,
+            };
+            DONE
+        }
+    }
+}
+
+fn raft_text(report: &RaftReport) -> String {
+    let mut text = String::new();
+    let leader =
+        report.leader.map_or_else(|| format!("none for {}", seconds(report.leaderless_ms)), |id| id.to_string());
+    for (key, value) in [
+        ("raft id", report.raft_id.to_string()),
+        ("state", word(&json!(report.state))),
+        ("leader", leader),
+        ("term", report.term.to_string()),
+        ("commit", report.commit.to_string()),
+        ("applied", report.applied.to_string()),
+        ("log", format!("{} to {}", report.first, report.last)),
+        ("snapshot", format!("at {}, {} bytes of log since", report.snapshot, report.log_bytes)),
+        ("elections", report.elections.to_string()),
+    ] {
+        text.push_str(&format!("{key:<9} {value}\n"));
+    }
+    let rows: Vec<Value> = report
+        .members
+        .iter()
+        .map(|member| {
+            let progress = report.progress.iter().find(|progress| progress.raft_id == member.raft_id);
+            json!({
+                "raft_id": member.raft_id,
+                "node_id": member.node_id,
+                "role": if member.role == MemberRole::Voter { "voter" } else { "learner" },
+                "reachable": report.reachable.contains(&member.node_id),
+                "match": progress.map(|progress| progress.matched),
+                "state": progress.map(|progress| progress.state.clone()),
+                "heard_ms": progress.and_then(|progress| progress.heard_ms),
+            })
+        })
+        .collect();
+    let columns = [
+        ("RAFT", "raft_id"),
+        ("NODE", "node_id"),
+        ("ROLE", "role"),
+        ("REACHABLE", "reachable"),
+        ("MATCH", "match"),
+        ("PROGRESS", "state"),
+        ("HEARD MS", "heard_ms"),
+    ];
+    text.push('\n');
+    text.push_str(&table(&columns, &rows));
+    text
+}
+
+/// Whoever moves the directory away next must find that nobody writes to it any more. The node removes its socket last; only why it
+/// ended is written after it.
+fn wait_until_ended(context: &CommandContext) {
+    let until = monotonic() + context.timeout;
+    while context.socket.exists() && monotonic() < until {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// `skep leave`.
+pub fn leave(context: &mut CommandContext, args: &LeaveArgs) -> Ended {
+    let node = context.client.hello().node_id;
+    let attempted = || format!("cannot remove node {node} from the swarm");
+    let Answer::Status(status) = context.query(QueryKind::Status)? else { return Err(unexpected()) };
+    let is_manager = status.role != RaftState::Worker;
+    // A manager may be refused, and must then still have its tasks. The removal stops what is left, in a hurry.
+    let has_stopped_tasks =
+        !is_manager && (args.force || status.manager.is_some()) && shutdown::stop_tasks(context).is_ok();
+    match context.admin(&Admin::Leave { force: args.force }) {
+        Ok(Answer::Done) => wait_until_ended(context),
+        Ok(_) => return Err(unexpected()),
+        Err(error) => {
+            if has_stopped_tasks {
+                warn(context.out.json, "its tasks have stopped; it takes new ones after a restart of its daemon");
+            }
+            let hint = "it may have left: see `skep node ls` on a manager";
+            return Err(Failure::of_order(error, hint).while_attempting(attempted));
+        }
+    }
+    match context.out.json {
+        true => context.out.document(&json!({ "node_id": node }))?,
+        false => context.out.line(&format!("node {node} left the swarm"))?,
+    };
+    if args.force && !context.out.json {
+        tell(match is_manager {
+            true => "hint: if `skep members` on another manager still lists it, it still counts towards the majority",
+            false => "hint: if `skep node ls` on a manager still lists it, remove it with `skep node rm --force NODE`",
+        });
+    }
+    DONE
+}

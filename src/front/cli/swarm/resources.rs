@@ -1,0 +1,260 @@
+//! `skep config`, `skep secret`, `skep extension` and `skep resource`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use crate::base::types::api::Write;
+use crate::base::types::limits::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
+use crate::base::types::object::{Annotations, ConfigSpec, Driver, Kind, SecretSpec, Sensitive};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::front::cli::common::args::{LsArgs, ObjectArg, ObjectsArg, RmArgs, VersionArg, WriteArgs, keyword};
+use crate::front::cli::common::context::{CommandContext, read_data};
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::{Ended, Failure};
+use crate::front::cli::common::output::warn;
+use crate::front::cli::common::steps::{inspect, ls, pairs, rm, show_written, write_and_show};
+use crate::front::cli::common::{labels, parse};
+use crate::front::syntax::values;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum DataCommand {
+    /// Create one from a file and print its id
+    Create {
+        /// The name
+        name: String,
+        /// The data, or `-` for standard input
+        #[arg(value_name = "FILE|-")]
+        file: PathBuf,
+        /// A label; may be repeated
+        #[arg(short, long, value_name = "K[=V]", value_parser = values::label)]
+        label: Vec<(String, String)>,
+        /// Expand the data as a Go template for each task
+        #[arg(long, value_name = "DRIVER", value_parser = keyword(["golang"]), ignore_case = true)]
+        template_driver: Option<String>,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// Change the labels; the data cannot be changed
+    #[command(group = clap::ArgGroup::new("labels").required(true).multiple(true))]
+    Update {
+        #[command(flatten)]
+        object: ObjectArg,
+        /// Set a label; may be repeated
+        #[arg(short, long, visible_alias = "label-add", value_name = "K[=V]", value_parser = values::label, group = "labels")]
+        label: Vec<(String, String)>,
+        /// Remove a label; may be repeated
+        #[arg(long, value_name = "K[=V]", group = "labels")]
+        label_rm: Vec<String>,
+        #[command(flatten)]
+        version: VersionArg,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// List them
+    #[command(alias = "list")]
+    Ls(LsArgs),
+    /// Show one or more
+    Inspect(ObjectsArg),
+    /// Remove one or more
+    #[command(alias = "remove")]
+    Rm(RmArgs),
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ExtensionCommand {
+    /// Register a kind of resource and print its id
+    Create {
+        /// The name
+        name: String,
+        /// A description of the kind
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        description: String,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// List them
+    #[command(alias = "list")]
+    Ls(LsArgs),
+    /// Show one or more
+    Inspect(ObjectsArg),
+    /// Remove extensions that no resource uses
+    #[command(alias = "remove")]
+    Rm(RmArgs),
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ResourceCommand {
+    /// Create one from a file and print its id
+    Create {
+        /// The name
+        name: String,
+        /// The payload, or `-` for standard input
+        #[arg(value_name = "FILE|-")]
+        file: PathBuf,
+        /// The extension that defines the resource's kind
+        #[arg(long, value_name = "EXTENSION")]
+        kind: String,
+        /// A label; may be repeated
+        #[arg(short, long, value_name = "K[=V]", value_parser = values::label)]
+        label: Vec<(String, String)>,
+        /// A custom index; may be repeated
+        #[arg(long, value_name = "K=V", value_parser = parse::pair)]
+        index: Vec<(String, String)>,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// Replace a resource's payload
+    Update {
+        #[command(flatten)]
+        object: ObjectArg,
+        /// The payload, or `-` for standard input
+        #[arg(value_name = "FILE|-")]
+        file: PathBuf,
+        #[command(flatten)]
+        version: VersionArg,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// List them
+    #[command(alias = "list")]
+    Ls(LsArgs),
+    /// Show one or more
+    Inspect(ObjectsArg),
+    /// Remove one or more
+    #[command(alias = "remove")]
+    Rm(RmArgs),
+}
+
+impl DataCommand {
+    /// The contents of the file that the command sends, if it sends one.
+    pub fn input(&self, kind: Kind) -> Result<Vec<u8>, Failure> {
+        let Self::Create { name, file, .. } = self else { return Ok(Vec::new()) };
+        let limit = if kind == Kind::Secret { MAX_SECRET_BYTES } else { MAX_CONFIG_BYTES };
+        read_data(file, limit).map_err(|failure| failure.while_attempting(|| cannot_create(kind.name(), name)))
+    }
+}
+
+impl ResourceCommand {
+    /// The contents of the file that the command sends, if it sends one.
+    pub fn input(&self) -> Result<Vec<u8>, Failure> {
+        let (file, attempted) = match self {
+            Self::Create { name, file, .. } => (file, cannot_create("resource", name)),
+            Self::Update { object, file, .. } => (file, cannot_update_resource(&object.object)),
+            _ => return Ok(Vec::new()),
+        };
+        read_data(file, MAX_CONFIG_BYTES).map_err(|failure| failure.while_attempting(|| attempted))
+    }
+}
+
+fn cannot_create(kind: &str, name: &str) -> String {
+    format!("cannot create {kind} {}", clean(name))
+}
+
+fn cannot_update_resource(object: &str) -> String {
+    format!("cannot update resource {}", clean(object))
+}
+
+/// `skep config` and `skep secret`. `data` is what a new one holds.
+pub fn data(context: &mut CommandContext, kind: Kind, command: &DataCommand, data: Vec<u8>) -> Ended {
+    if kind == Kind::Secret && !data.is_empty() && data.trim_ascii().is_empty() {
+        warn(context.out.json, "the secret's data is only white space; was a variable not set?");
+    }
+    match command {
+        DataCommand::Create { name, label, template_driver: Some(driver), write, .. } => {
+            let annotations = Annotations { name: name.clone(), labels: pairs(label), ..Annotations::default() };
+            let written = context
+                .write_workload(write, create_template(kind, annotations, driver, data))
+                .map_err(|failure| failure.while_attempting(|| cannot_create(kind.name(), name)))?;
+            show_written(context, written)
+        }
+        DataCommand::Create { name, label, write, .. } => {
+            let attempted = || cannot_create(kind.name(), name);
+            let (name, labels) = (name.clone(), pairs(label));
+            let request = match kind {
+                Kind::Secret => Write::CreateSecret { name, labels, data: Sensitive(data) },
+                _ => Write::CreateConfig { name, labels, data },
+            };
+            write_and_show(context, write, request, attempted)
+        }
+        DataCommand::Update { object, label, label_rm, version, write } => {
+            let request = Write::UpdateLabels {
+                kind,
+                object: object.object.clone(),
+                set: pairs(label),
+                remove: labels::keys_to_remove(context, kind, &object.object, label_rm, write),
+                if_version: version.if_version,
+            };
+            write_and_show(context, write, request, || format!("cannot update {kind} {}", clean(&object.object)))
+        }
+        DataCommand::Ls(args) => ls(context, kind, args),
+        DataCommand::Inspect(names) => inspect(context, kind, &names.objects),
+        DataCommand::Rm(args) => rm(context, kind, args),
+    }
+}
+
+fn create_template(kind: Kind, annotations: Annotations, driver: &str, data: Vec<u8>) -> WorkloadWrite {
+    let templating = Some(Driver { name: driver.to_owned(), ..Driver::default() });
+    match kind {
+        Kind::Secret => WorkloadWrite::CreateSecret(Box::new(SecretSpec {
+            annotations,
+            data: Sensitive(data),
+            templating,
+            driver: None,
+        })),
+        _ => WorkloadWrite::CreateConfig(Box::new(ConfigSpec {
+            annotations,
+            data,
+            templating: templating.map(Box::new),
+        })),
+    }
+}
+
+/// `skep extension`.
+pub fn extension(context: &mut CommandContext, command: &ExtensionCommand) -> Ended {
+    match command {
+        ExtensionCommand::Create { name, description, write } => {
+            let request = Write::CreateExtension {
+                name: name.clone(),
+                description: description.clone(),
+                labels: BTreeMap::new(),
+            };
+            write_and_show(context, write, request, || format!("cannot create extension {}", clean(name)))
+        }
+        ExtensionCommand::Ls(args) => ls(context, Kind::Extension, args),
+        ExtensionCommand::Inspect(names) => inspect(context, Kind::Extension, &names.objects),
+        ExtensionCommand::Rm(args) => rm(context, Kind::Extension, args),
+    }
+}
+
+/// `skep resource`. `payload` is what one holds from now on.
+pub fn resource(context: &mut CommandContext, command: &ResourceCommand, payload: Vec<u8>) -> Ended {
+    match command {
+        ResourceCommand::Create { name, kind, label, index, write, .. } => {
+            let attempted = || cannot_create("resource", name);
+            let request = Write::CreateResource {
+                name: name.clone(),
+                kind: kind.clone(),
+                labels: pairs(label),
+                indices: pairs(index),
+                payload,
+            };
+            write_and_show(context, write, request, attempted)
+        }
+        ResourceCommand::Update { object, version, write, .. } => {
+            let attempted = || cannot_update_resource(&object.object);
+            let request = Write::UpdateResource {
+                object: object.object.clone(),
+                payload: Some(Sensitive(payload)),
+                labels: None,
+                indices: None,
+                if_version: version.if_version,
+            };
+            write_and_show(context, write, request, attempted)
+        }
+        ResourceCommand::Ls(args) => ls(context, Kind::Resource, args),
+        ResourceCommand::Inspect(names) => inspect(context, Kind::Resource, &names.objects),
+        ResourceCommand::Rm(args) => rm(context, Kind::Resource, args),
+    }
+}

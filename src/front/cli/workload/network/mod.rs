@@ -1,0 +1,132 @@
+//! `skep network`.
+
+mod args;
+mod containers;
+
+pub use args::NetworkCommand;
+use args::{CreateArgs, ListArgs, NetworkFilter};
+
+use serde_json::{Value, json};
+
+use super::service::cannot;
+use crate::base::types::Code;
+use crate::base::types::object::{Annotations, Driver, Ipam, IpamConfig, Network, NetworkSpec};
+use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::front::cli::common::args::WriteArgs;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::{DONE, Ended, Failure};
+use crate::front::cli::common::format::rows;
+use crate::front::cli::common::objects::SHORT_ID;
+use crate::front::cli::common::output::warn;
+use crate::front::cli::common::steps::{ids, pairs};
+use crate::front::cli::common::{parse, several};
+use crate::manager::settings;
+
+pub fn network(context: &mut CommandContext, command: &NetworkCommand) -> Ended {
+    match command {
+        NetworkCommand::Create(args) => {
+            settings::warnings::of_network(&spec(args)).iter().for_each(|warning| warn(context.out.json, warning));
+            let names = std::slice::from_ref(&args.name);
+            several::write_each(context, names, &args.write, "create network", |context, _| {
+                context.write_workload(&args.write, WorkloadWrite::CreateNetwork(spec(args).into())).map(Some)
+            })
+        }
+        NetworkCommand::Ls(args) => list(context, args),
+        NetworkCommand::Inspect { networks } => several::show(context, networks, |context, name| {
+            let network = context.client.network(name, context.stale, context.timeout);
+            Ok(json!(network.map_err(cannot("show network", name))?))
+        }),
+        NetworkCommand::Rm { networks, force, write } => remove(context, networks, *force, write),
+        NetworkCommand::Connect { target, alias, ip } => containers::connect(context, target, alias, *ip),
+        NetworkCommand::Disconnect { target, force } => containers::disconnect(context, target, *force),
+    }
+}
+
+fn spec(args: &CreateArgs) -> NetworkSpec {
+    let config = args.subnet.clone().map(|subnet| IpamConfig {
+        subnet,
+        range: args.ip_range.clone().unwrap_or_default(),
+        gateway: args.gateway.clone().unwrap_or_default(),
+        reserved: pairs(&args.aux_address),
+        ..IpamConfig::default()
+    });
+    let ipam = Ipam {
+        driver: Driver { name: args.ipam_driver.clone().unwrap_or_default(), options: pairs(&args.ipam_opt) },
+        configs: config.into_iter().collect(),
+    };
+    NetworkSpec {
+        annotations: Annotations { name: args.name.clone(), labels: pairs(&args.label), ..Annotations::default() },
+        driver: Some(Driver { name: args.driver.clone(), options: pairs(&args.opt) }),
+        ipv6: args.ipv6,
+        internal: args.internal,
+        ipam: Some(ipam).filter(|ipam| *ipam != Ipam::default()),
+        attachable: args.attachable,
+        ingress: args.ingress,
+        config_from: args.config_from.clone().unwrap_or_default(),
+    }
+}
+
+fn list(context: &mut CommandContext, args: &ListArgs) -> Ended {
+    let (mut drivers, mut common) = (Vec::new(), Vec::new());
+    for term in &args.filter {
+        match term {
+            NetworkFilter::Driver(name) => drivers.push(name.as_str()),
+            NetworkFilter::Common(term) => common.push(term.clone()),
+        }
+    }
+    let listed = context.client.networks(&parse::filters(&common)?, context.stale, context.timeout);
+    let mut networks = listed.map_err(cannot("list", "networks"))?;
+    networks.retain(|network| drivers.is_empty() || drivers.contains(&driver(network)));
+    networks.sort_by(|a, b| a.name().cmp(b.name()));
+    if let Some(format) = args.format.get(args.quiet) {
+        return format.print(
+            &mut context.out,
+            &rows::NETWORK,
+            networks.iter().map(|it| rows::network(it, args.no_trunc)),
+        );
+    }
+    if args.quiet && !context.out.json {
+        return ids(context, networks.iter().map(|network| network.id));
+    }
+    let is_whole = args.no_trunc || context.out.json;
+    context.out.rows(&COLUMNS, &networks.iter().map(|network| row(network, is_whole)).collect::<Vec<_>>())?;
+    DONE
+}
+
+fn row(network: &Network, is_whole: bool) -> Value {
+    let id = network.id.to_string();
+    let config = network.ipam.as_ref().and_then(|ipam| ipam.configs.first());
+    json!({
+        "id": if is_whole { &id } else { &id[..SHORT_ID] },
+        "name": network.name(),
+        "driver": driver(network),
+        "subnet": config.map(|config| &config.subnet),
+        "attachable": network.spec.attachable,
+        "internal": network.spec.internal,
+        "ingress": network.spec.ingress,
+        "labels": network.spec.annotations.labels,
+    })
+}
+
+fn driver(network: &Network) -> &str {
+    if network.is_host() { HOST_NETWORK } else { OVERLAY_DRIVER }
+}
+
+fn remove(context: &mut CommandContext, networks: &[String], force: bool, args: &WriteArgs) -> Ended {
+    several::write_each(context, networks, args, "remove network", |context, network| {
+        match context.write_workload(args, WorkloadWrite::RemoveNetwork { network: network.to_owned() }) {
+            Err(Failure { code, .. }) if force && code == Code::NotFound.name() => Ok(None),
+            other => other.map(Some),
+        }
+    })
+}
+
+const COLUMNS: [(&str, &str); 6] = [
+    ("ID", "id"),
+    ("NAME", "name"),
+    ("DRIVER", "driver"),
+    ("SUBNET", "subnet"),
+    ("ATTACHABLE", "attachable"),
+    ("INTERNAL", "internal"),
+];

@@ -1,0 +1,273 @@
+//! The grammar of `skep service`, `skep task` and `skep node ps`.
+
+use clap::{Args, Subcommand};
+
+use super::spec::{CreateFlags, UpdateFlags};
+use crate::base::types::object::TaskState;
+use crate::front::cli::common::args::{LsArgs, VersionArg, WriteArgs};
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::common::format::FormatArg;
+use crate::front::cli::common::parse::{self, FilterTerm};
+use crate::front::syntax::values;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ServiceCommand {
+    /// Create a service, print its id, and wait until its tasks run
+    Create(Box<CreateArgs>),
+    /// List services
+    #[command(alias = "list")]
+    Ls(LsArgs),
+    /// List the tasks of services
+    Ps {
+        /// Names, ids, or unambiguous prefixes of ids
+        #[arg(value_name = "SERVICE", required = true)]
+        services: Vec<String>,
+        #[command(flatten)]
+        list: TaskListArgs,
+    },
+    /// Show services
+    Inspect {
+        /// Names, ids, or unambiguous prefixes of ids
+        #[arg(value_name = "SERVICE", required = true)]
+        services: Vec<String>,
+    },
+    /// Change a service, and wait until its tasks are replaced
+    Update(Box<UpdateArgs>),
+    /// Set the number of replicas, and wait until they run
+    Scale {
+        /// A service and its new number of replicas
+        #[arg(value_name = "SERVICE=N", required = true, value_parser = scale_target)]
+        targets: Vec<(String, u64)>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Return a service to its previous spec, and wait until its tasks are replaced
+    Rollback {
+        #[command(flatten)]
+        service: ServiceArg,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Even out a service's tasks over the nodes, in its update order
+    Rebalance {
+        #[command(flatten)]
+        service: ServiceArg,
+        /// List the tasks that would move, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Remove services; their tasks stop afterwards
+    #[command(alias = "remove")]
+    Rm {
+        /// Names, ids, or unambiguous prefixes of ids
+        #[arg(value_name = "SERVICE", required = true)]
+        services: Vec<String>,
+        #[command(flatten)]
+        version: VersionArg,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// Print the output of a service's tasks, in time order
+    Logs {
+        #[command(flatten)]
+        service: ServiceArg,
+        #[command(flatten)]
+        options: LogArgs,
+    },
+    /// Explain why tasks do not run or keep failing, or why an update waits
+    Why(ServiceArg),
+    /// Wait until services have converged; exits 4 after --timeout (here 15m by default), 7 if one has failed
+    Wait {
+        /// Names, ids, or unambiguous prefixes of ids
+        #[arg(value_name = "SERVICE", required = true)]
+        services: Vec<String>,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum TaskCommand {
+    /// List tasks
+    #[command(alias = "list")]
+    Ls(TaskListArgs),
+    /// Show tasks
+    Inspect {
+        /// Ids, unambiguous prefixes of ids, or SERVICE.SLOT for the newest task of a slot
+        #[arg(value_name = "TASK", required = true)]
+        tasks: Vec<String>,
+    },
+    /// Print the output of a task
+    Logs {
+        #[command(flatten)]
+        task: TaskArg,
+        #[command(flatten)]
+        options: LogArgs,
+    },
+    /// Explain why a task is in its state
+    Why(TaskArg),
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(args_override_self = true)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    pub change: ChangeArgs,
+    #[command(flatten)]
+    pub flags: CreateFlags,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(args_override_self = true, mut_args = exclude_rollback)]
+pub struct UpdateArgs {
+    #[command(flatten)]
+    pub service: ServiceArg,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+    #[command(flatten)]
+    pub version: VersionArg,
+    /// Return to the previous spec, as `skep service rollback` does
+    #[arg(long)]
+    pub rollback: bool,
+    #[command(flatten)]
+    pub flags: UpdateFlags,
+}
+
+/// A rollback takes the previous spec as it is, so `--rollback` goes with no flag that changes a spec.
+fn exclude_rollback(arg: clap::Arg) -> clap::Arg {
+    match arg.get_id().as_str() {
+        "service" | "detach" | "quiet" | "fail_fast" | "change_id" | "rollback" => arg,
+        _ => arg.conflicts_with("rollback"),
+    }
+}
+
+/// The flags of a command that changes tasks.
+#[derive(Clone, Debug, Args)]
+pub struct ChangeArgs {
+    /// Return at once; else the command waits, for 15m unless --timeout is given
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub detach: Option<bool>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+    #[command(flatten)]
+    pub write: WriteArgs,
+}
+
+/// The flags of a command that waits for tasks.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct WaitArgs {
+    /// Show no progress
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Exit 7 when the first task fails, also within --update-monitor after all tasks run
+    #[arg(long)]
+    pub fail_fast: bool,
+}
+
+impl WaitArgs {
+    /// Refuses a flag that `--detach` would make void.
+    pub fn check(self, detach: Option<bool>) -> Result<(), Failure> {
+        if self.fail_fast && detach == Some(true) {
+            let hint = "leave out --detach, or follow the command with `skep service wait --fail-fast SERVICE`";
+            return Err(Failure::usage("--fail-fast has no effect with --detach").with_hint(hint));
+        }
+        Ok(())
+    }
+}
+
+impl ChangeArgs {
+    pub fn waits(&self) -> bool {
+        self.detach != Some(true)
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ServiceArg {
+    /// A name, an id, or an unambiguous prefix of an id
+    #[arg(value_name = "SERVICE")]
+    pub service: String,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct TaskArg {
+    /// An id, an unambiguous prefix of an id, or SERVICE.SLOT for the newest task of a slot
+    #[arg(value_name = "TASK")]
+    pub task: String,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct TaskListArgs {
+    /// Print ids only
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// service=S, node=N, state=S, desired-state=S, name=PREFIX, id=PREFIX or label=K[=V]; may be repeated
+    #[arg(short, long, value_name = "FILTER", value_parser = task_filter)]
+    pub filter: Vec<TaskFilterTerm>,
+    /// Do not shorten ids and errors
+    #[arg(long)]
+    pub no_trunc: bool,
+    #[command(flatten)]
+    pub format: FormatArg,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct LogArgs {
+    /// Go on with new lines
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Only the last N lines of each task [default: all]
+    #[arg(short = 'n', long, value_name = "N", value_parser = tail, allow_negative_numbers = true)]
+    pub tail: Option<Tail>,
+    /// Only lines since then: a duration such as 10m, an RFC 3339 time, or seconds since 1970
+    #[arg(long, value_name = "TIME", value_parser = values::time_ns)]
+    pub since: Option<u64>,
+    /// Print the time of each line
+    #[arg(short, long)]
+    pub timestamps: bool,
+    /// Print no prefix, and except on a terminal the bytes as the task wrote them
+    #[arg(long)]
+    pub raw: bool,
+}
+
+/// A number of lines; `None` is all.
+#[derive(Clone, Copy, Debug)]
+pub struct Tail(pub Option<u64>);
+
+/// One `--filter` of a list of tasks.
+#[derive(Clone, Debug)]
+pub enum TaskFilterTerm {
+    Service(String),
+    Node(String),
+    State(TaskState),
+    DesiredState(TaskState),
+    /// By name, id or label, as for every object.
+    Common(FilterTerm),
+}
+
+fn task_filter(text: &str) -> Result<TaskFilterTerm, String> {
+    let state = |name| values::choice(name, &TaskState::ALL.map(|state| (state.name(), state)));
+    let term = text.split_once('=').filter(|(_, value)| !value.is_empty());
+    let field = term.map(|(field, _)| field.to_ascii_lowercase());
+    match field.as_deref().zip(term.map(|(_, value)| value)) {
+        Some(("service", name)) => Ok(TaskFilterTerm::Service(name.to_owned())),
+        Some(("node", name)) => Ok(TaskFilterTerm::Node(name.to_owned())),
+        Some(("state", name)) => state(name).map(TaskFilterTerm::State),
+        Some(("desired-state", name)) => state(name).map(TaskFilterTerm::DesiredState),
+        Some(("name" | "id" | "label", _)) => parse::filter(text).map(TaskFilterTerm::Common),
+        _ => Err("expected service=, node=, state=, desired-state=, name=, id= or label=, and a value".to_owned()),
+    }
+}
+
+fn scale_target(text: &str) -> Result<(String, u64), String> {
+    let target = parse::pair(text).ok().and_then(|(service, replicas)| Some((service, replicas.parse().ok()?)));
+    target.ok_or_else(|| "expected SERVICE=N, such as web=5".to_owned())
+}
+
+fn tail(text: &str) -> Result<Tail, String> {
+    match text {
+        "all" | "-1" => Ok(Tail(None)),
+        _ => text.parse().map(|lines| Tail(Some(lines))).map_err(|_| "expected a number of lines, or all".to_owned()),
+    }
+}

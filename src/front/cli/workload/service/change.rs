@@ -1,0 +1,180 @@
+//! The commands that change services.
+
+use serde_json::{Value, json};
+
+use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
+use super::spec::{Edit, networks};
+use super::wait::{Goal, Target, Waiter};
+use super::{CommandError, cannot};
+use crate::base::sys::time::monotonic;
+use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, ObjectId, Revision};
+use crate::front::cli::common::args::WriteArgs;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::common::output::{tell, warn};
+use crate::transport::client::Written;
+
+pub fn create(
+    context: &mut CommandContext,
+    mut spec: ServiceSpec,
+    warnings: &[String],
+    args: &CreateArgs,
+) -> Result<(), CommandError> {
+    warnings.iter().for_each(|warning| warn(context.out.json, warning));
+    let name = spec.annotations.name.clone();
+    let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
+    applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
+    let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
+    write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)
+}
+
+fn network_id(context: &mut CommandContext, name: &str) -> Result<ObjectId, Failure> {
+    Ok(context.client.network(name, false, context.timeout)?.id)
+}
+
+pub fn update(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<(), CommandError> {
+    let name = &args.service.service;
+    args.change.wait.check(args.change.detach)?;
+    let waiter = Waiter::new(context, args.change.wait);
+    let written = write_edit(context, args, edit).map_err(cannot("update service", name))?;
+    show(context, &[written], false)?;
+    let target = target(name, written, Goal::OwnUpdate(written.revision));
+    if args.change.waits() { waiter.wait(context, &[target]).map(drop) } else { Ok(()) }
+}
+
+/// Reads the spec, edits it and writes it back. Starts again if the service changed in between, unless the user named a version.
+fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> Result<Written, Failure> {
+    let deadline = monotonic() + context.timeout;
+    loop {
+        let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
+        let mut warnings = edit.apply(&mut service.spec)?;
+        let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
+        warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
+        let write = WorkloadWrite::UpdateService {
+            service: service.id.to_string(),
+            spec: Box::new(service.spec),
+            if_version: args.version.if_version.or(Some(service.meta.version)),
+        };
+        let may_repeat = args.version.if_version.is_none() && monotonic() < deadline;
+        match context.write_workload(&args.change.write, write) {
+            Err(failure) if may_repeat && failure.code == Code::Aborted.name() => {}
+            Err(failure) => return Err(failure),
+            Ok(written) => {
+                warnings.iter().for_each(|warning| warn(context.out.json, warning));
+                return Ok(written);
+            }
+        }
+    }
+}
+
+pub fn scale(context: &mut CommandContext, targets: &[(String, u64)], args: &ChangeArgs) -> Result<(), CommandError> {
+    let writes = targets.iter().map(|(service, replicas)| {
+        (service.as_str(), WorkloadWrite::ScaleService { service: service.clone(), replicas: *replicas })
+    });
+    write_and_wait(context, "scale service", writes.collect(), &Goal::Tasks, args)
+}
+
+pub fn rollback(context: &mut CommandContext, service: &str, args: &ChangeArgs) -> Result<(), CommandError> {
+    let writes = vec![(service, WorkloadWrite::RollbackService { service: service.to_owned() })];
+    write_and_wait(context, "roll back service", writes, &Goal::Update, args)
+}
+
+pub fn rebalance(
+    context: &mut CommandContext,
+    service: &str,
+    dry_run: bool,
+    args: &ChangeArgs,
+) -> Result<(), CommandError> {
+    let moves = context
+        .client
+        .plan_rebalance(service, dry_run && context.stale, context.timeout)
+        .map_err(cannot("rebalance service", service))?;
+    if moves.is_empty() && !context.out.json && !args.wait.quiet {
+        tell(&format!("{}: no task needs to move", clean(service)));
+    }
+    if dry_run {
+        let rows: Vec<Value> = moves.iter().map(|planned| json!(planned)).collect();
+        context.out.rows(&[("TASK", "task"), ("NAME", "name"), ("FROM", "from"), ("TO", "to")], &rows)?;
+        context.out.flush()?;
+        return Ok(());
+    }
+    let tasks = moves.iter().map(|planned| planned.task).collect();
+    let writes = vec![(service, WorkloadWrite::RebalanceService { service: service.to_owned(), tasks })];
+    let goal = Goal::Replaced(moves.iter().map(|planned| planned.task).collect());
+    write_and_wait(context, "rebalance service", writes, &goal, args)
+}
+
+pub fn remove(
+    context: &mut CommandContext,
+    services: &[String],
+    if_version: Option<Revision>,
+    args: &WriteArgs,
+) -> Result<(), Failure> {
+    let writes = services
+        .iter()
+        .map(|service| (service.as_str(), WorkloadWrite::RemoveService { service: service.clone(), if_version }));
+    write_each(context, "remove service", writes.collect(), args).map(drop)
+}
+
+fn write_and_wait(
+    context: &mut CommandContext,
+    action: &str,
+    writes: Vec<(&str, WorkloadWrite)>,
+    goal: &Goal,
+    args: &ChangeArgs,
+) -> Result<(), CommandError> {
+    args.wait.check(args.detach)?;
+    let waiter = Waiter::new(context, args.wait);
+    let written = write_each(context, action, writes, &args.write)?;
+    let targets = Vec::from_iter(written.into_iter().map(|(name, written)| target(name, written, goal.clone())));
+    if args.waits() { waiter.wait(context, &targets).map(drop) } else { Ok(()) }
+}
+
+/// Writes in order up to the first failure, and prints what was written.
+fn write_each<'a>(
+    context: &mut CommandContext,
+    action: &str,
+    writes: Vec<(&'a str, WorkloadWrite)>,
+    args: &WriteArgs,
+) -> Result<Vec<(&'a str, Written)>, Failure> {
+    let names: Vec<&str> = writes.iter().map(|(name, _)| *name).collect();
+    let is_list = names.len() > 1;
+    if is_list && args.change_id.is_some() {
+        return Err(Failure::usage("--change-id repeats one change; name only the service that it belongs to"));
+    }
+    let mut done = Vec::new();
+    let result =
+        writes.into_iter().try_for_each(|(_, write)| context.write_workload(args, write).map(|it| done.push(it)));
+    show(context, &done, is_list)?;
+    if let Err(mut failure) = result {
+        let (name, left) = (names[done.len()], &names[done.len() + 1..]);
+        if is_list {
+            failure = failure.of_part(&format!("the same command for {name} alone"));
+        }
+        if !left.is_empty() {
+            failure.message += &format!("; not tried: {}", left.join(" "));
+        }
+        return Err(cannot(action, name)(failure));
+    }
+    Ok(names.into_iter().zip(done).collect())
+}
+
+/// Flushes, so that a script has the id even if the wait is interrupted.
+fn show(context: &mut CommandContext, done: &[Written], is_list: bool) -> Result<(), Failure> {
+    let rows: Vec<Value> = done.iter().map(|it| json!({ "id": it.id, "version": it.revision })).collect();
+    if !context.out.json {
+        done.iter().try_for_each(|written| context.out.line(&written.id.to_string()).map(drop))?;
+    } else if let Some(first) = rows.first() {
+        context.out.document(&if is_list { json!(rows) } else { first.clone() })?;
+    }
+    context.out.flush().map(drop)
+}
+
+/// By id, since the name may pass to another service. The answer to a repeated old change has no id.
+fn target(name: &str, written: Written, goal: Goal) -> Target {
+    let service = if written.id == ObjectId(0) { name.to_owned() } else { written.id.to_string() };
+    Target { service, goal, written: Some(written.revision) }
+}

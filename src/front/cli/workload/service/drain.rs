@@ -1,0 +1,55 @@
+//! `skep node update --availability drain --wait`.
+
+use std::time::Duration;
+
+use super::wait::{Waiter, is_transient};
+use super::{WaitArgs, cannot};
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::TaskFilter;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::Failure;
+use crate::transport::client::Client;
+
+/// Waits until every task on the node has ended.
+pub fn wait(context: &mut CommandContext, node: &str) -> Result<(), Failure> {
+    let waiter = Waiter::new(context, WaitArgs::default());
+    let (mut poll, mut progress) = (waiter.poll(), waiter.progress());
+    let states = TaskState::ALL.into_iter().filter(|state| !state.is_terminal()).collect();
+    let filter = TaskFilter { nodes: vec![node.to_owned()], states, ..TaskFilter::default() };
+    loop {
+        let listed = context.client.tasks_as(&filter, false, poll.read_timeout(), |it| (it.name, it.task.id));
+        let (state, mut tasks) = match listed {
+            Ok(tasks) if tasks.is_empty() => {
+                progress.finish(&format!("{node}: no task is left"), Vec::new);
+                return Ok(());
+            }
+            Ok(tasks) => (format!("{} task{} left", tasks.len(), if tasks.len() == 1 { "" } else { "s" }), tasks),
+            Err(error) if is_transient(&error) => {
+                (format!("waiting for a manager: {}", error.status().message), Vec::new())
+            }
+            Err(error) => return Err(cannot("wait for node", node)(error)),
+        };
+        tasks.sort();
+        progress.show(&format!("{node}: {state}"), || tasks.iter().map(|(name, _)| format!("  {name}")).collect());
+        if !poll.pause() {
+            let causes = tasks.iter().take(EXPLAINED_TASKS).map(|(name, id)| explain(&mut context.client, name, *id));
+            let state = [state].into_iter().chain(causes).collect::<Vec<_>>().join("; ");
+            let hint = format!(
+                "the drain goes on: `skep node ps {node}` lists the tasks, and `skep task why TASK` explains one"
+            );
+            return Err(waiter.timed_out(&format!("node {node} is not empty"), &state).with_hint(hint));
+        }
+    }
+}
+
+fn explain(client: &mut Client, name: &str, task: ObjectId) -> String {
+    match client.explain_task(&task.to_string(), true, Duration::from_secs(1)) {
+        Ok(explanation) => {
+            explanation.reasons.iter().fold(explanation.summary.clone(), |all, it| all + ": " + &it.text)
+        }
+        Err(_) => name.to_owned(),
+    }
+}
+
+const EXPLAINED_TASKS: usize = 3;

@@ -1,0 +1,81 @@
+//! Exit code 7. [`Exit`](crate::front::cli::common::exit::Exit) is a released, exhaustive enum and cannot gain a variant for it.
+
+use serde_json::{Value, json};
+
+use crate::base::types::ObjectId;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::Failure;
+
+/// Why a command failed.
+#[derive(Debug)]
+pub enum CommandError {
+    /// With one of the exit codes 1 to 6.
+    Failure(Failure),
+    /// The change was made, and the swarm has given up on it, or `--fail-fast` has.
+    ServiceFailed(ServiceFailure),
+}
+
+/// An update that was paused or rolled back, a task or job that is not tried again, or a task that has failed.
+#[derive(Debug)]
+pub struct ServiceFailure {
+    pub service: String,
+    pub reason: String,
+    /// The task that failed.
+    pub task: Option<ObjectId>,
+    /// The last lines of that task, without control characters.
+    pub log: Vec<String>,
+}
+
+impl From<Failure> for CommandError {
+    fn from(failure: Failure) -> Self {
+        Self::Failure(failure)
+    }
+}
+
+impl CommandError {
+    pub const fn exit_code(&self) -> u8 {
+        match self {
+            Self::Failure(failure) => failure.exit as u8,
+            Self::ServiceFailed(_) => 7,
+        }
+    }
+
+    /// For people.
+    pub fn text(&self) -> String {
+        let failure = match self {
+            Self::Failure(failure) => return failure.text(),
+            Self::ServiceFailed(failure) => failure,
+        };
+        format!("skep: {}\n{}hint: {}\n", clean(&failure.message()), failure.last_output(), clean(&failure.hint()))
+    }
+
+    /// For scripts.
+    pub fn json(&self) -> Value {
+        match self {
+            Self::Failure(failure) => failure.json(),
+            Self::ServiceFailed(failure) => json!({
+                "code": "ServiceFailed",
+                "message": failure.message(),
+                "hint": failure.hint(),
+                "task": failure.task,
+                "log": failure.log,
+            }),
+        }
+    }
+}
+
+impl ServiceFailure {
+    /// Whole lines; empty if the task printed nothing.
+    pub fn last_output(&self) -> String {
+        let Some(task) = self.task.filter(|_| !self.log.is_empty()) else { return String::new() };
+        self.log.iter().fold(format!("last output of task {task}:\n"), |text, line| text + "  | " + line + "\n")
+    }
+
+    fn message(&self) -> String {
+        format!("service {} did not converge: {}", self.service, self.reason)
+    }
+
+    fn hint(&self) -> String {
+        format!("`skep service ps {0}` lists its tasks, and `skep service logs {0}` prints their output", self.service)
+    }
+}

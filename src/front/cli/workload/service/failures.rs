@@ -1,0 +1,162 @@
+//! What goes wrong while a command waits: tasks that fail, and whatever `service why` would name.
+//!
+//! These reads only add to the wait. If one fails, the wait's own read says why.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::error::ServiceFailure;
+use super::progress::Progress;
+use super::wait::Target;
+use super::{logs, why};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::Revision;
+use crate::base::types::object::{Service, Task, TaskState};
+use crate::base::types::workload::{Reason, TaskFilter, TaskSummary};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::output::{tell, warn};
+
+/// Watches one service.
+pub struct FailureWatch {
+    /// The service as the command found it. A rollback does not change which tasks are the command's own.
+    service: Service,
+    /// What failed up to this revision is not the command's business. `None` until the first look, if the command wrote nothing.
+    after: Option<Revision>,
+    /// The errors that were reported.
+    reported: BTreeSet<String>,
+    /// When each present reason was first seen, by its [`kind`].
+    reasons: BTreeMap<String, Instant>,
+    warned: BTreeSet<String>,
+}
+
+impl FailureWatch {
+    pub const fn new(service: Service, target: &Target) -> Self {
+        Self {
+            service,
+            after: target.written,
+            reported: BTreeSet::new(),
+            reasons: BTreeMap::new(),
+            warned: BTreeSet::new(),
+        }
+    }
+
+    /// A task that has failed in a way that was not reported yet.
+    pub fn next_failure(&mut self, context: &mut CommandContext) -> Option<ServiceFailure> {
+        if self.reported.len() >= MAX_REPORTS {
+            return None;
+        }
+        let found =
+            self.own_failures(context)?.into_iter().find(|it| self.reported.insert(kind(&it.task.status.error)))?;
+        Some(self.failure(context, &found))
+    }
+
+    pub fn has_reported_failure(&self) -> bool {
+        !self.reported.is_empty()
+    }
+
+    /// The newest failure, whether or not it was reported.
+    pub fn last_failure(&mut self, context: &mut CommandContext) -> Option<ServiceFailure> {
+        self.own_failures(context)?.last().map(|found| self.failure(context, found))
+    }
+
+    /// Oldest first.
+    fn own_failures(&mut self, context: &mut CommandContext) -> Option<Vec<TaskSummary>> {
+        let states = vec![TaskState::Failed, TaskState::Rejected];
+        let filter = TaskFilter { states, ..TaskFilter::of_service(self.service.id.to_string()) };
+        let mut failed = context.client.tasks(&filter, true, READ_TIMEOUT).ok()?;
+        failed.sort_by_key(|it| it.task.meta.version);
+        let after = *self.after.get_or_insert(failed.last().map_or(Revision(0), |it| it.task.meta.version));
+        failed.retain(|it| is_own_failure(&self.service, after, &it.task));
+        Some(failed)
+    }
+
+    fn failure(&self, context: &CommandContext, found: &TaskSummary) -> ServiceFailure {
+        let verb = if found.task.status.state == TaskState::Failed { "failed" } else { "could not start" };
+        ServiceFailure {
+            service: self.service.spec.annotations.name.clone(),
+            reason: format!("task {} {verb} on {}: {}", found.name, found.node_name, found.task.status.error),
+            task: Some(found.task.id),
+            log: logs::last_lines(&context.client, found.task.id),
+        }
+    }
+
+    /// Warns once of each reason that has lasted for `patience`. Ordinary steps, such as a start, pass sooner.
+    pub fn warn_of_reasons(&mut self, context: &mut CommandContext, progress: &mut Progress, patience: Duration) {
+        let Ok(explanation) = context.client.explain_service(&self.service.id.to_string(), true, READ_TIMEOUT) else {
+            return;
+        };
+        let (now, earlier) = (monotonic(), std::mem::take(&mut self.reasons));
+        for reason in &explanation.reasons {
+            let kind = kind(&reason.text);
+            let since = *self.reasons.entry(kind.clone()).or_insert(earlier.get(&kind).copied().unwrap_or(now));
+            if now.since(since) >= patience && self.warned.len() < MAX_WARNINGS && self.warned.insert(kind) {
+                progress.clear();
+                warn(context.out.json, &self.describe(reason));
+            }
+        }
+    }
+
+    fn describe(&self, reason: &Reason) -> String {
+        match reason.tasks.is_empty() {
+            true => format!("{}: {}", self.service.spec.annotations.name, reason.text),
+            false => why::describe(reason),
+        }
+    }
+}
+
+/// Reports a failure that does not end the wait.
+pub fn report(json: bool, failure: &ServiceFailure) {
+    match json {
+        true => tell(&json!({ "warning": failure.reason, "task": failure.task, "log": failure.log }).to_string()),
+        false => tell(format!("skep: warning: {}\n{}", clean(&failure.reason), failure.last_output()).trim_end()),
+    }
+}
+
+/// A task of an earlier spec may be the very thing that the command mends.
+fn is_own_failure(service: &Service, after: Revision, task: &Task) -> bool {
+    task.meta.version > after
+        && (task.spec_version == service.spec_version || task.spec == service.spec.task)
+        && task.desired_state != TaskState::Remove
+        && !task.status.was_lost_with_node()
+}
+
+/// A key for a text that stays the same when only a count or an age in it changes.
+fn kind(text: &str) -> String {
+    text.split(' ')
+        .filter(|word| !word.starts_with(|c: char| c.is_ascii_digit()))
+        .map(|word| word.trim_end_matches(['s', ';']))
+        .collect()
+}
+
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// For each service.
+const MAX_REPORTS: usize = 3;
+const MAX_WARNINGS: usize = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::TaskStatus;
+    use crate::base::types::workload::status::ENDED_BY_REBOOT;
+
+    #[test]
+    fn only_a_new_failure_of_the_present_spec_is_the_commands_own() {
+        let service = Service { spec_version: Some(Revision(5)), ..Service::default() };
+        let is_own = |change: fn(&mut Task)| {
+            let status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
+            let mut task = Task { status, spec_version: Some(Revision(5)), ..Task::default() };
+            task.meta.version = Revision(11);
+            change(&mut task);
+            is_own_failure(&service, Revision(10), &task)
+        };
+        assert!(is_own(|_| {}));
+        assert!(is_own(|task| task.spec_version = Some(Revision(2))), "a scale keeps the tasks");
+        assert!(!is_own(|task| (task.spec_version, task.spec.force_update) = (Some(Revision(2)), 1)));
+        assert!(!is_own(|task| task.meta.version = Revision(10)));
+        assert!(!is_own(|task| task.desired_state = TaskState::Remove));
+        assert!(!is_own(|task| task.status.error = ENDED_BY_REBOOT.to_owned()));
+    }
+}

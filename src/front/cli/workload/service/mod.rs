@@ -1,0 +1,92 @@
+//! Workloads on the command line: `skep service`, `skep task`, `skep node ps` and the wait for a drain.
+//!
+//! A command that changes tasks writes, prints the service's id, and then waits ([`wait`]). Standard output has only the id
+//! or JSON; progress goes to standard error ([`progress`]). The swarm does not know of the wait, so Ctrl-C stops nothing else.
+
+mod args;
+mod change;
+pub mod drain;
+mod error;
+mod failures;
+pub mod logs;
+mod progress;
+pub mod read;
+pub mod rows;
+pub mod spec;
+pub mod wait;
+mod why;
+
+pub use args::{LogArgs, ServiceCommand, TaskCommand, TaskListArgs, WaitArgs};
+pub use error::CommandError;
+pub use read::node_ps;
+
+use crate::base::types::workload::TaskFilter;
+use crate::front::cli::common::args::Common;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::{Exit, Failure};
+use crate::front::cli::common::output::Output;
+
+/// `skep service`.
+pub fn service(common: &Common, command: &ServiceCommand, out: Output) -> Result<Exit, CommandError> {
+    // Files are read before a manager is asked: a person who types them keeps no connection waiting.
+    let open = || CommandContext::open(common, out);
+    match command {
+        ServiceCommand::Create(args) => {
+            let (spec, warnings) = spec::create(&args.flags).map_err(cannot("create service", &args.flags.name))?;
+            change::create(&mut open()?, spec, &warnings, args)?;
+        }
+        ServiceCommand::Update(args) if args.rollback => {
+            change::rollback(&mut open()?, &args.service.service, &args.change)?;
+        }
+        ServiceCommand::Update(args) => {
+            let edit = spec::Edit::new(&args.flags).map_err(cannot("update service", &args.service.service))?;
+            change::update(&mut open()?, args, &edit)?;
+        }
+        ServiceCommand::Scale { targets, change } => change::scale(&mut open()?, targets, change)?,
+        ServiceCommand::Rollback { service, change } => change::rollback(&mut open()?, &service.service, change)?,
+        ServiceCommand::Rebalance { service, dry_run, change } => {
+            change::rebalance(&mut open()?, &service.service, *dry_run, change)?;
+        }
+        ServiceCommand::Rm { services, version, write } => {
+            change::remove(&mut open()?, services, version.if_version, write)?;
+        }
+        ServiceCommand::Wait { services, wait } => wait::services(&mut open()?, services, *wait)?,
+        ServiceCommand::Ls(args) => read::services(&mut open()?, args)?,
+        ServiceCommand::Ps { services, list } => {
+            read::tasks(&mut open()?, TaskFilter { services: services.clone(), ..TaskFilter::default() }, list)?;
+        }
+        ServiceCommand::Inspect { services } => {
+            return Ok(crate::front::cli::common::several::show(&mut open()?, services, read::service_document)?);
+        }
+        ServiceCommand::Why(arg) => why::service(&mut open()?, &arg.service)?,
+        ServiceCommand::Logs { service, options } => {
+            logs::print(&mut open()?, TaskFilter::of_service(&service.service), options)
+                .map_err(cannot("read the logs of service", &service.service))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// `skep task`.
+pub fn task(context: &mut CommandContext, command: &TaskCommand) -> Result<Exit, Failure> {
+    match command {
+        TaskCommand::Ls(args) => read::tasks(context, TaskFilter::default(), args)?,
+        TaskCommand::Inspect { tasks } => {
+            return crate::front::cli::common::several::show(context, tasks, read::task_document);
+        }
+        TaskCommand::Why(arg) => why::task(context, &arg.task)?,
+        TaskCommand::Logs { task, options } => {
+            let found = context.client.task(&task.task, context.stale, context.timeout).map_err(Failure::from);
+            found
+                .and_then(|found| logs::print(context, logs::of_task(found.task.id), options))
+                .map_err(cannot("read the logs of task", &task.task))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Adds `cannot ACTION NAME` to an error.
+pub fn cannot<E: Into<Failure>>(action: &str, name: &str) -> impl FnOnce(E) -> Failure {
+    move |error| error.into().while_attempting(|| format!("cannot {action} {}", clean(name)))
+}

@@ -1,0 +1,100 @@
+//! The progress of a wait, on standard error: redrawn in place on a terminal, elsewhere a line for each change.
+
+use std::io::{IsTerminal as _, Write as _, stderr};
+use std::time::Duration;
+
+use crate::base::sys::time::{Instant, monotonic};
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::output::tell;
+
+pub struct Progress {
+    style: Style,
+    /// Nothing but the result is shown before this time.
+    next_at: Instant,
+}
+
+enum Style {
+    Quiet,
+    Plain { last: String },
+    Terminal { drawn_rows: usize },
+}
+
+impl Progress {
+    pub fn new(quiet: bool) -> Self {
+        let style = if quiet {
+            Style::Quiet
+        } else if stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb") {
+            Style::Terminal { drawn_rows: 0 }
+        } else {
+            Style::Plain { last: String::new() }
+        };
+        Self { style, next_at: monotonic() + PERIOD }
+    }
+
+    /// Shows the state, unless one was shown a moment ago. `details` is called only for a terminal.
+    pub fn show(&mut self, headline: &str, details: impl FnOnce() -> Vec<String>) {
+        if monotonic() >= self.next_at {
+            self.finish(headline, details);
+            self.next_at = monotonic() + PERIOD;
+        }
+    }
+
+    /// Makes way for a message. The next state is drawn below it.
+    pub fn clear(&mut self) {
+        if let Style::Terminal { drawn_rows: rows @ 1.. } = &mut self.style {
+            let _ = write!(stderr(), "\x1b[{}A\r\x1b[J", std::mem::take(rows));
+        }
+    }
+
+    /// Shows the last state.
+    pub fn finish(&mut self, headline: &str, details: impl FnOnce() -> Vec<String>) {
+        match &mut self.style {
+            Style::Plain { last } if last != headline => {
+                tell(&clean(headline));
+                headline.clone_into(last);
+            }
+            Style::Quiet | Style::Plain { .. } => {}
+            Style::Terminal { drawn_rows } => {
+                let size =
+                    rustix::termios::tcgetwinsize(stderr()).ok().filter(|size| size.ws_col > 1 && size.ws_row > 1);
+                let (columns, height) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
+                let rows = layout(headline, &details(), columns, height);
+                let up = if *drawn_rows == 0 { String::new() } else { format!("\x1b[{drawn_rows}A") };
+                // Wrapping is off meanwhile: wide characters could make a row longer than it was counted.
+                let frame = format!("{up}\r\x1b[?7l{}\x1b[K\n\x1b[J\x1b[?7h", rows.join("\x1b[K\n"));
+                // A terminal that has gone does not end the wait.
+                let _ = stderr().write_all(frame.as_bytes());
+                *drawn_rows = rows.len();
+            }
+        }
+    }
+}
+
+/// The rows of a frame. They must fit the terminal, or the cursor could not return to the first one.
+fn layout(headline: &str, details: &[String], columns: usize, height: usize) -> Vec<String> {
+    let (width, max_rows) = (columns - 1, MAX_ROWS.min(height - 1));
+    let headline: Vec<char> = clean(headline).chars().collect();
+    let mut rows: Vec<String> = headline.chunks(width).take(max_rows).map(String::from_iter).collect();
+    let room = max_rows - rows.len();
+    let shown = if details.len() <= room { details.len() } else { room.saturating_sub(1) };
+    let rest = (shown < details.len() && room > 0).then(|| format!("  and {} more", details.len() - shown));
+    rows.extend(details[..shown].iter().chain(&rest).map(|line| clean(line.trim_end()).chars().take(width).collect()));
+    rows
+}
+
+const PERIOD: Duration = Duration::from_millis(200);
+const MAX_ROWS: usize = 22;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_fits_the_terminal() {
+        let slots: Vec<String> = (1..=9).map(|slot| format!("  web.{slot} \x1b[2J running")).collect();
+        let rows = layout("web: 1 of 9 tasks", &slots, 13, 6);
+        assert_eq!(rows, ["web: 1 of 9 ", "tasks", "  web.1 \u{fffd}[2J", "  web.2 \u{fffd}[2J", "  and 7 more"]);
+        assert_eq!(layout("web", &slots, 80, 24).len(), 10);
+        assert_eq!(layout("web", &slots, 2, 2), ["w"]);
+    }
+}

@@ -1,0 +1,261 @@
+//! The commands that list and show services and tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::args::{TaskFilterTerm, TaskListArgs};
+use super::{cannot, rows};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Node, NodeState, TaskState};
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
+use crate::base::types::{Kind, NodeId, Object};
+use crate::front::cli::common::args::LsArgs;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::common::nodes::resolve_self;
+use crate::front::cli::common::output::word;
+use crate::front::cli::common::steps::ids;
+use crate::front::cli::common::{format, objects, parse};
+
+pub fn services(context: &mut CommandContext, args: &LsArgs) -> Result<(), Failure> {
+    let filter = parse::filters(&args.filter)?;
+    let listed = context.client.services(&filter, context.stale, context.timeout);
+    let mut services = listed.map_err(cannot("list", "services"))?;
+    services.sort_by(|a, b| a.service.spec.annotations.name.cmp(&b.service.spec.annotations.name));
+    if let Some(format) = args.format.get(args.quiet) {
+        format.print(&mut context.out, &format::rows::SERVICE, services.iter().map(format::rows::service))?;
+    } else if args.quiet && !context.out.json {
+        ids(context, services.iter().map(|summary| summary.service.id))?;
+    } else {
+        let row = if context.out.json { rows::service } else { service_for_people };
+        context.out.rows(&SERVICE_COLUMNS, &services.iter().map(row).collect::<Vec<_>>())?;
+    }
+    context.out.flush().map(drop)
+}
+
+fn service_for_people(summary: &ServiceSummary) -> Value {
+    let ServiceSummary { running, desired, completed, .. } = summary;
+    let mut row = rows::service(summary);
+    row["replicas"] = match summary.service.spec.mode.is_job() {
+        true => format!("{running} ({completed}/{desired} completed)").into(),
+        false => format!("{running}/{desired}").into(),
+    };
+    row
+}
+
+/// `skep node ps`: the tasks of some nodes, by default of the one that answers.
+pub fn node_ps(context: &mut CommandContext, nodes: &[String], args: &TaskListArgs) -> Result<(), Failure> {
+    let nodes = if nodes.is_empty() { vec!["self".to_owned()] } else { nodes.to_vec() };
+    tasks(context, TaskFilter { nodes, ..TaskFilter::default() }, args)
+}
+
+/// Lists the tasks in `scope` that match the user's filters.
+pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArgs) -> Result<(), Failure> {
+    let mut filter = narrow(scope, &args.filter)?;
+    for node in &mut filter.nodes {
+        *node = resolve_self(context, node)?;
+    }
+    let (format, json, now_ms) = (args.format.get(args.quiet), context.out.json, wall_ms());
+    let take = |summary: TaskSummary| {
+        let row = match format {
+            Some(_) => format::rows::task(&summary, args.no_trunc, now_ms),
+            None if json => rows::task(&summary),
+            None => task_for_people(&summary, args.no_trunc, now_ms),
+        };
+        let task = &summary.task;
+        let is_live = !task.status.state.is_terminal();
+        let live_on =
+            task.node_id.filter(|_| is_live).map(|node| (node, task.spec.executor().to_owned(), task.status.state));
+        (rows::task_order(&summary), summary.task.id, live_on, row)
+    };
+    let listed = context.client.tasks_as(&filter, context.stale, context.timeout, take);
+    let mut tasks = listed.map_err(cannot("list", "tasks"))?;
+    tasks.sort_by(|a, b| a.0.cmp(&b.0));
+    if args.quiet && !json && format.is_none() {
+        ids(context, tasks.iter().map(|(_, id, ..)| *id))?;
+    } else {
+        let nodes = tasks.iter().filter_map(|(_, _, live_on, _)| Some(live_on.as_ref()?.0)).collect();
+        let nodes = read_nodes(context, &nodes).map_err(cannot("list", "tasks"))?;
+        for (_, _, live_on, row) in &mut tasks {
+            let Some((node, executor, state)) = live_on else { continue };
+            if let Some(doubt) = nodes.get(node).and_then(|node| doubt(node, executor, *state)) {
+                mark_unconfirmed(row, doubt, json);
+            }
+        }
+        let rows = tasks.into_iter().map(|(.., row)| row);
+        match format {
+            Some(format) => {
+                format.print(&mut context.out, &format::rows::TASK, format::rows::tasks(format, rows))?;
+            }
+            None => {
+                context.out.rows(&TASK_COLUMNS, &rows.collect::<Vec<_>>())?;
+            }
+        }
+    }
+    context.out.flush().map(drop)
+}
+
+fn narrow(scope: TaskFilter, terms: &[TaskFilterTerm]) -> Result<TaskFilter, Failure> {
+    let (mut filter, mut common) = (scope.clone(), Vec::new());
+    for term in terms.iter().cloned() {
+        match term {
+            // Several values of a field mean any of them, so these filters would widen the list.
+            TaskFilterTerm::Service(_) if !scope.services.is_empty() => {
+                return Err(Failure::usage("--filter service= does not apply here; name services as arguments"));
+            }
+            TaskFilterTerm::Node(_) if !scope.nodes.is_empty() => {
+                return Err(Failure::usage("--filter node= does not apply here; name nodes as arguments"));
+            }
+            TaskFilterTerm::Service(service) => filter.services.push(service),
+            TaskFilterTerm::Node(node) => filter.nodes.push(node),
+            TaskFilterTerm::State(state) => filter.states.push(state),
+            TaskFilterTerm::DesiredState(state) => filter.desired_states.push(state),
+            TaskFilterTerm::Common(term) => common.push(term),
+        }
+    }
+    let common = parse::filters(&common)?;
+    for (key, value) in common.labels {
+        let wanted = filter.labels.entry(key.clone()).or_default();
+        if value.is_some() && wanted.is_some() && *wanted != value {
+            return Err(Failure::usage(format!(
+                "--filter label={key}= does not apply here; the command sets that label"
+            )));
+        }
+        *wanted = wanted.take().or(value);
+    }
+    Ok(TaskFilter { id_prefixes: common.id_prefixes, name_prefixes: common.name_prefixes, ..filter })
+}
+
+/// At least these nodes.
+fn read_nodes(context: &mut CommandContext, nodes: &BTreeSet<NodeId>) -> Result<BTreeMap<NodeId, Box<Node>>, Failure> {
+    if nodes.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let named = nodes.iter().filter(|_| nodes.len() <= MAX_NAMED_NODES);
+    let filter = Filter { id_prefixes: named.map(NodeId::to_string).collect(), ..Filter::default() };
+    let by_id = |object| if let Object::Node(node) = object { Some((node.id, node)) } else { None };
+    let listed = context.client.list_as(Kind::Node, &filter, true, context.timeout, by_id)?;
+    Ok(listed.into_iter().flatten().collect())
+}
+
+/// Why the node cannot confirm the state of a task that has not ended.
+fn doubt(node: &Node, executor: &str, state: TaskState) -> Option<&'static str> {
+    if node.status.state == NodeState::Down || node.is_awaited() {
+        return Some("its node is not connected");
+    }
+    if node.description.is_shutting_down() {
+        return Some("its node is shutting down");
+    }
+    let is_unavailable = matches!(node.description.executor(executor), ExecutorState::Unavailable(_));
+    (is_unavailable && state >= TaskState::Starting).then_some("its node's shim or engine is unavailable")
+}
+
+fn mark_unconfirmed(row: &mut Value, doubt: &str, json: bool) {
+    if let Some(state) = row.get_mut("CurrentState") {
+        *state = format!("{} (unconfirmed)", word(state)).into();
+    } else if json {
+        row["confirmed"] = false.into();
+    } else {
+        row["state"] = format!("{}?", word(&row["state"])).into();
+        row["error"] = format!("{doubt}; this is the last known state").into();
+    }
+}
+
+fn task_for_people(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
+    let mut row = rows::task(summary);
+    row["since"] = age(now_ms.saturating_sub(summary.task.status.timestamp.0)).into();
+    let mut error = word(&row["error"]).split_whitespace().collect::<Vec<_>>().join(" ");
+    if !is_whole {
+        row["id"] = word(&row["id"])[..objects::SHORT_ID].into();
+        if let Some((end, _)) = error.char_indices().nth(SHORT_ERROR) {
+            error.replace_range(end.., "...");
+        }
+    }
+    row["error"] = error.into();
+    row
+}
+
+fn age(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ ..7200 => format!("{}m", seconds / 60),
+        seconds @ ..172_800 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+pub fn service_document(context: &mut CommandContext, service: &str) -> Result<Value, Failure> {
+    let read = context.client.service(service, context.stale, context.timeout);
+    let summary = read.map_err(cannot("show service", service))?;
+    let mut document = json!(summary.service);
+    document["tasks"] = json!({
+        "running": summary.running,
+        "desired": summary.desired,
+        "completed": summary.completed,
+        "up_to_date": summary.up_to_date,
+    });
+    if let Some(fields) = document.as_object_mut().filter(|_| !context.out.json) {
+        // It would double the length of the page.
+        fields.remove("previous_spec");
+    }
+    Ok(document)
+}
+
+pub fn task_document(context: &mut CommandContext, task: &str) -> Result<Value, Failure> {
+    let summary = context.client.task(task, context.stale, context.timeout).map_err(cannot("show task", task))?;
+    let mut document = json!(summary.task);
+    document["name"] = summary.name.into();
+    document["node_name"] = summary.node_name.into();
+    Ok(document)
+}
+
+const SERVICE_COLUMNS: [(&str, &str); 7] = [
+    ("ID", "id"),
+    ("NAME", "name"),
+    ("MODE", "mode"),
+    ("REPLICAS", "replicas"),
+    ("IMAGE", "image"),
+    ("PORTS", "ports"),
+    ("UPDATE", "update_state"),
+];
+
+const TASK_COLUMNS: [(&str, &str); 9] = [
+    ("ID", "id"),
+    ("NAME", "name"),
+    ("NODE", "node"),
+    ("DESIRED", "desired_state"),
+    ("STATE", "state"),
+    ("SINCE", "since"),
+    ("PID", "pid"),
+    ("PORTS", "ports"),
+    ("ERROR", "error"),
+];
+
+/// The characters of an error that a table shows.
+const SHORT_ERROR: usize = 80;
+/// More nodes are not asked for by id, but listed.
+const MAX_NAMED_NODES: usize = 32;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::front::cli::common::parse::FilterTerm;
+
+    #[test]
+    fn a_filter_narrows_the_labels_of_the_scope_and_never_replaces_them() {
+        let label = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
+        let narrowed = |(key, value)| {
+            let scope = TaskFilter { labels: [label("stack", Some("one"))].into(), ..TaskFilter::default() };
+            narrow(scope, &[TaskFilterTerm::Common(FilterTerm::Label(key, value))])
+                .ok()
+                .map(|it| Vec::from_iter(it.labels))
+        };
+        assert_eq!(narrowed(label("tier", None)).unwrap(), [label("stack", Some("one")), label("tier", None)]);
+        assert_eq!(narrowed(label("stack", None)).unwrap(), [label("stack", Some("one"))]);
+        assert_eq!(narrowed(label("stack", Some("two"))), None);
+    }
+}

@@ -1,0 +1,103 @@
+//! Services and tasks as the flat rows of `--json`, and as lines of `skep watch`.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+
+use crate::base::types::object::{
+    PortConfig, Protocol, PublishMode, Service, ServiceMode, Task, TaskState, UpdateState,
+};
+use crate::base::types::workload::{ServiceSummary, TaskSummary};
+use crate::base::types::{NodeId, Timestamp};
+
+pub fn service(summary: &ServiceSummary) -> Value {
+    let service = &summary.service;
+    json!({
+        "id": service.id,
+        "name": service.spec.annotations.name,
+        "version": service.meta.version,
+        "mode": service.spec.mode.name(),
+        "image": service.spec.task.container().map(|container| &container.image),
+        "running": summary.running,
+        "desired": summary.desired,
+        "ports": ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)),
+        "update_state": update_state(service),
+    })
+}
+
+pub fn task(summary: &TaskSummary) -> Value {
+    let TaskSummary { task, name, node_name, .. } = summary;
+    let status = &task.status;
+    let process = status.container.as_ref();
+    json!({
+        "id": task.id,
+        "name": name,
+        "service": task.service_annotations.name,
+        "slot": (!task.is_global()).then_some(task.slot),
+        "node": (!node_name.is_empty()).then_some(node_name),
+        "state": status.state.name(),
+        "confirmed": true,
+        "desired_state": task.desired_state.name(),
+        "message": status.message,
+        "error": status.error,
+        "pid": process.map(|it| it.pid).filter(|pid| *pid > 0 && !status.state.is_terminal()),
+        "exit_code": process.map(|it| it.exit_code).filter(|_| status.state.is_terminal()),
+        "ports": status.ports.iter().map(mapping).collect::<Vec<_>>().join(","),
+    })
+}
+
+/// Sorts by service, then by slot, then the newest task first.
+pub fn task_order(summary: &TaskSummary) -> (String, u64, Option<NodeId>, Reverse<(u64, Timestamp)>) {
+    let task = &summary.task;
+    let node = task.node_id.filter(|_| task.is_global());
+    (task.service_annotations.name.clone(), task.slot, node, Reverse((summary.sequence, task.meta.created_at)))
+}
+
+/// `*:8080->80/tcp` for a port on every node, `8080->80/tcp` for one on the nodes of the tasks.
+pub fn ports(ports: &[PortConfig]) -> String {
+    let show = |port: &PortConfig| match port.publish_mode {
+        PublishMode::Ingress => format!("*:{}", mapping(port)),
+        PublishMode::Host => mapping(port),
+    };
+    ports.iter().map(show).collect::<Vec<_>>().join(",")
+}
+
+fn mapping(port: &PortConfig) -> String {
+    let protocol = match port.protocol {
+        Protocol::Tcp => "tcp",
+        Protocol::Udp => "udp",
+        Protocol::Sctp => "sctp",
+    };
+    format!("{}->{}/{protocol}", port.published_port, port.target_port)
+}
+
+fn update_state(service: &Service) -> Option<UpdateState> {
+    service.update_status.as_ref().map(|status| status.state).filter(|state| *state != UpdateState::Unknown)
+}
+
+/// Such as `web replicated replicas=3 update=paused`.
+pub fn service_event(service: &Service) -> String {
+    let mut line = format!("{} {}", service.spec.annotations.name, service.spec.mode.name());
+    if let ServiceMode::Replicated { replicas } = service.spec.mode {
+        line += &format!(" replicas={replicas}");
+    }
+    if let Some(state) = json!(update_state(service)).as_str() {
+        line += &format!(" update={state}");
+    }
+    line
+}
+
+/// Such as `web.2 failed desired=shutdown node=ID: exit code 1`.
+pub fn task_event(task: &Task) -> String {
+    let mut line = format!("{}.{} {}", task.service_annotations.name, task.slot_name(), task.status.state.name());
+    if task.desired_state != TaskState::Running {
+        line += &format!(" desired={}", task.desired_state.name());
+    }
+    if let Some(node) = task.node_id {
+        line += &format!(" node={node}");
+    }
+    if !task.status.error.is_empty() {
+        line += &format!(": {}", task.status.error);
+    }
+    line
+}

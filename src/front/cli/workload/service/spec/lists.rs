@@ -1,0 +1,232 @@
+//! Applies the flags that add to lists and remove from them.
+
+use std::collections::BTreeMap;
+
+use super::environment::{self, name_of};
+use super::flags::{Additions, Removals};
+use super::{container_of, edit};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{
+    ConfigReference, ContainerSpec, DnsConfig, EndpointSpec, FileTarget, GenericResource, Placement,
+    ResourceRequirements, ResourceReservations, SecretReference, ServiceSpec,
+};
+use crate::front::cli::common::exit::Failure;
+use crate::front::syntax::ports::Ports;
+use crate::front::syntax::values::{self, FileReference};
+use crate::manager::settings::limits;
+
+impl<const UPDATE: bool> Additions<UPDATE> {
+    /// The variables of `--env-file` and `--env`. Separate from [`Self::apply`], because standard input can be read once.
+    pub(super) fn variables(&self, warnings: &mut Vec<String>) -> Result<Vec<String>, Failure> {
+        environment::variables(&self.env_file, &self.env, warnings)
+    }
+
+    pub(super) fn apply(&self, spec: &mut ServiceSpec, variables: &[String]) -> Result<(), Failure> {
+        limits::check_port_count(self.publish.iter().map(Ports::count).sum())?;
+        spec.annotations.labels.extend(self.label.iter().cloned());
+        edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
+            let ports = self.publish.iter().flat_map(Ports::iter).collect();
+            replace(&mut endpoint.ports, ports, |old, new| {
+                let is_taken = new.published_port != 0 && old.published_port == new.published_port;
+                old == new || (is_taken && old.protocol == new.protocol)
+            });
+        });
+        edit(&mut spec.task.placement, Placement::default(), |placement| {
+            merge(&mut placement.constraints, &self.constraint, |text| without_spaces(text));
+            merge(&mut placement.preferences, &self.placement_pref, String::clone);
+        });
+        edit(&mut spec.task.resources, ResourceRequirements::default(), |resources| {
+            edit(&mut resources.reservations, ResourceReservations::default(), |reservations| {
+                merge(&mut reservations.generic, &self.generic_resource, |resource| kind_of(resource).to_owned());
+            });
+        });
+        let container = container_of(spec)?;
+        merge(&mut container.env, variables, |variable| name_of(variable).to_owned());
+        self.apply_files(container);
+        self.apply_to_container(container);
+        Ok(())
+    }
+
+    /// References have the id 0: the leader finds the secret or config by its name.
+    fn apply_files(&self, container: &mut ContainerSpec) {
+        let secret = |FileReference { source, target }| SecretReference {
+            secret_id: ObjectId(0),
+            secret_name: source,
+            target: Some(target),
+        };
+        let config = |FileReference { source, target }| ConfigReference {
+            config_id: ObjectId(0),
+            config_name: source,
+            target: Some(target),
+        };
+        let path = |target: &Option<FileTarget>| target.as_ref().map(|target| target.name.clone());
+        let secrets = self.secret.iter().cloned().map(secret).collect();
+        replace(&mut container.secrets, secrets, |old, new| path(&old.target) == path(&new.target));
+        let configs = self.config.iter().cloned().map(config).collect();
+        replace(&mut container.configs, configs, |old, new| path(&old.target) == path(&new.target));
+        replace(&mut container.mounts, self.mount.clone(), |old, new| old.target == new.target);
+    }
+
+    fn apply_to_container(&self, container: &mut ContainerSpec) {
+        container.labels.extend(self.container_label.iter().cloned());
+        container.sysctls.extend(self.sysctl.iter().cloned());
+        merge(&mut container.ulimits, &self.ulimit, |ulimit| ulimit.name.clone());
+        merge(&mut container.groups, &self.group, String::clone);
+        merge(&mut container.hosts, &self.host, String::clone);
+        edit(&mut container.dns, DnsConfig::default(), |dns| {
+            let servers: Vec<String> = self.dns.iter().map(ToString::to_string).collect();
+            merge(&mut dns.nameservers, &servers, String::clone);
+            merge(&mut dns.options, &self.dns_option, String::clone);
+            merge(&mut dns.search, &self.dns_search, String::clone);
+        });
+        let (added, dropped) = (&mut container.capability_add, &mut container.capability_drop);
+        // As in Docker, a capability that is both added and dropped is added.
+        let drops = self.cap_drop.iter().filter(|name| !self.cap_add.contains(name));
+        change_capabilities(dropped, added, drops);
+        change_capabilities(added, dropped, self.cap_add.iter());
+    }
+}
+
+/// Each of `names` cancels its entry in `opposite`, or else joins `list`. `RESET` empties `list`.
+fn change_capabilities<'a>(
+    list: &mut Vec<String>,
+    opposite: &mut Vec<String>,
+    names: impl Iterator<Item = &'a String>,
+) {
+    for name in names {
+        if name == "RESET" {
+            list.clear();
+        } else if opposite.contains(name) {
+            opposite.retain(|other| other != name);
+        } else if !list.contains(name) {
+            list.push(name.clone());
+        }
+    }
+}
+
+impl Removals {
+    /// Returns a warning for each flag that removed nothing.
+    pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<Vec<String>, Failure> {
+        let mut remover = Remover::default();
+        remover.keys("label", &mut spec.annotations.labels, &self.label_rm);
+        edit(&mut spec.endpoint, EndpointSpec::default(), |endpoint| {
+            for ports in &self.publish_rm {
+                let hint = format!("{} (a port is named by its target, protocol and mode)", ports.target_text());
+                remover.entries("publish", &mut endpoint.ports, &[hint], |old, _| ports.contains(old));
+            }
+        });
+        edit(&mut spec.task.placement, Placement::default(), |placement| {
+            let is_same = |old: &String, name: &str| without_spaces(old) == without_spaces(name);
+            remover.entries("constraint", &mut placement.constraints, &self.constraint_rm, is_same);
+            remover.entries("placement-pref", &mut placement.preferences, &self.placement_pref_rm, is_same);
+        });
+        edit(&mut spec.task.resources, ResourceRequirements::default(), |resources| {
+            edit(&mut resources.reservations, ResourceReservations::default(), |reservations| {
+                let is_same = |old: &GenericResource, name: &str| kind_of(old) == name_of(name);
+                remover.entries("generic-resource", &mut reservations.generic, &self.generic_resource_rm, is_same);
+            });
+        });
+        self.apply_to_container(container_of(spec)?, &mut remover);
+        Ok(remover.warnings)
+    }
+
+    fn apply_to_container(&self, container: &mut ContainerSpec, remover: &mut Remover) {
+        remover.entries("env", &mut container.env, &self.env_rm, |old, name| name_of(old) == name_of(name));
+        remover.entries("secret", &mut container.secrets, &self.secret_rm, |old, name| old.secret_name == name);
+        remover.entries("config", &mut container.configs, &self.config_rm, |old, name| old.config_name == name);
+        remover.entries("mount", &mut container.mounts, &self.mount_rm, |old, path| old.target == path);
+        remover.entries("ulimit", &mut container.ulimits, &self.ulimit_rm, |old, name| old.name == name_of(name));
+        remover.entries("group", &mut container.groups, &self.group_rm, |old, name| old == name);
+        remover.keys("container-label", &mut container.labels, &self.container_label_rm);
+        remover.keys("sysctl", &mut container.sysctls, &self.sysctl_rm);
+        for host in &self.host_rm {
+            if !remove_host(&mut container.hosts, host) {
+                remover.warn("host", host);
+            }
+        }
+        edit(&mut container.dns, DnsConfig::default(), |dns| {
+            remover.entries("dns", &mut dns.nameservers, &self.dns_rm, |old, name| old == name);
+            remover.entries("dns-option", &mut dns.options, &self.dns_option_rm, |old, name| old == name);
+            remover.entries("dns-search", &mut dns.search, &self.dns_search_rm, |old, name| old == name);
+        });
+    }
+}
+
+/// Removes entries, and remembers the flags that matched none.
+#[derive(Default)]
+struct Remover {
+    warnings: Vec<String>,
+}
+
+impl Remover {
+    fn entries<T>(&mut self, flag: &str, list: &mut Vec<T>, names: &[String], matches: impl Fn(&T, &str) -> bool) {
+        for name in names {
+            if list.extract_if(.., |entry| matches(entry, name)).count() == 0 {
+                self.warn(flag, name);
+            }
+        }
+    }
+
+    fn keys(&mut self, flag: &str, map: &mut BTreeMap<String, String>, keys: &[String]) {
+        for key in keys {
+            if map.remove(name_of(key)).is_none() {
+                self.warn(flag, key);
+            }
+        }
+    }
+
+    fn warn(&mut self, flag: &str, name: &str) {
+        self.warnings.push(format!("--{flag}-rm {name}: the service has no such entry"));
+    }
+}
+
+/// Adds entries one by one. Each takes the place of an earlier one with the same key.
+fn merge<T: Clone>(list: &mut Vec<T>, entries: &[T], key: impl Fn(&T) -> String) {
+    let mut places: BTreeMap<String, usize> = list.iter().map(&key).zip(0..).collect();
+    for entry in entries {
+        let place = *places.entry(key(entry)).or_insert(list.len());
+        match list.get_mut(place) {
+            Some(old) => old.clone_from(entry),
+            None => list.push(entry.clone()),
+        }
+    }
+}
+
+/// Adds entries in place of the stored ones that they clash with. Clashes among the new ones stay, for the leader to refuse.
+fn replace<T>(list: &mut Vec<T>, entries: Vec<T>, clash: impl Fn(&T, &T) -> bool) {
+    let mut entries: Vec<Option<T>> = entries.into_iter().map(Some).collect();
+    let clashes = |old: &T| entries.iter().position(|new| new.as_ref().is_some_and(|new| clash(old, new)));
+    let successors: Vec<Option<usize>> = list.iter().map(clashes).collect();
+    // The order matters: `$PORT` is the first port.
+    let kept = list.drain(..).zip(successors).filter_map(|(old, new)| new.map_or(Some(old), |at| entries[at].take()));
+    *list = kept.collect();
+    list.extend(entries.into_iter().flatten());
+}
+
+/// Removes `NAME` or `NAME:IP` from the lines of a hosts file, which may have several names each. False if none had it.
+fn remove_host(lines: &mut Vec<String>, host: &str) -> bool {
+    let entry = values::host(host).unwrap_or_default();
+    let (address, name) = entry.split_once(' ').map_or((None, host), |(address, name)| (Some(address), name));
+    let mut is_found = false;
+    lines.retain_mut(|line| {
+        let mut words: Vec<&str> = line.split_whitespace().collect();
+        if !words.iter().skip(1).any(|word| *word == name) || address.is_some_and(|address| address != words[0]) {
+            return true;
+        }
+        is_found = true;
+        words.retain(|word| *word != name);
+        let has_names = words.len() > 1;
+        *line = words.join(" ");
+        has_names
+    });
+    is_found
+}
+
+fn kind_of(resource: &GenericResource) -> &str {
+    let (GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. }) = resource;
+    kind
+}
+
+fn without_spaces(text: &str) -> String {
+    text.split_whitespace().collect()
+}

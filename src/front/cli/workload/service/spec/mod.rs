@@ -1,0 +1,103 @@
+//! From the flags of `service create` and `service update` to a [`ServiceSpec`](crate::base::types::object::ServiceSpec).
+//!
+//! Names and syntax are Docker's. `create` is an edit of the default spec, so both commands share one grammar ([`flags`])
+//! and one way to apply it ([`settings`] for single values, [`lists`] for the `-add` and `-rm` forms).
+//!
+//! [`warnings`] names the flags that have no effect.
+//!
+//! Not here: validation, except of sizes. The leader decides whether a spec can run.
+
+pub mod environment;
+mod flags;
+mod lists;
+pub mod networks;
+pub mod registry;
+mod settings;
+mod warnings;
+
+pub use flags::{CreateFlags, UpdateFlags};
+
+use crate::base::types::Code;
+use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use crate::front::cli::common::exit::Failure;
+use crate::manager::settings::limits;
+
+/// The spec of a new service, and warnings for the user. Reads the files that the flags name.
+pub fn create(flags: &CreateFlags) -> Result<(ServiceSpec, Vec<String>), Failure> {
+    let mut warnings = Vec::new();
+    let variables = flags.additions.variables(&mut warnings)?;
+    let mut spec = ServiceSpec::default();
+    spec.annotations.name.clone_from(&flags.name);
+    spec.mode = flags.mode.unwrap_or_default();
+    let (image, args) = flags.words.split_first().expect("the grammar requires an image");
+    let container = container_of(&mut spec)?;
+    container.image.clone_from(image);
+    // No program is called `--`; people put it before a command out of habit.
+    let skipped =
+        usize::from(flags.settings.process.entrypoint.is_none() && args.first().is_some_and(|word| word == "--"));
+    container.args = args[skipped..].to_vec();
+    flags.settings.apply(&mut spec)?;
+    flags.additions.apply(&mut spec, &variables)?;
+    limits::check(&spec)?;
+    warnings.extend(warnings::of(&flags.settings, &flags.additions, &spec));
+    Ok((spec, warnings))
+}
+
+/// The changes that `service update` asks for. They can be applied again to a spec that was read again.
+pub struct Edit<'a> {
+    flags: &'a UpdateFlags,
+    variables: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl<'a> Edit<'a> {
+    /// Reads the files that the flags name.
+    pub fn new(flags: &'a UpdateFlags) -> Result<Self, Failure> {
+        let mut warnings = Vec::new();
+        Ok(Self { flags, variables: flags.additions.variables(&mut warnings)?, warnings })
+    }
+
+    /// Changes `spec`, and returns warnings for the user.
+    pub fn apply(&self, spec: &mut ServiceSpec) -> Result<Vec<String>, Failure> {
+        let flags = self.flags;
+        if let Some(image) = &flags.image {
+            container_of(spec)?.image.clone_from(image);
+        }
+        if let Some(args) = &flags.args {
+            container_of(spec)?.args.clone_from(&args.0);
+        }
+        spec.task.force_update = spec.task.force_update.wrapping_add(u64::from(flags.force));
+        flags.settings.apply(spec)?;
+        // Removals come first, so that `--secret-rm a --secret-add a` replaces an entry.
+        let unmatched = flags.removals.apply(spec)?;
+        flags.additions.apply(spec, &self.variables)?;
+        limits::check(spec)?;
+        Ok([self.warnings.clone(), unmatched, warnings::of(&flags.settings, &flags.additions, spec)].concat())
+    }
+}
+
+fn container_of(spec: &mut ServiceSpec) -> Result<&mut ContainerSpec, Failure> {
+    match &mut spec.task.runtime {
+        Runtime::Container(container) => Ok(container),
+        Runtime::Attachment { .. } | Runtime::Generic { .. } => {
+            Err(invalid("the service runs neither a process nor a container")
+                .with_hint("change it with the program that created it, or use `skep service scale`"))
+        }
+    }
+}
+
+/// Edits an optional part of a spec. A part that is absent stays absent unless `change` alters its defaults.
+fn edit<T: Clone + PartialEq>(part: &mut Option<T>, defaults: T, change: impl FnOnce(&mut T)) {
+    let mut value = part.clone().unwrap_or_else(|| defaults.clone());
+    change(&mut value);
+    if part.is_some() || value != defaults {
+        *part = Some(value);
+    }
+}
+
+fn invalid(message: impl Into<String>) -> Failure {
+    Failure::refused(Code::InvalidArgument, message)
+}
+
+#[cfg(test)]
+mod tests;

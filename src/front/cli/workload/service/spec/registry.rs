@@ -1,0 +1,104 @@
+//! `--with-registry-auth`: the credentials that `docker login` has stored for an image's registry.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::invalid;
+use crate::base::types::base64;
+use crate::base::types::object::Sensitive;
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::common::text::TextFile;
+
+/// The value of `ContainerSpec::registry_auth` for `image`.
+pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let directory = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
+    let path = directory.unwrap_or_default().join("config.json");
+    let registry = registry_of(image);
+    let hint = format!("run `docker login {registry}` with a DOCKER_CONFIG that names no credential helper");
+    let file = TextFile::read(&path, MAX_FILE_BYTES).map_err(|failure| failure.with_hint(&hint))?;
+    read(&file.text(), registry)
+        .map_err(|why| invalid(format!("--with-registry-auth: {} {why}", path.display())).with_hint(hint))
+}
+
+/// The error continues a sentence that begins with the file's name, and quotes nothing of the file.
+fn read(text: &str, registry: &str) -> Result<Sensitive, String> {
+    let config: Value = serde_json::from_str(text).map_err(|error| match text.trim() {
+        "" => "is empty".to_owned(),
+        _ => format!("is not valid JSON at line {}, column {}", error.line(), error.column()),
+    })?;
+    let is_registry = |address: &str| {
+        let host = address.rsplit("://").next().and_then(|it| it.split('/').next());
+        host.is_some_and(|host| host.eq_ignore_ascii_case(registry))
+    };
+    let entries = |key: &str| config[key].as_object().into_iter().flatten().filter(|(address, _)| is_registry(address));
+    let has_login = |entry: &Value| entry["auth"].as_str().is_some_and(|auth| !auth.is_empty());
+    match entries("auths").find(|(_, entry)| has_login(entry)) {
+        Some((address, entry)) => encode(address, entry)
+            .ok_or_else(|| format!("has an `auth` for {registry} that is not USER:PASSWORD in base64")),
+        None if config["credsStore"].is_string() || entries("credHelpers").next().is_some() => {
+            Err(format!("leaves the credentials for {registry} to a credential helper, which skep does not run"))
+        }
+        None => Err(format!("holds no credentials for {registry}")),
+    }
+}
+
+fn registry_of(image: &str) -> &str {
+    match image.split_once('/') {
+        Some((host, _)) if host != "docker.io" && (host.contains(['.', ':']) || host == "localhost") => host,
+        _ => "index.docker.io",
+    }
+}
+
+fn encode(address: &str, entry: &Value) -> Option<Sensitive> {
+    let login = String::from_utf8(base64::decode(entry["auth"].as_str()?.trim())?).ok()?;
+    let (username, password) = login.split_once(':')?;
+    let mut auth = json!({ "username": username, "password": password, "serveraddress": address });
+    if let Some(token) = entry.get("identitytoken") {
+        auth["identitytoken"] = token.clone();
+    }
+    // The Engine API takes the URL alphabet.
+    Some(Sensitive(base64::encode(auth.to_string().as_bytes()).replace('+', "-").replace('/', "_").into_bytes()))
+}
+
+const MAX_FILE_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_gets_the_credentials_of_its_own_registry_only() {
+        let config = json!({ "auths": {
+            "https://index.docker.io/v1/": { "auth": base64::encode(b"hub:a:b") },
+            "registry.test:5000": { "auth": base64::encode(b"own:c") },
+            "helper.test": {},
+        }});
+        let user = |image| {
+            let auth = read(&config.to_string(), registry_of(image)).ok()?;
+            let auth: Value = serde_json::from_slice(&base64::decode(std::str::from_utf8(&auth.0).ok()?)?).ok()?;
+            Some(format!("{} {}", auth["username"].as_str()?, auth["password"].as_str()?))
+        };
+        assert_eq!(user("team/app:1").as_deref(), Some("hub a:b"));
+        assert_eq!(user("registry.test:5000/app").as_deref(), Some("own c"));
+        assert_eq!((user("registry.test/app"), user("helper.test/app")), (None, None));
+    }
+
+    #[test]
+    fn a_file_that_gives_no_credentials_says_why() {
+        for (text, why) in [
+            ("\n", "is empty"),
+            ("{\n\n\"auths\": {},}", "is not valid JSON at line 3"),
+            (r#"{"auths": {"r.test": {"auth": "me:hunter2"}}}"#, "not USER:PASSWORD in base64"),
+            (r#"{"auths": {"r.test": {}}, "credsStore": "pass"}"#, "credential helper"),
+            (r#"{"credHelpers": {"r.test": "ecr"}}"#, "credential helper"),
+            (r#"{"credHelpers": {"other.test": "ecr"}}"#, "holds no credentials"),
+        ] {
+            assert!(
+                read(text, "r.test").is_err_and(|error| error.contains(why) && !error.contains("hunter2")),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! Waiting until a service has converged.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::error::{CommandError, ServiceFailure};
+use super::failures::{self, FailureWatch};
+use super::progress::Progress;
+use super::{WaitArgs, cannot, logs, rows};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::{Service, TaskState, UpdateState};
+use crate::base::types::workload::{Convergence, ServiceSummary, TaskFilter, TaskSummary};
+use crate::base::types::{Code, ObjectId, Revision};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::{Exit, Failure};
+use crate::manager::settings;
+use crate::transport::client::{Client, ClientError};
+
+/// A service that a command waits for.
+pub struct Target {
+    pub service: String,
+    pub goal: Goal,
+    /// The revision of the command's write to the service, if it made one.
+    pub written: Option<Revision>,
+}
+
+/// What a command waits for.
+#[derive(Clone)]
+pub enum Goal {
+    /// The tasks run, or the job has ended. An earlier update that failed does not matter.
+    Tasks,
+    /// The update has ended, and then the tasks run.
+    Update,
+    /// The same for the update that wrote this version. It has failed if anyone rolls it back.
+    OwnUpdate(Revision),
+    /// These tasks have ended, and their replacements run.
+    Replaced(BTreeSet<ObjectId>),
+}
+
+/// The time limit of one command, which all its waits share.
+pub struct Waiter {
+    limit: Duration,
+    deadline: Instant,
+    is_quiet: bool,
+    fails_fast: bool,
+}
+
+/// Looks for trouble in all services of a command, so that the failure of one is seen while the command waits for another.
+struct Watches<'a> {
+    services: Vec<(&'a Target, Option<FailureWatch>)>,
+    fails_fast: bool,
+    next_at: Instant,
+}
+
+/// `skep service wait`.
+pub fn services(context: &mut CommandContext, services: &[String], args: WaitArgs) -> Result<(), CommandError> {
+    let target = |service: &String| Target { service: service.clone(), goal: Goal::Update, written: None };
+    let converged = Waiter::new(context, args).wait(context, &Vec::from_iter(services.iter().map(target)))?;
+    if context.out.json {
+        context.out.document(&Value::from_iter(converged.iter().map(rows::service)))?;
+    }
+    context.out.flush()?;
+    Ok(())
+}
+
+impl Waiter {
+    /// Starts the clock.
+    pub fn new(context: &CommandContext, args: WaitArgs) -> Self {
+        let limit = if context.is_limited { context.timeout } else { DEFAULT_LIMIT };
+        // With --json, standard error holds JSON objects only.
+        Self {
+            limit,
+            deadline: monotonic() + limit,
+            is_quiet: args.quiet || context.out.json,
+            fails_fast: args.fail_fast,
+        }
+    }
+
+    pub fn progress(&self) -> Progress {
+        Progress::new(self.is_quiet)
+    }
+
+    /// Polls until each service has reached its goal, one has failed, or the time is up.
+    pub fn wait(&self, context: &mut CommandContext, targets: &[Target]) -> Result<Vec<ServiceSummary>, CommandError> {
+        let services = targets.iter().map(|target| (target, None)).collect();
+        let mut watches = Watches { services, fails_fast: self.fails_fast, next_at: monotonic() };
+        let (mut converged, mut watch_until) = (Vec::new(), monotonic());
+        for target in targets {
+            let summary = self.wait_for(context, target, &mut watches)?;
+            watch_until = watch_until.max(monotonic() + self.aftermath(target, &summary));
+            converged.push(summary);
+        }
+        let (mut poll, mut progress) =
+            (Poll { deadline: watch_until.min(self.deadline), ..self.poll() }, self.progress());
+        while poll.pause() {
+            if self.fails_fast {
+                progress.show("watching that the tasks keep running", Vec::new);
+            }
+            watches.look_if_due(context, &mut progress)?;
+        }
+        watches.look(context, &mut progress, Duration::ZERO)?;
+        progress.clear();
+        for (index, (target, summary)) in targets.iter().zip(&mut converged).enumerate() {
+            // A task in a crash loop is running for a moment each time.
+            let has_failed = watches.services[index].1.as_ref().is_some_and(FailureWatch::has_reported_failure);
+            let is_doubtful = has_failed && target.written.is_some() && !is_proven(target, summary);
+            if is_doubtful || total_failure(context, target).is_some() {
+                *summary = self.wait_again(context, target, &mut watches)?;
+            }
+        }
+        Ok(converged)
+    }
+
+    /// For a service whose tasks have failed. They may have needed another service, so they get one more chance, and must
+    /// then last for the monitor period.
+    fn wait_again(
+        &self,
+        context: &mut CommandContext,
+        target: &Target,
+        watches: &mut Watches<'_>,
+    ) -> Result<ServiceSummary, CommandError> {
+        let summary = self.wait_for(context, target, watches)?;
+        let monitor =
+            Duration::from_millis(settings::update_config(summary.service.spec.update).monitor_ms.unwrap_or(0));
+        let mut poll = Poll { deadline: (monotonic() + monitor).min(self.deadline), ..self.poll() };
+        while poll.pause() {
+            if let Some(failure) = total_failure(context, target) {
+                return Err(CommandError::ServiceFailed(failure));
+            }
+        }
+        Ok(summary)
+    }
+
+    /// How long a service that has just converged is watched further.
+    fn aftermath(&self, target: &Target, summary: &ServiceSummary) -> Duration {
+        let spec = &summary.service.spec;
+        match self.fails_fast && !is_proven(target, summary) {
+            true => Duration::from_millis(settings::update_config(spec.update).monitor_ms.unwrap_or(0)),
+            false if target.written.is_some() && !settings::ports(spec).is_empty() => PORT_REPORTS,
+            false => Duration::ZERO,
+        }
+    }
+
+    fn wait_for(
+        &self,
+        context: &mut CommandContext,
+        Target { service, goal, .. }: &Target,
+        watches: &mut Watches<'_>,
+    ) -> Result<ServiceSummary, CommandError> {
+        let (mut poll, mut progress) = (self.poll(), self.progress());
+        let (mut name, mut state) = (service.clone(), None);
+        loop {
+            match observe(&mut context.client, service, goal, poll.read_timeout()) {
+                Ok((summary, convergence)) => {
+                    name.clone_from(&summary.service.spec.annotations.name);
+                    let counts = counts(&summary, goal);
+                    match convergence {
+                        Convergence::Converged => {
+                            progress.finish(&format!("{name}: {counts}"), || slots(&mut context.client, &summary));
+                            return Ok(summary);
+                        }
+                        Convergence::Failed { reason, task } => {
+                            let log = task.map(|task| logs::last_lines(&context.client, task)).unwrap_or_default();
+                            return Err(CommandError::ServiceFailed(ServiceFailure {
+                                service: name,
+                                reason,
+                                task,
+                                log,
+                            }));
+                        }
+                        Convergence::Converging { obstacle } => {
+                            let state = state.insert(if obstacle.is_empty() {
+                                counts
+                            } else {
+                                format!("{counts}; {obstacle}")
+                            });
+                            watches.look_if_due(context, &mut progress)?;
+                            progress.show(&format!("{name}: {state}"), || slots(&mut context.client, &summary));
+                        }
+                    }
+                }
+                Err(error) if is_transient(&error) => {
+                    let outage = format!("waiting for a manager: {}", error.status().message);
+                    progress.show(&format!("{name}: {outage}"), Vec::new);
+                    state = Some(outage);
+                }
+                Err(error) => return Err(cannot("wait for service", &name)(error).into()),
+            }
+            if !poll.pause() {
+                watches.look(context, &mut progress, Duration::ZERO)?;
+                let failure = self.timed_out(&format!("service {name} has not converged"), &state.unwrap_or_default());
+                let hint =
+                    format!("the swarm keeps trying: see `skep service why {name}`, or `skep service wait {name}`");
+                return Err(failure.with_hint(hint).into());
+            }
+        }
+    }
+
+    pub const fn poll(&self) -> Poll {
+        Poll { deadline: self.deadline, pause: FIRST_PAUSE }
+    }
+
+    /// The failure with exit code 4.
+    pub fn timed_out(&self, what: &str, state: &str) -> Failure {
+        Failure::refused(Code::DeadlineExceeded, format!("{what} after {:?}: {state}", self.limit))
+    }
+}
+
+impl Watches<'_> {
+    fn look_if_due(&mut self, context: &mut CommandContext, progress: &mut Progress) -> Result<(), CommandError> {
+        if monotonic() >= self.next_at { self.look(context, progress, REASON_PATIENCE) } else { Ok(()) }
+    }
+
+    fn look(
+        &mut self,
+        context: &mut CommandContext,
+        progress: &mut Progress,
+        patience: Duration,
+    ) -> Result<(), CommandError> {
+        let began = monotonic();
+        for (target, watch) in &mut self.services {
+            if watch.is_none() {
+                // A manager that does not answer would cost this time for each service.
+                let Ok(summary) = context.client.service(&target.service, false, Duration::from_secs(1)) else { break };
+                *watch = Some(FailureWatch::new(summary.service, target));
+            }
+            let Some(watch) = watch else { continue };
+            while let Some(failure) = watch.next_failure(context) {
+                if self.fails_fast {
+                    return Err(CommandError::ServiceFailed(failure));
+                }
+                progress.clear();
+                failures::report(context.out.json, &failure);
+            }
+            watch.warn_of_reasons(context, progress, patience);
+        }
+        // Large services are looked at less often, so that watching them does not slow them down.
+        self.next_at = monotonic() + (10 * monotonic().since(began)).clamp(SHORTEST_LOOK_PAUSE, LONGEST_LOOK_PAUSE);
+        Ok(())
+    }
+}
+
+/// Pauses that grow, so that a quick change is seen at once and a slow one costs the manager little.
+pub struct Poll {
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Poll {
+    /// The time for one read. The last read of a wait gets enough to be answered.
+    pub fn read_timeout(&self) -> Duration {
+        self.deadline.since(monotonic()).clamp(Duration::from_secs(1), Duration::from_secs(5))
+    }
+
+    /// Sleeps until the next read. False if the time is up.
+    pub fn pause(&mut self) -> bool {
+        let left = self.deadline.since(monotonic());
+        std::thread::sleep(self.pause.min(left));
+        self.pause = (self.pause + self.pause / 4).min(LONGEST_PAUSE);
+        !left.is_zero()
+    }
+}
+
+/// Whether a read failed because there is no leader, or because the local manager is restarting.
+pub const fn is_transient(error: &ClientError) -> bool {
+    matches!(Exit::of(error.status().code), Exit::Unavailable | Exit::Unknown)
+}
+
+fn observe(
+    client: &mut Client,
+    service: &str,
+    goal: &Goal,
+    timeout: Duration,
+) -> Result<(ServiceSummary, Convergence), ClientError> {
+    // Before the summary is read: it must not be older than the end of the last of these tasks.
+    let unmoved = match goal {
+        Goal::Replaced(tasks) if !tasks.is_empty() => {
+            let filter = TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(service) };
+            let wanted = client.tasks_as(&filter, false, timeout, |summary| summary.task.id)?;
+            wanted.iter().filter(|id| tasks.contains(id)).count()
+        }
+        _ => 0,
+    };
+    let summary = client.service(service, false, timeout)?;
+    let convergence = match (goal, &summary.update, &summary.tasks) {
+        (Goal::Update | Goal::OwnUpdate(_), Convergence::Converging { .. } | Convergence::Failed { .. }, _) => {
+            summary.update.clone()
+        }
+        (Goal::OwnUpdate(version), ..) if was_rolled_back(&summary.service, *version) => {
+            Convergence::Failed { reason: "the update was rolled back by another command".to_owned(), task: None }
+        }
+        (_, _, Convergence::Converged) if unmoved > 0 => {
+            Convergence::Converging { obstacle: format!("{unmoved} still to move") }
+        }
+        _ => summary.tasks.clone(),
+    };
+    Ok((summary, convergence))
+}
+
+/// An update has had its monitor period, and the tasks of a job have ended.
+fn is_proven(target: &Target, summary: &ServiceSummary) -> bool {
+    summary.service.spec.mode.is_job()
+        || summary.running == 0
+        || target.written.is_some_and(|it| was_updated(&summary.service, it))
+}
+
+/// The last failure of a service that the command has written, if none of its tasks runs.
+fn total_failure(context: &mut CommandContext, target: &Target) -> Option<ServiceFailure> {
+    target.written?;
+    let summary = context.client.service(&target.service, false, Duration::from_secs(1)).ok()?;
+    let is_down = summary.running == 0 && summary.desired > 0 && !summary.service.spec.mode.is_job();
+    is_down.then(|| FailureWatch::new(summary.service, target).last_failure(context)).flatten()
+}
+
+/// Whether a rollback has replaced `version` or a later one. A spec's version is that of the service that it replaced.
+fn was_rolled_back(service: &Service, version: Revision) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    state == Some(UpdateState::RollbackCompleted) && service.spec_version >= Some(version)
+}
+
+/// Whether an update has replaced the service's tasks since the write of `version`.
+fn was_updated(service: &Service, version: Revision) -> bool {
+    service.update_status.is_some() && service.meta.version > version
+}
+
+fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
+    let ServiceSummary { running, desired, completed, up_to_date, .. } = summary;
+    match goal {
+        _ if summary.service.spec.mode.is_job() => {
+            format!("{completed} of {desired} tasks completed, {running} running")
+        }
+        Goal::Update | Goal::OwnUpdate(_) => format!("{up_to_date} of {desired} tasks up to date, {running} running"),
+        Goal::Tasks | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
+    }
+}
+
+/// A line for each slot, those that need attention first. None for a service that is too large to list often.
+fn slots(client: &mut Client, summary: &ServiceSummary) -> Vec<String> {
+    if summary.desired > MAX_LISTED_SLOTS {
+        return Vec::new();
+    }
+    let filter =
+        TaskFilter { desired_states: wanted_states(), ..TaskFilter::of_service(summary.service.id.to_string()) };
+    let mut tasks = client.tasks(&filter, true, Duration::from_secs(1)).unwrap_or_default();
+    tasks.sort_by_cached_key(rows::task_order);
+    tasks.dedup_by(|older, newer| older.name == newer.name);
+    tasks.sort_by_key(|it| matches!(it.task.status.state, TaskState::Running | TaskState::Complete));
+    let width = tasks.iter().map(|it| it.name.len()).max().unwrap_or(0);
+    let line = |it: &TaskSummary| {
+        let status = &it.task.status;
+        format!("  {:width$}  {:9}  {}  {}", it.name, status.state.name(), it.node_name, status.error)
+    };
+    tasks.iter().map(line).collect()
+}
+
+fn wanted_states() -> Vec<TaskState> {
+    TaskState::ALL.into_iter().filter(|state| *state < TaskState::Shutdown).collect()
+}
+
+const DEFAULT_LIMIT: Duration = Duration::from_secs(15 * 60);
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const SHORTEST_LOOK_PAUSE: Duration = Duration::from_millis(200);
+const LONGEST_LOOK_PAUSE: Duration = Duration::from_secs(2);
+const REASON_PATIENCE: Duration = Duration::from_secs(5);
+/// The time that nodes get to report a published port that they cannot open.
+const PORT_REPORTS: Duration = Duration::from_millis(300);
+const MAX_LISTED_SLOTS: u64 = 500;

@@ -1,0 +1,95 @@
+//! `skep service why` and `skep task why`: the manager's explanation, and the last output of the tasks that it names.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde_json::json;
+
+use super::{cannot, logs};
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::{Explanation, Reason, TaskFilter, TaskSummary};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::Failure;
+
+/// The end of one task's output.
+#[derive(Serialize)]
+struct LastOutput {
+    task: ObjectId,
+    name: String,
+    log: Vec<String>,
+}
+
+pub fn service(context: &mut CommandContext, service: &str) -> Result<(), Failure> {
+    let read = context.client.explain_service(service, context.stale, context.timeout);
+    let explanation = read.map_err(cannot("explain service", service))?;
+    let mut seen = BTreeSet::new();
+    let slots = explanation.reasons.iter().filter_map(|reason| reason.tasks.first()).filter(|slot| seen.insert(*slot));
+    let outputs =
+        slots.take(MAX_SLOTS).filter_map(|slot| output_of_slot(context, service, slot)).take(MAX_OUTPUTS).collect();
+    show(context, &explanation, outputs)
+}
+
+pub fn task(context: &mut CommandContext, task: &str) -> Result<(), Failure> {
+    let read = context.client.explain_task(task, context.stale, context.timeout);
+    let explanation = read.map_err(cannot("explain task", task))?;
+    let found = context.client.task(task, true, context.timeout).ok().filter(|_| !explanation.reasons.is_empty());
+    let output =
+        found.and_then(|found| match found.task.service_id.filter(|_| !found.task.status.state.is_terminal()) {
+            Some(service) => output_of_slot(context, &service.to_string(), &found.name),
+            None => output_of(context, found),
+        });
+    show(context, &explanation, Vec::from_iter(output))
+}
+
+/// A reason with the tasks that it applies to.
+pub fn describe(reason: &Reason) -> String {
+    match reason.count.saturating_sub(reason.tasks.len() as u64) {
+        _ if reason.tasks.is_empty() => reason.text.clone(),
+        0 => format!("{}: {}", reason.tasks.join(", "), reason.text),
+        more => format!("{} and {more} more: {}", reason.tasks.join(", "), reason.text),
+    }
+}
+
+/// Of the slot's task that has just ended by itself, or else of the one that is not healthy.
+fn output_of_slot(context: &mut CommandContext, service: &str, slot: &str) -> Option<LastOutput> {
+    let filter = TaskFilter { name_prefixes: vec![format!("{slot}.")], ..TaskFilter::of_service(service) };
+    let mut tasks = context.client.tasks(&filter, true, context.timeout).ok()?;
+    tasks.sort_by_key(|it| Reverse(it.sequence));
+    tasks.truncate(2);
+    let has_ended = |it: &TaskSummary| matches!(it.task.status.state, TaskState::Failed | TaskState::Complete);
+    let is_unhealthy = |it: &TaskSummary| {
+        matches!(it.task.status.state, TaskState::Starting | TaskState::Running) && !it.task.is_serving()
+    };
+    let index = tasks.iter().position(has_ended).or_else(|| tasks.iter().position(is_unhealthy))?;
+    output_of(context, tasks.swap_remove(index))
+}
+
+fn output_of(context: &CommandContext, summary: TaskSummary) -> Option<LastOutput> {
+    let log = logs::last_lines(&context.client, summary.task.id);
+    (!log.is_empty()).then_some(LastOutput { task: summary.task.id, name: summary.name, log })
+}
+
+fn show(context: &mut CommandContext, explanation: &Explanation, outputs: Vec<LastOutput>) -> Result<(), Failure> {
+    if context.out.json {
+        let mut document = json!(explanation);
+        document["output"] = json!(outputs);
+        context.out.document(&document)?;
+        return context.out.flush().map(drop);
+    }
+    context.out.line(&clean(&explanation.summary))?;
+    for reason in &explanation.reasons {
+        context.out.line(&clean(&format!("  {}", describe(reason))))?;
+    }
+    for LastOutput { task, name, log } in outputs {
+        context.out.line(&clean(&format!("last output of {name} (task {task}):")))?;
+        log.iter().try_for_each(|line| context.out.line(&format!("  | {line}")).map(drop))?;
+    }
+    context.out.flush().map(drop)
+}
+
+/// The slots whose tasks are looked at.
+const MAX_SLOTS: usize = 6;
+const MAX_OUTPUTS: usize = 3;

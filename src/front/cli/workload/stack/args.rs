@@ -1,0 +1,96 @@
+//! The grammar of `skep stack`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::front::cli::common::args::LsArgs;
+use crate::front::cli::common::format::FormatArg;
+use crate::front::cli::workload::service::{LogArgs, TaskListArgs, WaitArgs};
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum StackCommand {
+    /// Create or update a stack from Compose files, and wait until its services have converged
+    #[command(alias = "up")]
+    Deploy(DeployArgs),
+    /// Check Compose files, and print them merged and with their variables substituted
+    Config {
+        #[command(flatten)]
+        files: FileArgs,
+        /// Only check; print nothing but warnings and errors
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// List stacks
+    #[command(alias = "list")]
+    Ls(FormatArg),
+    /// List the services of a stack
+    Services {
+        /// The name of the stack
+        stack: String,
+        #[command(flatten)]
+        list: LsArgs,
+    },
+    /// List the tasks of a stack
+    Ps {
+        /// The name of the stack
+        stack: String,
+        #[command(flatten)]
+        list: TaskListArgs,
+    },
+    /// Print the output of a stack's tasks, in time order
+    Logs {
+        /// The name of the stack
+        stack: String,
+        #[command(flatten)]
+        options: LogArgs,
+    },
+    /// Remove the services, secrets, configs and networks of stacks; their tasks stop afterwards
+    #[command(aliases = ["remove", "down"])]
+    Rm {
+        /// The names of the stacks
+        #[arg(value_name = "STACK", required = true)]
+        stacks: Vec<String>,
+        /// With --detach=false, wait until the tasks have ended
+        #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        detach: Option<bool>,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct DeployArgs {
+    /// The name of the stack [default: the top-level `name` of the files]
+    pub stack: Option<String>,
+    #[command(flatten)]
+    pub files: FileArgs,
+    /// Remove the stack's services that the files no longer have
+    #[arg(long)]
+    pub prune: bool,
+    /// Print what would change, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Return at once; else the command waits, for 15m unless --timeout is given
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub detach: Option<bool>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+    /// Send the registry credentials of `docker login` to the nodes
+    #[arg(long)]
+    pub with_registry_auth: bool,
+    /// Accepted for Docker's scripts; skep never resolves a tag to a digest
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "changed", "never"])]
+    pub resolve_image: Option<String>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct FileArgs {
+    /// A Compose file, or - for standard input; a later one overrides an earlier one
+    #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
+    pub compose_file: Vec<PathBuf>,
+    /// A .env file with variables for the Compose files; the environment overrides it; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
+    /// Include the services of this profile; may be repeated [default: $COMPOSE_PROFILES]
+    #[arg(long, value_name = "NAME")]
+    pub profile: Vec<String>,
+}

@@ -1,0 +1,182 @@
+//! `skep stack deploy` and `skep stack rm`. Standard output has a line for each object, or with `--json` an array of them.
+
+use serde_json::{Value, json};
+
+use super::args::DeployArgs;
+use super::files::{self, Disk};
+use super::{tasks_of, with_warnings};
+use crate::base::types::object::Runtime;
+use crate::base::types::{Code, Kind};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::{Exit, Failure};
+use crate::front::cli::common::output::warn;
+use crate::front::cli::workload::service::spec::registry;
+use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
+use crate::front::cli::workload::service::{CommandError, WaitArgs};
+use crate::front::stack::{Action, Plan, Stack, Step, Swarm, Warnings};
+use crate::transport::client::{ClientError, Written};
+
+/// Reads and checks everything that needs no manager.
+pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure> {
+    let project = files::load(&args.files, warnings)?;
+    let name = args.stack.as_deref().or(project.name()?).ok_or_else(|| {
+        Failure::usage("the stack has no name").with_hint("give it as an argument, or as the file's top-level `name`")
+    })?;
+    let mut stack = project.stack(name, &Disk, warnings)?;
+    if args.resolve_image.as_deref().is_some_and(|when| when != "never") {
+        warnings.push("--resolve-image has no effect: skep does not resolve tags to digests".to_owned());
+    }
+    for spec in stack.specs_mut().filter(|_| args.with_registry_auth) {
+        let Runtime::Container(container) = &mut spec.task.runtime else { continue };
+        if !container.is_host() {
+            // A stack mixes private images with public ones, which need no credentials.
+            match registry::credentials(&container.image) {
+                Ok(credentials) => container.registry_auth = credentials,
+                Err(failure) => warnings.push(failure.message),
+            }
+        }
+    }
+    Ok(stack)
+}
+
+pub fn deploy(context: &mut CommandContext, stack: &Stack, args: &DeployArgs) -> Result<(), CommandError> {
+    args.wait.check(args.detach)?;
+    let waiter = Waiter::new(context, args.wait);
+    let json = context.out.json;
+    let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, args.prune, warnings))
+        .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot deploy stack {}", stack.name)))?;
+    let mut report = Report::default();
+    if args.dry_run {
+        plan.steps.iter().try_for_each(|step| report.add(context, step))?;
+        return Ok(report.finish(context)?);
+    }
+    let mut targets = Vec::new();
+    let applied = (0..plan.steps.len()).try_for_each(|index| {
+        let written = apply(context, &mut plan, index)?;
+        targets.extend(target(&plan.steps[index], written));
+        report.add(context, &plan.steps[index])
+    });
+    report.finish(context)?;
+    applied?;
+    // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
+    targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
+    if args.detach == Some(true) { Ok(()) } else { waiter.wait(context, &targets).map(drop) }
+}
+
+/// The service of a step, and what to wait for.
+fn target(step: &Step, written: Option<Written>) -> Option<Target> {
+    let goal = match (step.kind, step.action(), written) {
+        (Kind::Service, Action::Create, _) => Goal::Tasks,
+        (Kind::Service, Action::Update, Some(written)) => Goal::OwnUpdate(written.revision),
+        (Kind::Service, Action::Keep, _) => Goal::Update,
+        _ => return None,
+    };
+    let service = step.id.map_or_else(|| step.name.clone(), |id| id.to_string());
+    Some(Target { service, goal, written: written.map(|written| written.revision) })
+}
+
+/// Goes on after a refusal, such as of a network that another stack uses, and fails at the end.
+pub fn remove(context: &mut CommandContext, stacks: &[String], waits: bool) -> Result<(), Failure> {
+    let waiter = Waiter::new(context, WaitArgs::default());
+    let (mut report, mut refusals) = (Report::default(), Vec::new());
+    let removed = stacks.iter().try_for_each(|name| {
+        let attempted = || format!("cannot remove stack {}", clean(name));
+        let plan = swarm(context).plan_removal(name);
+        let mut plan = plan.map_err(|error| Failure::from(error).while_attempting(attempted))?;
+        if plan.steps.is_empty() {
+            warn(context.out.json, &format!("nothing belongs to the stack {name}"));
+        }
+        (0..plan.steps.len()).try_for_each(|index| match apply(context, &mut plan, index) {
+            Ok(_) => report.add(context, &plan.steps[index]),
+            Err(failure) if failure.exit == Exit::Refused => {
+                refusals.push(failure);
+                Ok(())
+            }
+            Err(failure) => Err(failure),
+        })
+    });
+    report.finish(context)?;
+    refusals.extend(removed.err());
+    if let Some(last) = refusals.pop() {
+        refusals.iter().for_each(|it| warn(context.out.json, &format!("{}: {}", it.attempted, it.message)));
+        return Err(last);
+    }
+    stacks.iter().filter(|_| waits).try_for_each(|name| wait_for_tasks_to_end(context, &waiter, name))
+}
+
+fn wait_for_tasks_to_end(context: &mut CommandContext, waiter: &Waiter, stack: &str) -> Result<(), Failure> {
+    let (mut poll, mut progress) = (waiter.poll(), waiter.progress());
+    loop {
+        let ended = context
+            .client
+            .tasks_as(&tasks_of(stack), false, poll.read_timeout(), |summary| summary.task.status.state.is_terminal());
+        let state = match ended.map(|ended| ended.iter().filter(|has_ended| !**has_ended).count()) {
+            Ok(0) => return Ok(()),
+            Ok(left) => format!("waiting for {left} of its tasks to stop"),
+            Err(error) if is_transient(&error) => format!("waiting for a manager: {}", error.status().message),
+            Err(error) => return Err(error.into()),
+        };
+        progress.show(&format!("{stack}: {state}"), Vec::new);
+        if !poll.pause() {
+            let failure = waiter.timed_out(&format!("stack {stack} has not stopped"), &state);
+            return Err(failure.with_hint(format!("`skep stack ps {stack}` lists them")));
+        }
+    }
+}
+
+fn swarm(context: &mut CommandContext) -> Swarm<'_> {
+    Swarm { client: &mut context.client, timeout: context.timeout }
+}
+
+fn apply(context: &mut CommandContext, plan: &mut Plan, index: usize) -> Result<Option<Written>, Failure> {
+    swarm(context).apply(plan, index).map_err(|error| {
+        let step = &plan.steps[index];
+        let failure = match error {
+            // There is no --change-id: the next run reads what was done.
+            ClientError::OutcomeUnknown { status, .. } => {
+                Failure::refused(Code::Unknown, format!("the outcome is not known: {}", status.message))
+                    .with_hint("run the command again; it does only what is left")
+            }
+            other => other.into(),
+        };
+        failure.while_attempting(|| format!("cannot {} {} {}", step.action().name(), step.kind, clean(&step.name)))
+    })
+}
+
+/// Prints the steps that were taken.
+#[derive(Default)]
+struct Report {
+    rows: Vec<Value>,
+}
+
+impl Report {
+    fn add(&mut self, context: &mut CommandContext, step: &Step) -> Result<(), Failure> {
+        let Step { kind, name, id, changes, replaces_tasks, .. } = step;
+        let action = step.action().name();
+        if context.out.json {
+            self.rows.push(json!({
+                "action": action,
+                "kind": kind.name(),
+                "name": name,
+                "id": id,
+                "changes": changes,
+                "replaces_tasks": replaces_tasks,
+            }));
+            return Ok(());
+        }
+        let mut line = format!("{action:6} {:7} {name}", kind.name());
+        if !changes.is_empty() {
+            line += &format!(": {}{}", changes.join(", "), if *replaces_tasks { " (replaces tasks)" } else { "" });
+        }
+        context.out.line(&clean(&line))?;
+        context.out.flush().map(drop)
+    }
+
+    fn finish(self, context: &mut CommandContext) -> Result<(), Failure> {
+        if context.out.json {
+            context.out.document(&Value::Array(self.rows))?;
+        }
+        context.out.flush().map(drop)
+    }
+}

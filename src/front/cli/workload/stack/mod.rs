@@ -1,0 +1,123 @@
+//! `skep stack`: the command line over [`crate::front::stack`].
+
+mod args;
+mod change;
+mod files;
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::service::{CommandError, cannot, logs, read};
+use crate::base::types::Code;
+use crate::base::types::api::Filter;
+use crate::base::types::workload::{ServiceSummary, TaskFilter};
+use crate::front::cli::common::args::Common;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::{Exit, Failure};
+use crate::front::cli::common::format::{FormatArg, rows};
+use crate::front::cli::common::output::{Output, warn};
+use crate::front::cli::common::parse::FilterTerm;
+use crate::front::stack::{NAMESPACE_LABEL, Warnings, stack_labels};
+
+pub use args::StackCommand;
+
+pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
+    match command {
+        StackCommand::Deploy(args) => {
+            let stack = with_warnings(out.json, |warnings| change::read(args, warnings))?;
+            change::deploy(&mut CommandContext::open(common, out)?, &stack, args)?;
+        }
+        StackCommand::Config { files, quiet } => config(&mut out, files, *quiet)?,
+        StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,
+        StackCommand::Services { stack, list } => {
+            let context = &mut CommandContext::open(common, out)?;
+            require(context, stack)?;
+            let mut list = list.clone();
+            list.filter.push(FilterTerm::Label(NAMESPACE_LABEL.to_owned(), Some(stack.clone())));
+            read::services(context, &list)?;
+        }
+        StackCommand::Ps { stack, list } => {
+            let context = &mut CommandContext::open(common, out)?;
+            // The tasks of a removed stack are listed until they have stopped.
+            let tasks = context.client.tasks_as(&tasks_of(stack), context.stale, context.timeout, drop);
+            if tasks.map_err(Failure::from)?.is_empty() {
+                require(context, stack)?;
+            }
+            read::tasks(context, tasks_of(stack), list)?;
+        }
+        StackCommand::Logs { stack, options } => {
+            let context = &mut CommandContext::open(common, out)?;
+            require(context, stack)?;
+            logs::print(context, tasks_of(stack), options).map_err(cannot("read the logs of stack", stack))?;
+        }
+        StackCommand::Rm { stacks, detach } => {
+            change::remove(&mut CommandContext::open(common, out)?, stacks, *detach == Some(false))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Failure> {
+    let project = with_warnings(out.json, |warnings| {
+        let project = files::load(args, warnings)?;
+        // The shortest name refuses no service name that the real one would allow.
+        project.check(project.name()?.unwrap_or("s"), warnings)?;
+        Ok::<_, Failure>(project)
+    })?;
+    match (quiet, out.json) {
+        (true, _) => return Ok(()),
+        (false, true) => out.document(&project.to_json())?,
+        (false, false) => out.text(&project.to_yaml())?,
+    };
+    out.flush().map(drop)
+}
+
+fn list(context: &mut CommandContext, format: &FormatArg) -> Result<(), Failure> {
+    let services = services_of(context, None)?;
+    let mut stacks: BTreeMap<&String, Vec<&ServiceSummary>> = BTreeMap::new();
+    for summary in &services {
+        if let Some(name) = summary.service.spec.annotations.labels.get(NAMESPACE_LABEL) {
+            stacks.entry(name).or_default().push(summary);
+        }
+    }
+    if let Some(format) = format.get(false) {
+        let rows = stacks.iter().map(|(name, services)| rows::stack(name, services.len()));
+        return format.print(&mut context.out, &rows::STACK, rows).map(drop);
+    }
+    let row = |(name, services): (&String, Vec<&ServiceSummary>)| {
+        // The tasks of a job are not meant to keep running.
+        let lasting = services.iter().filter(|summary| !summary.service.spec.mode.is_job());
+        let (running, desired) = lasting.fold((0, 0), |sum, it| (sum.0 + it.running, sum.1 + it.desired));
+        json!({ "name": name, "services": services.len(), "running": running, "desired": desired })
+    };
+    let columns = [("NAME", "name"), ("SERVICES", "services"), ("RUNNING", "running"), ("DESIRED", "desired")];
+    context.out.rows(&columns, &stacks.into_iter().map(row).collect::<Vec<_>>())?;
+    context.out.flush().map(drop)
+}
+
+fn require(context: &mut CommandContext, stack: &str) -> Result<(), Failure> {
+    if services_of(context, Some(stack))?.is_empty() {
+        let failure = Failure::refused(Code::NotFound, format!("no stack is named {stack}"));
+        return Err(failure.with_hint("`skep stack ls` lists the stacks"));
+    }
+    Ok(())
+}
+
+fn services_of(context: &mut CommandContext, stack: Option<&str>) -> Result<Vec<ServiceSummary>, Failure> {
+    let filter = Filter { labels: stack_labels(stack), ..Filter::default() };
+    let listed = context.client.services(&filter, context.stale, context.timeout);
+    listed.map_err(|error| Failure::from(error).while_attempting(|| "cannot list services".to_owned()))
+}
+
+fn tasks_of(stack: &str) -> TaskFilter {
+    TaskFilter { labels: stack_labels(Some(stack)), ..TaskFilter::default() }
+}
+
+/// Prints the warnings also if `work` fails: an unset variable often explains the error.
+fn with_warnings<T>(json: bool, work: impl FnOnce(&mut Warnings) -> T) -> T {
+    let mut warnings = Warnings::default();
+    let result = work(&mut warnings);
+    warnings.messages().iter().for_each(|warning| warn(json, warning));
+    result
+}
