@@ -10,7 +10,7 @@ use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::DataDir;
 use crate::node::datadir::keys::Keys;
 use crate::transport::net::Pages;
-use crate::worker::agent::Own;
+use crate::worker::agent::SharedIdentity;
 
 #[derive(Debug)]
 pub struct NodeContext {
@@ -20,7 +20,7 @@ pub struct NodeContext {
     pub sockets: Sockets,
     pub pages: Option<Pages>,
     pub metrics: Metrics,
-    pub own: Own,
+    pub own: SharedIdentity,
     /// The keys as read at startup. The current certificate is in `own`.
     pub keys: Keys,
     pub progress: Progress,

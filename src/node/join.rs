@@ -20,7 +20,7 @@ use crate::base::types::{ChangeId, Code, Lineage, NodeId, Status, session};
 use crate::manager::ca;
 use crate::transport::client::{Client, ClientError, TlsTarget};
 use crate::transport::net::requests::is_unreachable_joiner;
-use crate::worker::agent::Own;
+use crate::worker::agent::SharedIdentity;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for all attempts together. While the node waits for an operator, each answer that says so restarts
@@ -373,7 +373,7 @@ pub fn lock(addrs: &[String], keys: &Keys, hello: &Hello) -> Option<Lock> {
 /// for each failed or rejected attempt. Retries the failed addresses until `ended` returns true.
 pub fn find_peers(
     addrs: Vec<String>,
-    own: &Own,
+    own: &SharedIdentity,
     hello: &dyn Fn() -> Hello,
     found: impl Fn(NodeId, String),
     failed: impl Fn(Status),

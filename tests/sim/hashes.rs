@@ -1,7 +1,7 @@
 //! Replicas that are not what they should be: who notices, who stops, and that the others lose nothing.
 
 use skep::raft::Stop;
-use skep::raft::journal::Happened;
+use skep::raft::journal::JournalEvent;
 use skep::types::NodeId;
 
 use crate::node::Cause;
@@ -23,7 +23,7 @@ fn settled(seed: u64) -> (World, NodeId, bool) {
 fn handed_over(world: &World, bad: NodeId, before: u64) {
     let taken = world.ids().into_iter().any(|id| id != bad && world.leads(id) && world.term(id) > before);
     assert!(taken, "nobody has taken over from the leader that fenced itself");
-    assert!(world.happened.iter().any(|(id, what)| *id == bad && matches!(what, Happened::HandsOver { .. })));
+    assert!(world.happened.iter().any(|(id, what)| *id == bad && matches!(what, JournalEvent::HandsOver { .. })));
 }
 
 #[test]
@@ -102,7 +102,8 @@ fn an_alarm_without_a_majority_is_said_once_for_each_mark_and_shown_as_long_as_i
         // Pings repeat the marks every second or so.
         world.run_for(ms(30_000));
         for id in world.ids() {
-            let told = |(at, what): &&(NodeId, Happened)| *at == id && matches!(what, Happened::HashesDiffer { .. });
+            let told =
+                |(at, what): &&(NodeId, JournalEvent)| *at == id && matches!(what, JournalEvent::HashesDiffer { .. });
             let mut marks: Vec<_> = world.happened.iter().filter(told).map(|(_, what)| *what).collect();
             let told = marks.len();
             marks.dedup();

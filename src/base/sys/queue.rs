@@ -15,6 +15,10 @@ use crossbeam_channel::TryRecvError;
 use super::metrics::Gauge;
 use super::time::{Instant, monotonic};
 
+// Released names.
+#[doc(hidden)]
+pub use self::Notifier as Bell;
+
 /// The queue was full; here is what was not queued.
 #[derive(Debug)]
 pub struct Full<T>(pub T);
@@ -301,9 +305,9 @@ impl<T> Latest<T> {
 /// Wakes a thread that has several queues: senders ring after they have queued, the thread waits on the bell and then
 /// looks at every queue in its own order. Rings while one is pending cost nothing and wake nobody twice.
 #[derive(Debug)]
-pub struct Bell(Arc<BellState>);
+pub struct Notifier(Arc<BellState>);
 
-/// The waiting end of a [`Bell`].
+/// The waiting end of a [`Notifier`].
 #[derive(Debug)]
 pub struct Waiter(Arc<BellState>);
 
@@ -317,12 +321,12 @@ struct BellState {
 }
 
 /// A bell and its waiter.
-pub fn bell() -> (Bell, Waiter) {
+pub fn bell() -> (Notifier, Waiter) {
     let belfry = Arc::new(BellState { rung: AtomicBool::new(false), bells: AtomicUsize::new(1), bed: Bed::default() });
-    (Bell(belfry.clone()), Waiter(belfry))
+    (Notifier(belfry.clone()), Waiter(belfry))
 }
 
-impl Bell {
+impl Notifier {
     /// Wakes the waiter, or makes its next wait return at once.
     pub fn ring(&self) {
         if !self.0.rung.swap(true, Ordering::SeqCst) {
@@ -331,14 +335,14 @@ impl Bell {
     }
 }
 
-impl Clone for Bell {
+impl Clone for Notifier {
     fn clone(&self) -> Self {
         self.0.bells.fetch_add(1, Ordering::SeqCst);
         Self(self.0.clone())
     }
 }
 
-impl Drop for Bell {
+impl Drop for Notifier {
     fn drop(&mut self) {
         self.0.bells.fetch_sub(1, Ordering::SeqCst);
         self.0.bed.wake();

@@ -27,7 +27,7 @@ use super::machine::{Durable, Machine};
 use super::{Applied, Effects, Event, FetchSnapshot, Leadership, Outgoing, Replicated, Reply, Report, Stop};
 use crate::base::sys::heavy::Heavy;
 use crate::base::sys::metrics::{Counter, Gauge, Histogram, Metrics};
-use crate::base::sys::queue::{self, Bell, Receiver, Sender, Waiter, Waker};
+use crate::base::sys::queue::{self, Notifier, Receiver, Sender, Waiter, Waker};
 use crate::base::sys::stage::Stage;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
@@ -112,7 +112,7 @@ pub struct Handle {
     urgent: Sender<Box<Event>>,
     appends: Sender<Box<Event>>,
     requests: Sender<QueuedRequest>,
-    bell: Bell,
+    bell: Notifier,
     shared: Arc<Shared>,
 }
 

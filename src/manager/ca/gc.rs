@@ -12,7 +12,7 @@ use crate::base::sys::entropy::Entropy;
 use crate::base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Token};
 use crate::base::types::{Change, ChangeId, Kind, Object, ObjectId, Operation, Role, Timestamp};
 use crate::consensus::store::State;
-use crate::manager::term::{Effect, Ended, Event, Service};
+use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
 
 /// The leader's service beside the three calls. What it does, each time it looks:
 ///
@@ -33,7 +33,7 @@ use crate::manager::term::{Effect, Ended, Event, Service};
 ///   that the swarm no longer has, at once.
 ///
 /// Every change names the version that it was decided from: a node that completes its join meanwhile stays.
-pub struct Janitor {
+pub struct GarbageCollector {
     entropy: Box<dyn Entropy + Send>,
     skew: Skew,
     /// Objects with a change that has not ended.
@@ -65,16 +65,16 @@ struct Now {
     many_managers: bool,
 }
 
-impl std::fmt::Debug for Janitor {
+impl std::fmt::Debug for GarbageCollector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Janitor")
+        f.debug_struct("GarbageCollector")
             .field("under_way", &self.under_way)
             .field("due_ms", &self.due_ms)
             .finish_non_exhaustive()
     }
 }
 
-impl Janitor {
+impl GarbageCollector {
     /// A service that draws the serial numbers of certificates from `entropy`.
     pub fn new(entropy: Box<dyn Entropy + Send>, skew: Skew) -> Self {
         let (looked_ms, begun_ms, due_ms) = (None, u64::MAX, None);
@@ -232,7 +232,7 @@ impl Janitor {
     }
 }
 
-impl Service for Janitor {
+impl LeaderLoop for GarbageCollector {
     fn name(&self) -> &'static str {
         "janitor"
     }

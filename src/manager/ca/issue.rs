@@ -26,7 +26,7 @@ pub enum Decision {
 
 /// What a request for a certificate comes to, if it is permitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum IssueKind {
     /// A node of this role, for a token.
     Newcomer(Role),
     /// A new certificate for this node.
@@ -34,7 +34,7 @@ pub enum Wish {
 }
 
 /// Who may have what they wish for now. Asked before anything is signed, which takes longer than everything else.
-pub type Permit<'a> = &'a mut dyn FnMut(Wish) -> Result<(), Status>;
+pub type Permit<'a> = &'a mut dyn FnMut(IssueKind) -> Result<(), Status>;
 
 /// The node that a request is for: the caller's own, or the one that its change makes.
 pub fn subject(state: &State, caller: &Caller, request: &IssueRequest) -> NodeId {
@@ -117,7 +117,7 @@ fn renew(
         // Nothing would come of it but the answer that the node has already, however often it asks.
         signer(cluster).map_err(|why| not_issued(node.id, &why.message))?;
     }
-    permit(Wish::Renewal(node.id))?;
+    permit(IssueKind::Renewal(node.id))?;
     // Only now: to check a signature takes as long as hundreds of refusals.
     pki::check_request(&request.csr)?;
     // Who shows a certificate in force has it, and has come, though it never said so: those who have not are counted, and
@@ -212,7 +212,7 @@ fn admit(
         let hint = format!("print a {wanted} token on any manager with `skep token show --role {wanted}`");
         return Err(Status::new(Code::InvalidArgument, message).with_hint(hint));
     }
-    permit(Wish::Newcomer(role))?;
+    permit(IssueKind::Newcomer(role))?;
     pki::check_request(&request.csr)?;
     let waiting = |why: String| Certificate {
         csr: request.csr.clone(),

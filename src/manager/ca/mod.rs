@@ -15,7 +15,7 @@
 //!    `skep node approve`, which is valid once and for 24 hours.
 //! 4. Every other caller needs a token, including one with another swarm's certificate. That is one of the swarm's two
 //!    tokens, or a token with conditions. The matching token determines the role and the labels.
-//! 5. The caller then needs a permit from [`Gate`]. Nothing is signed before that, because signing is the slowest step.
+//! 5. The caller then needs a permit from [`RateLimiter`]. Nothing is signed before that, because signing is the slowest step.
 //!
 //! # Guarantees
 //!
@@ -30,14 +30,14 @@
 //!   the certificate. An unreadable request is refused and leaves no record, so only a record from elsewhere, such as a
 //!   restored store, can end as [`IssuanceState::Failed`].
 //! - A swarm that cannot sign, because its key is missing or broken, still accepts the request. The node keeps its
-//!   certificate and waits as [`IssuanceState::Pending`] or [`IssuanceState::Renew`], and [`Janitor`] signs later. A
+//!   certificate and waits as [`IssuanceState::Pending`] or [`IssuanceState::Renew`], and [`GarbageCollector`] signs later. A
 //!   new node that needs approval waits in the same way.
 //! - Secrets are compared in constant time. No answer contains a private key or a token.
 //!
 //! # Limits
 //!
-//! A leaked token cannot fill the store. [`Gate`] admits new nodes at a bounded rate, and refuses them while their role
-//! has too many unfinished joins. [`Janitor`] removes an unfinished join after an hour, although a few may wait a month
+//! A leaked token cannot fill the store. [`RateLimiter`] admits new nodes at a bounded rate, and refuses them while their role
+//! has too many unfinished joins. [`GarbageCollector`] removes an unfinished join after an hour, although a few may wait a month
 //! for approval. It removes an ended token after a day.
 //!
 //! Once a leaked token is replaced, its unfinished joins do not keep others out: a flood of workers that never
@@ -72,9 +72,17 @@ mod issue;
 mod rate_limiter;
 pub mod rotation;
 
-pub use gc::{Janitor, Skew};
-pub use issue::{Clock, Decision, Permit, Wish, in_words, issue, may_come_back, subject};
-pub use rate_limiter::Gate;
+pub use gc::{GarbageCollector, Skew};
+pub use issue::{Clock, Decision, IssueKind, Permit, in_words, issue, may_come_back, subject};
+pub use rate_limiter::RateLimiter;
+
+// Released names.
+#[doc(hidden)]
+pub use self::GarbageCollector as Janitor;
+#[doc(hidden)]
+pub use self::IssueKind as Wish;
+#[doc(hidden)]
+pub use self::RateLimiter as Gate;
 
 /// What the first manager begins with.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use crate::consensus::store::State;
 ///
 /// Not replicated: a new leader begins with a full bucket, and finds the nodes in its store.
 #[derive(Clone, Debug)]
-pub struct Gate {
+pub struct RateLimiter {
     /// Thousandths of a permit.
     permits: u64,
     /// When they were counted.
@@ -27,7 +27,7 @@ pub struct Gate {
     forgot_ms: u64,
 }
 
-impl Default for Gate {
+impl Default for RateLimiter {
     fn default() -> Self {
         Self {
             permits: BURST * 1000,
@@ -40,7 +40,7 @@ impl Default for Gate {
     }
 }
 
-impl Gate {
+impl RateLimiter {
     /// Takes a permit for a newcomer that a token admits. `now_ms` is any clock that does not go back.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ use crate::base::pki;
 use crate::base::types::object::{Cluster, IssuanceState, Node, RootRotation, RotationProgress, Standing};
 use crate::base::types::{Change, ChangeId, Kind, MemberRole, NodeId, Object, Operation, Timestamp};
 use crate::consensus::store::State;
-use crate::manager::term::{Effect, Event, Service};
+use crate::manager::term::{Effect, Event, LeaderLoop};
 
 /// The service. It keeps nothing that the store does not say, but when it last did what.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub struct Rotation {
     next_look_ms: Option<u64>,
 }
 
-impl Service for Rotation {
+impl LeaderLoop for Rotation {
     fn name(&self) -> &'static str {
         "rotation"
     }

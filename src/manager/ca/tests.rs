@@ -84,8 +84,8 @@ impl Swarm {
             Decision::Propose(change) => {
                 let node_id = subject(&self.state, caller, &request);
                 match wish {
-                    Some(Wish::Newcomer(_)) => assert!(node_of(&self.state, node_id).is_none()),
-                    Some(Wish::Renewal(node)) => assert!(node == node_id && node_of(&self.state, node).is_some()),
+                    Some(IssueKind::Newcomer(_)) => assert!(node_of(&self.state, node_id).is_none()),
+                    Some(IssueKind::Renewal(node)) => assert!(node == node_id && node_of(&self.state, node).is_some()),
                     None => panic!("it was not asked whether this is permitted"),
                 }
                 match self.commit(&change) {

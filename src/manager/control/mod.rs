@@ -37,7 +37,7 @@ use crate::base::types::api::{Answer, BackupRequest, Call, CertificateReport, Li
 use crate::base::types::error::{Code, Status};
 use crate::base::types::limits::MAX_CHANGE_BYTES;
 use crate::base::types::{ClusterId, NodeId, ObjectId, Outcome, Revision, Standing};
-use crate::consensus::store::{News, Store};
+use crate::consensus::store::{RecentChanges, Store};
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::requests::{Pull, Step};
 
@@ -96,7 +96,7 @@ impl Feed {
     }
 
     /// Whether a pull may find something after these news.
-    pub fn has_news(&mut self, news: &News) -> bool {
+    pub fn has_news(&mut self, news: &RecentChanges) -> bool {
         match self {
             Self::Watch(watch) => watch.has_news(news),
             Self::Backup(_) => true,
@@ -178,7 +178,7 @@ impl Control {
         &self.store
     }
 
-    /// Decides what to do with a request, as [`Service::decide`](crate::transport::net::requests::Service::decide) wants it.
+    /// Decides what to do with a request, as [`Responder::decide`](crate::transport::net::requests::Responder::decide) wants it.
     /// `now_ms` is the wall clock, for the times of objects. Calls of the CA are not known here.
     pub fn decide(&self, request: &Incoming, attempt: u32, confirmed: bool, now_ms: u64) -> Step<Feed> {
         if let Some(step) = self.stranger(request, confirmed) {
@@ -280,7 +280,7 @@ impl Control {
     }
 
     /// Turns the outcome of a proposed change into the caller's answer, as
-    /// [`Service::ended`](crate::transport::net::requests::Service::ended) wants it.
+    /// [`Responder::ended`](crate::transport::net::requests::Responder::ended) wants it.
     pub fn ended(&self, request: &Incoming, object: Option<ObjectId>, outcome: &Outcome) -> Step<Feed> {
         if let (Outcome::Committed(revision), Some(id)) = (outcome, object) {
             // Every client of every write waits for this one: it takes no more memory than it is long.
@@ -296,7 +296,7 @@ impl Control {
 
     /// The newest changes, of those that were not given yet, for [`Feed::has_news`]. With `may_wait` none while they are few and
     /// safe in the ring: to ask a thousand watchers about a few takes as long as about many.
-    pub fn news(&mut self, may_wait: bool) -> Option<News> {
+    pub fn news(&mut self, may_wait: bool) -> Option<RecentChanges> {
         let news = self.store.news(self.looked_at, NEWS_BYTES);
         let is_little = || news.bytes_after(self.looked_at).is_some_and(|bytes| bytes < WAITING_BYTES);
         if may_wait && is_little() && self.store.ring_bytes() >= ROOMY_BYTES {
@@ -306,7 +306,7 @@ impl Control {
         Some(news)
     }
 
-    /// The next part of a stream, as [`Service::pull`](crate::transport::net::requests::Service::pull) wants it.
+    /// The next part of a stream, as [`Responder::pull`](crate::transport::net::requests::Responder::pull) wants it.
     pub fn pull(&self, now: Instant, feed: &mut Feed, room: usize) -> Pull {
         match feed {
             Feed::Watch(watch) => watch.pull(&self.store, now, room),

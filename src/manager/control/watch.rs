@@ -12,7 +12,7 @@ use crate::base::sys::time::Instant;
 use crate::base::types::api::{Filter, WatchEvent, WatchItem, WatchRequest};
 use crate::base::types::error::{Code, Status};
 use crate::base::types::{Kind, Object, ObjectId, Revision, Selector};
-use crate::consensus::store::{Cursor, Event, EventBatch, News, Search, State, Store, WatchError};
+use crate::consensus::store::{Cursor, Event, EventBatch, RecentChanges, Search, State, Store, WatchError};
 use crate::transport::net::requests::Pull;
 
 use super::{filter, query, redact};
@@ -49,7 +49,7 @@ pub struct Watch {
     /// Taken from the ring and wanted, at least in part; not yet sent. Shared with the ring and the other watchers.
     /// Without any, everything up to the cursor was sent or does not match.
     taken: VecDeque<Arc<EventBatch>>,
-    /// What is taken is little, and all that it wants of the latest [`News`]. The next ones bring the rest: in the ring each of a thousand
+    /// What is taken is little, and all that it wants of the latest [`RecentChanges`]. The next ones bring the rest: in the ring each of a thousand
     /// watchers would go through everything that came since.
     awaits_news: bool,
     /// The last position that the watcher was told by a mark (or by the beginning), and when.
@@ -164,7 +164,7 @@ impl Watch {
 
     /// The store has moved by `news`: whether a pull may find something. What the watcher does not want is passed here, and a
     /// mark tells of it when it is due. Whoever calls this shows it all news, at the latest when a rest ends.
-    pub fn has_news(&mut self, news: &News) -> bool {
+    pub fn has_news(&mut self, news: &RecentChanges) -> bool {
         let has_room = std::mem::take(&mut self.awaits_news) || self.taken.is_empty();
         let filter = &self.request.filter;
         let is_quick = filter::values(filter) <= QUICK && filter.id_prefixes.is_empty();

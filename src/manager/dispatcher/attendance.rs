@@ -14,7 +14,7 @@ const CUT_OFF: Duration = Duration::from_secs(5);
 
 /// Who keeps a session here, and who was vouched for since the last round. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Attendance(Arc<Mutex<Lists>>);
+pub struct SessionTable(Arc<Mutex<Lists>>);
 
 #[derive(Debug, Default)]
 pub(super) struct Lists {
@@ -41,11 +41,11 @@ pub(super) struct Lists {
 /// A node's place among those that are here, until this is dropped.
 #[derive(Debug)]
 pub struct Place {
-    attendance: Attendance,
+    attendance: SessionTable,
     node_id: NodeId,
 }
 
-impl Attendance {
+impl SessionTable {
     pub(super) fn lists(&self) -> MutexGuard<'_, Lists> {
         self.0.lock().expect("no code panics while it holds this lock")
     }

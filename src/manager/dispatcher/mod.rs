@@ -48,7 +48,7 @@ pub mod presence;
 mod routes;
 pub(crate) mod status;
 
-use presence::{Attendance, Place};
+use presence::{Place, SessionTable};
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -81,7 +81,7 @@ pub struct Session {
 pub fn session(
     now: Instant,
     store: &Arc<Store>,
-    attendance: &Attendance,
+    attendance: &SessionTable,
     request: &Incoming,
     confirmed: bool,
 ) -> Step<Session> {

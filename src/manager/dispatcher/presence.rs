@@ -22,9 +22,9 @@ use crate::base::types::session::LEASE;
 pub use crate::base::types::session::{MISSED, VOUCH};
 use crate::base::types::{Change, ChangeId, Kind, NodeId, Object, Operation, Timestamp};
 use crate::consensus::store::State;
-use crate::manager::term::{Effect, Event, MAX_UNDER_WAY, Service};
+use crate::manager::term::{Effect, Event, LeaderLoop, MAX_UNDER_WAY};
 
-pub use super::attendance::{Attendance, Place};
+pub use super::attendance::{Place, SessionTable};
 
 mod monotonic;
 #[cfg(test)]
@@ -33,6 +33,10 @@ mod transitions;
 
 pub(crate) use monotonic::MonotonicPresence;
 use transitions::Transitions;
+
+// Released names.
+#[doc(hidden)]
+pub use self::SessionTable as Attendance;
 
 /// A node with two sessions for so many rounds of the default period is two machines. One that was moved to another address leaves a
 /// session behind that lasts a minute at most.
@@ -45,7 +49,7 @@ const RECOVERY_GRACE: Duration = Duration::from_secs(120);
 /// The leader's service.
 #[derive(Debug)]
 pub struct Presence {
-    attendance: Attendance,
+    attendance: SessionTable,
     /// Rounds without a word of each node that should be there. In rounds and not in time: a leader that was frozen for an hour
     /// makes nobody silent.
     missed: BTreeMap<NodeId, u32>,
@@ -73,7 +77,7 @@ pub struct Presence {
 
 impl Presence {
     /// A service for one term.
-    pub fn new(attendance: Attendance) -> Self {
+    pub fn new(attendance: SessionTable) -> Self {
         let mut lists = attendance.lists();
         lists.services += 1;
         lists.vouched.clear();
@@ -229,7 +233,7 @@ impl Drop for Presence {
     }
 }
 
-impl Service for Presence {
+impl LeaderLoop for Presence {
     fn name(&self) -> &'static str {
         "presence"
     }

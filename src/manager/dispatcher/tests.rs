@@ -52,10 +52,10 @@ fn incoming(call: Call, node_id: NodeId, body: Vec<u8>) -> Incoming {
 }
 
 fn open(swarm: &Swarm, node_id: NodeId, confirmed: bool) -> Step<Session> {
-    open_at(swarm, &Attendance::default(), node_id, confirmed)
+    open_at(swarm, &SessionTable::default(), node_id, confirmed)
 }
 
-fn open_at(swarm: &Swarm, attendance: &Attendance, node_id: NodeId, confirmed: bool) -> Step<Session> {
+fn open_at(swarm: &Swarm, attendance: &SessionTable, node_id: NodeId, confirmed: bool) -> Step<Session> {
     let request = SessionRequest { description: NodeDescription::default(), issuer: String::new() };
     session(
         at(6000),
@@ -86,7 +86,7 @@ fn read(pull: Pull) -> SessionItem {
 
 #[test]
 fn a_manager_without_a_leader_keeps_no_sessions() {
-    let (swarm, attendance) = (Swarm::new(), Attendance::default());
+    let (swarm, attendance) = (Swarm::new(), SessionTable::default());
     let Step::Stream(mut session) = open_at(&swarm, &attendance, WORKER, false) else { panic!("it is refused") };
     read(session.pull(at(0), 1 << 20));
     attendance.led(at(1000), false);
@@ -242,7 +242,7 @@ fn what_would_spoil_a_terminal_is_refused() {
     let garbage = incoming(Call::Report, WORKER, vec![1, 2, 3]);
     assert!(matches!(report::<()>(&swarm.state, &garbage, false, NOW_MS), Step::Refuse(_)));
     let nobody = Incoming { caller: Caller::Local, ..incoming(Call::Session, WORKER, garbage.body.to_vec()) };
-    assert!(matches!(session(at(0), &swarm.state, &Attendance::default(), &nobody, false), Step::Refuse(_)));
+    assert!(matches!(session(at(0), &swarm.state, &SessionTable::default(), &nobody, false), Step::Refuse(_)));
 }
 
 #[test]

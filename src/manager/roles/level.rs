@@ -11,7 +11,7 @@ use crate::base::types::api::FEATURE_LEVEL;
 use crate::base::types::object::Cluster;
 use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Object, Operation, Status, Timestamp};
 use crate::consensus::store::State;
-use crate::manager::term::{Effect, Event, Service};
+use crate::manager::term::{Effect, Event, LeaderLoop};
 
 /// The level that each manager showed in its last hello to this one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -71,7 +71,7 @@ impl LevelRaiser {
     }
 }
 
-impl Service for LevelRaiser {
+impl LeaderLoop for LevelRaiser {
     fn name(&self) -> &'static str {
         "feature level"
     }

@@ -18,7 +18,7 @@
 //! follows without another request.
 //!
 //! Members are removed one at a time, so each removal is checked against the result of the previous one. A blocked step
-//! is retried every [`RETRY_MS`] and after any change. [`phase`] describes a node's progress, and [`Service::notices`]
+//! is retried every [`RETRY_MS`] and after any change. [`phase`] describes a node's progress, and [`LeaderLoop::notices`]
 //! gives the reason why it is blocked, which only the leader knows.
 //!
 //! Not here: whether a demotion or removal may be requested (`control`), certificates (`ca`), the quorum guard and the
@@ -33,7 +33,7 @@ use crate::base::types::{
     Change, ChangeId, Kind, Member, MemberRole, NodeId, Object, Operation, Role, Term, Timestamp,
 };
 use crate::consensus::store::State;
-use crate::manager::term::{Effect, Ended, Event, Service};
+use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
 
 pub(crate) mod level;
 mod phase;
@@ -218,7 +218,7 @@ impl Roles {
     }
 }
 
-impl Service for Roles {
+impl LeaderLoop for Roles {
     fn name(&self) -> &'static str {
         "roles"
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Effect, Ended, Event, Service};
+use super::{Effect, Ended, Event, LeaderLoop};
 use crate::base::codec::digest128;
 use crate::base::types::{Change, ChangeId, Code, Kind, NodeId, Status, Term};
 use crate::consensus::store::State;
@@ -17,7 +17,7 @@ pub struct Machine {
     /// id is the only one: a worker that could work out the next id of a service would use it up, and nothing that the
     /// service asks for would ever be done, though it hears that it was.
     salt: u128,
-    services: Vec<Box<dyn Service>>,
+    services: Vec<Box<dyn LeaderLoop>>,
     /// What was asked for and has not ended: whose it is, and the service's own name for it.
     under_way: BTreeMap<u64, (usize, u64)>,
     next_token: u64,
@@ -45,7 +45,7 @@ pub struct View<'a> {
 
 /// Why to look.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct News {
+pub struct Changes {
     /// It is not known what changed, or it concerns everyone: the beginning, the members, the clock.
     pub everything: bool,
     /// Kinds of object of which some changed.
@@ -75,7 +75,7 @@ pub enum Work {
 impl Machine {
     /// The services of `term`. `first_token` and what follows name their requests; no two terms of a process may share any.
     /// `salt` is random, and keeps the ids of changes from being guessed.
-    pub fn new(term: Term, first_token: u64, salt: u128, services: Vec<Box<dyn Service>>) -> Self {
+    pub fn new(term: Term, first_token: u64, salt: u128, services: Vec<Box<dyn LeaderLoop>>) -> Self {
         Self { term, salt, services, under_way: BTreeMap::new(), next_token: first_token }
     }
 
@@ -99,13 +99,13 @@ impl Machine {
         self.services.iter().flat_map(|service| service.notices(state)).collect()
     }
 
-    /// See [`Service::clock_stepped`]. A look at everything must follow.
+    /// See [`LeaderLoop::clock_stepped`]. A look at everything must follow.
     pub(crate) fn clock_stepped(&mut self, by_ms: i64) {
         self.services.iter_mut().for_each(|service| service.clock_stepped(by_ms));
     }
 
     /// Lets those look whom the news concern, or whose time has come.
-    pub fn look(&mut self, view: View<'_>, news: &News) -> Vec<Request> {
+    pub fn look(&mut self, view: View<'_>, news: &Changes) -> Vec<Request> {
         let View { now_ms, state, here, reachable } = view;
         let mut requests = Vec::new();
         for index in 0..self.services.len() {
@@ -171,7 +171,7 @@ mod tests {
         heard: Arc<Mutex<Vec<String>>>,
     }
 
-    impl Service for Recorder {
+    impl LeaderLoop for Recorder {
         fn name(&self) -> &'static str {
             self.name
         }
@@ -212,13 +212,13 @@ mod tests {
         fn new(services: &[(&'static str, Kind, u64, Option<u64>)]) -> Self {
             let heard = Arc::new(Mutex::new(Vec::new()));
             let services = services.iter().map(|&(name, kind, asks, due)| {
-                Box::new(Recorder { name, kind, asks, due, heard: heard.clone() }) as Box<dyn Service>
+                Box::new(Recorder { name, kind, asks, due, heard: heard.clone() }) as Box<dyn LeaderLoop>
             });
             let machine = Machine::new(Term(7), 100, 5, services.collect());
             Self { machine, heard, state: State::bootstrap(Lineage(1), NodeId(1), "a:1") }
         }
 
-        fn look(&mut self, now_ms: u64, news: &News) -> Vec<Request> {
+        fn look(&mut self, now_ms: u64, news: &Changes) -> Vec<Request> {
             let view = View { now_ms, state: &self.state, here: NodeId(1), reachable: &[] };
             self.machine.look(view, news)
         }
@@ -229,15 +229,15 @@ mod tests {
         }
     }
 
-    fn of(kinds: &[Kind]) -> News {
-        News { everything: false, kinds: kinds.iter().copied().collect() }
+    fn of(kinds: &[Kind]) -> Changes {
+        Changes { everything: false, kinds: kinds.iter().copied().collect() }
     }
 
     #[test]
     fn each_looks_at_what_concerns_it_and_when_its_time_has_come() {
         let mut term = Term7::new(&[("a", Kind::Node, 0, None), ("b", Kind::Secret, 0, Some(50))]);
         assert_eq!(term.machine.next_deadline(), Some(50));
-        term.look(1, &News { everything: true, ..News::default() });
+        term.look(1, &Changes { everything: true, ..Changes::default() });
         term.heard(&["a looks at 1", "b looks at 1"]);
         term.look(2, &of(&[Kind::Config]));
         term.heard(&[]);

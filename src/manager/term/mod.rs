@@ -1,6 +1,6 @@
 //! The leader's background loops, which watch the store and correct what differs from the desired state.
 //!
-//! A [`Service`] here is one such loop, not the Swarm object. It is a machine: it reads the state, returns [`Effect`]s,
+//! A [`LeaderLoop`] here is one such loop, not the Swarm object. It is a machine: it reads the state, returns [`Effect`]s,
 //! and learns their results from [`Event::Outcome`]. Services live for one term. Each leader starts new ones, which
 //! find all unfinished work in the store. [`Machine`] runs the services of one term. It gives each the events that
 //! concern it, keeps their requests separate, and limits the number of requests.
@@ -9,7 +9,7 @@
 //!
 //! - The first event is an [`Event::Look`] at a state that holds everything committed in earlier terms.
 //! - Another look follows shortly after a change to the members or to an object of a kind that the service
-//!   [`concerns`](Service::concerns). Many changes can share one look. A look also comes at [`Service::next_deadline`].
+//!   [`concerns`](LeaderLoop::concerns). Many changes can share one look. A look also comes at [`LeaderLoop::next_deadline`].
 //! - Every effect has exactly one outcome, unless the term ends first. No event follows the end of the term.
 //! - Changes carry the term. One that is applied under a later leader is refused with [`Refusal::TermChanged`], so a
 //!   deposed leader's service writes nothing.
@@ -25,13 +25,19 @@
 
 mod machine;
 
-pub use machine::{MAX_UNDER_WAY, Machine, News, Request, View, Work};
+pub use machine::{Changes, MAX_UNDER_WAY, Machine, Request, View, Work};
 
 use crate::base::types::{Change, Kind, NodeId, Refusal, Revision, Status};
 use crate::consensus::store::State;
 
+// Released names.
+#[doc(hidden)]
+pub use self::Changes as News;
+#[doc(hidden)]
+pub use self::LeaderLoop as Service;
+
 /// One thing that a leader sees to. A function of its events: no clock, no I/O, no randomness.
-pub trait Service: Send {
+pub trait LeaderLoop: Send {
     /// For logs.
     fn name(&self) -> &'static str;
 
@@ -41,7 +47,7 @@ pub trait Service: Send {
     }
 
     /// Takes one event and says what must be done, in order. `now_ms`: the wall clock, which may be set back or forward;
-    /// when it is, the service hears [`Service::clock_stepped`] and looks again.
+    /// when it is, the service hears [`LeaderLoop::clock_stepped`] and looks again.
     fn step(&mut self, now_ms: u64, event: Event<'_>) -> Vec<Effect>;
 
     /// The wall clock was stepped by so much, forward if positive. The service moves the times that it keeps by as much, so that
@@ -53,7 +59,7 @@ pub trait Service: Send {
         Vec::new()
     }
 
-    /// When to look again though nothing changes, by the clock of [`Service::step`]; `None`: not before something does.
+    /// When to look again though nothing changes, by the clock of [`LeaderLoop::step`]; `None`: not before something does.
     fn next_deadline(&self) -> Option<u64>;
 }
 

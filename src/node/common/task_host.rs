@@ -16,7 +16,7 @@ use crate::base::types::object::NodeDescription;
 use crate::base::types::workload::wire::ShutdownState;
 use crate::base::types::{Code, NodeId, Status};
 use crate::transport::client::{Client, ClientError};
-use crate::worker::agent::{Link, Own};
+use crate::worker::agent::{Link, SharedIdentity};
 use crate::worker::executor::{Detach, NodeInfo};
 use crate::worker::tasks::{Connector, TaskManager};
 
@@ -43,7 +43,7 @@ pub enum Source {
 
 #[derive(Clone, Debug)]
 struct Uplink {
-    own: Own,
+    own: SharedIdentity,
     source: Arc<Mutex<Option<Source>>>,
     /// The managers to ask in place of [`Source::Local`], the next one first.
     fallback: Arc<Mutex<VecDeque<(NodeId, String)>>>,
@@ -54,7 +54,7 @@ impl TaskHost {
         config: &Config,
         options: Options,
         is_worker: bool,
-        own: &Own,
+        own: &SharedIdentity,
         metrics: &Metrics,
     ) -> std::io::Result<Self> {
         let addresses = Addresses::of(config, &options, own.identity().node_id, is_worker);

@@ -7,7 +7,7 @@ use super::keys::KeyStore;
 use crate::base::pki::NodeIdentity;
 use crate::node::common::StartError;
 use crate::worker::agent::reserve;
-use crate::worker::agent::run::Keep;
+use crate::worker::agent::run::IdentityStore;
 
 /// The agent's write access to the data directory. Keeps the directory locked while the agent runs.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl CredentialStore {
     }
 }
 
-impl Keep for CredentialStore {
+impl IdentityStore for CredentialStore {
     fn renew(&self, identity: &NodeIdentity) -> Result<(), String> {
         self.write(|| self.dir.renew_identity(identity, &self.keys))
     }

@@ -25,7 +25,7 @@ use crate::node::datadir::open::{Opened, has_log, make_room, node_keys, read_key
 use crate::node::datadir::{DataDir, NodeFile, Phase};
 use crate::node::join;
 use crate::node::manager::assemble::Starter;
-use crate::worker::agent::Own;
+use crate::worker::agent::SharedIdentity;
 
 /// Starts a node. While the node waits for its unlock key or for approval, `while_waiting` is called with a status
 /// message, at once and then every few seconds. Without `while_waiting`, a locked directory is refused.
@@ -140,7 +140,7 @@ pub fn start(
         dir.write(&file)?;
         info!("joined the swarm as a worker");
     }
-    let own = Own::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
+    let own = SharedIdentity::new(opened.keys.identity.clone(), opened.keys.root_pem.clone());
     let clock_unset = correct_unset_clock(&own, managers::remembered_ms(&dir));
     let listen = sockets.listen.take();
     let metrics = Metrics::default();
@@ -205,7 +205,7 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
 ///
 /// Shortly after boot, a time before the node's certificate counts as unset. Later, the clock may be right and the
 /// issuer's clock may have been ahead, so only a time before the swarm's root certificate counts.
-fn correct_unset_clock(own: &Own, known_ms: u64) -> bool {
+fn correct_unset_clock(own: &SharedIdentity, known_ms: u64) -> bool {
     let identity = own.identity();
     let is_young = rustix::system::sysinfo().uptime < CLOCK_SET_UPTIME_S;
     let possible_ms = match is_young {

@@ -37,9 +37,9 @@ use crate::transport::client::ClientError;
 use crate::transport::net::Pages;
 use crate::transport::net::handler::Incoming;
 use crate::transport::net::routes;
-use crate::worker::agent::outside::{Outside, Parts};
-use crate::worker::agent::run::{Agent, Follow};
-use crate::worker::agent::{Link, Own, run};
+use crate::worker::agent::outside::{Parts, RemoteSwarm};
+use crate::worker::agent::run::{Agent, Observer};
+use crate::worker::agent::{Link, SharedIdentity, run};
 use crate::worker::tasks::METRIC_PREFIXES;
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,7 +109,7 @@ impl Worker {
         let given = context.config.peers.iter().cloned().chain(file.join.clone()).collect();
         let hello = non_member_hello(&identity, file.boot, OsEntropy.next_u64(), "");
         context.tasks.follow(Source::Session { link: link.clone(), hello: Box::new(hello.clone()) });
-        let outside = Outside::new(Parts {
+        let outside = RemoteSwarm::new(Parts {
             own: context.own.clone(),
             description: description.clone(),
             known: all_remembered(&context.dir),
@@ -160,7 +160,7 @@ struct RoleWatcher {
     tasks: TaskHost,
 }
 
-impl Follow for RoleWatcher {
+impl Observer for RoleWatcher {
     fn told(&mut self, identity: &Identity, item: &SessionItem) {
         let is_to_manage = item.role == Role::Manager && item.desired_role == Role::Manager;
         // Release the lock before writing to disk, so that status requests do not block.
@@ -227,7 +227,7 @@ struct WorkerHandler {
     node_id: NodeId,
     cluster_id: ClusterId,
     hostname: String,
-    own: Own,
+    own: SharedIdentity,
     link: Link,
     in_doubt: Arc<Mutex<bool>>,
     blocked_reason: Arc<Mutex<String>>,

@@ -33,13 +33,13 @@ use crate::consensus::raft::{self, Timing, run};
 use crate::consensus::store::{Store, scrub};
 use crate::consensus::wal::{self, Reserve, Wal};
 use crate::manager::ca::rotation::Rotation;
-use crate::manager::ca::{Janitor, Skew};
+use crate::manager::ca::{GarbageCollector, Skew};
 use crate::manager::dispatcher::attendance::VouchSchedule;
-use crate::manager::dispatcher::presence::{Attendance, MonotonicPresence, Presence};
+use crate::manager::dispatcher::presence::{MonotonicPresence, Presence, SessionTable};
 use crate::manager::dispatcher::status::StatusInbox;
 use crate::manager::roles::Roles;
 use crate::manager::roles::level::{self, LevelRaiser, PeerLevels};
-use crate::manager::term::Service;
+use crate::manager::term::LeaderLoop;
 use crate::node::common::description::{describe, non_member_hello};
 use crate::node::common::error::internal;
 use crate::node::common::sockets::{SocketAnchor, Sockets};
@@ -53,7 +53,7 @@ use crate::node::datadir::{NodeFile, Phase};
 use crate::node::datadir::{keys, managers};
 use crate::node::join;
 use crate::transport::net::{self, NetHandle, NetInbox};
-use crate::worker::agent::run::{self as agent_run, Agent, Follow};
+use crate::worker::agent::run::{self as agent_run, Agent, Observer};
 
 /// The capacity of the log and apply queues, in batches. Raft bounds their size in bytes.
 const WORK_QUEUE: usize = 1024;
@@ -217,7 +217,7 @@ impl<'a> Starter<'a> {
         )
         .map_err(internal)?;
         let here = self.identity.node_id;
-        let attendance = Attendance::default();
+        let attendance = SessionTable::default();
         let attended = attendance.clone();
         let skew = Skew::default();
         let signing = skew.clone();
@@ -225,11 +225,11 @@ impl<'a> Starter<'a> {
         let shown = levels.clone();
         let services: leader::LoopFactory = Box::new(move |term| {
             vec![
-                Box::new(MonotonicPresence::new(Presence::new(attended.clone()), monotonic)) as Box<dyn Service>,
-                Box::new(Janitor::new(Box::new(OsEntropy), signing.clone())) as Box<dyn Service>,
-                Box::new(Rotation::default()) as Box<dyn Service>,
-                Box::new(Roles::new(term)) as Box<dyn Service>,
-                Box::new(LevelRaiser::new(shown.clone())) as Box<dyn Service>,
+                Box::new(MonotonicPresence::new(Presence::new(attended.clone()), monotonic)) as Box<dyn LeaderLoop>,
+                Box::new(GarbageCollector::new(Box::new(OsEntropy), signing.clone())) as Box<dyn LeaderLoop>,
+                Box::new(Rotation::default()) as Box<dyn LeaderLoop>,
+                Box::new(Roles::new(term)) as Box<dyn LeaderLoop>,
+                Box::new(LevelRaiser::new(shown.clone())) as Box<dyn LeaderLoop>,
             ]
         });
         let (leader, leader_thread) =
@@ -384,7 +384,7 @@ impl<'a> Starter<'a> {
         raft_id: RaftId,
         lineage: Lineage,
         store: &Arc<Store>,
-        attendance: Attendance,
+        attendance: SessionTable,
     ) -> Result<(Sender<()>, Thread), StartError> {
         let (stop, stopped) = bounded(1, Gauge::default());
         let remembering = self.context.dir.clone();
@@ -543,7 +543,7 @@ struct DemotionWatcher {
     stop: Arc<StopCell<Stopped>>,
 }
 
-impl Follow for DemotionWatcher {
+impl Observer for DemotionWatcher {
     fn holds(&mut self, identity: &pki::Identity) {
         if identity.role == Role::Worker {
             self.stop.stop(Stopped::Demoted);

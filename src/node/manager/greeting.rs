@@ -37,7 +37,7 @@ use crate::base::types::{Caller, Code, Index, Kind, Lineage, NodeId, Object, Rev
 use crate::consensus::store::{ERA, State};
 use crate::node::common::StartError;
 use crate::node::common::stop::Stopped;
-use crate::transport::net::handler::{Demotion, Shown};
+use crate::transport::net::handler::{Demotion, ManagerClaim};
 
 /// The newest boot counter seen from a peer, with its nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,7 +300,7 @@ impl Greetings {
 }
 
 /// Whether a node that presents a manager certificate has been demoted since the certificate was issued.
-pub fn demotion(state: &State, node: NodeId, shown: Shown) -> Demotion {
+pub fn demotion(state: &State, node: NodeId, shown: ManagerClaim) -> Demotion {
     let known_until = match state.get(Kind::Node, node.into()).map(|stored| &stored.object) {
         Some(Object::Node(node)) if node.role == Role::Worker => node.revoked_until(),
         _ => None,
@@ -458,8 +458,10 @@ mod tests {
             assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
             state
         };
-        let shown =
-            |certificate_ends_ms, raft_id: Option<u64>| Shown { certificate_ends_ms, raft_id: raft_id.map(RaftId) };
+        let shown = |certificate_ends_ms, raft_id: Option<u64>| ManagerClaim {
+            certificate_ends_ms,
+            raft_id: raft_id.map(RaftId),
+        };
         let demoted = state(Role::Worker, 500);
         assert_eq!(demotion(&demoted, PEER, shown(500, None)), Demotion::Certain);
         // A Raft id that this store does not know may be new or forged.

@@ -35,15 +35,15 @@ use crate::consensus::raft::{self, FetchSnapshot, Order, OrderResult};
 use crate::consensus::store::{State, Store};
 use crate::manager::ca::{self, Skew};
 use crate::manager::control::{self, Context, Control};
-use crate::manager::dispatcher::presence::Attendance;
+use crate::manager::dispatcher::presence::SessionTable;
 use crate::manager::logbroker::LogBroker;
 use crate::node::common::startup_server::{Joiner, Progress, StartupHandler as _};
 use crate::node::common::stop::{StopCell, Stopped};
 use crate::transport::net::handler::{
-    Command, ConnectionId, Demotion, Handler, Incoming, Outbox, Reply, Shown, StreamId, Target,
+    Command, ConnectionId, Demotion, Handler, Incoming, ManagerClaim, Outbox, Reply, StreamId, Target,
 };
 use crate::transport::net::requests::{Effect, Event, Leadership, Limits, NotProposed, ProposalResult, Requests};
-use crate::worker::agent::Own;
+use crate::worker::agent::SharedIdentity;
 
 mod completions;
 mod diagnose;
@@ -107,7 +107,7 @@ pub struct Active {
     /// Warnings about blocked work of the leader's services.
     pub leader_notices: Notices,
     /// The nodes that have a session with this manager.
-    pub attendance: Attendance,
+    pub attendance: SessionTable,
     /// This machine's clock skew, shared with the leader's services.
     pub skew: Skew,
     /// Serves the calls for services and tasks.
@@ -181,7 +181,7 @@ pub struct NodeHandler {
     /// The reply channels of pending in-process requests.
     asking: BTreeMap<StreamId, Sender<Result<Bytes, Status>>>,
     /// The certificate, for `status`.
-    own: Own,
+    own: SharedIdentity,
     /// The time and message of each manager's last rejection of this node.
     refusals: BTreeMap<Option<NodeId>, (Instant, String)>,
     logs: LogBroker<StreamId>,
@@ -215,7 +215,7 @@ pub struct Parts {
     /// The status to report while the node is joining.
     pub progress: Progress,
     /// The certificate in use.
-    pub own: Own,
+    pub own: SharedIdentity,
 }
 
 impl NodeHandler {
@@ -570,7 +570,7 @@ impl Handler for NodeHandler {
         self.member.as_ref().map_or(Standing::Unknown, |member| member.store.view(|state| state.standing(node)))
     }
 
-    fn demotion(&self, node: NodeId, shown: Shown) -> Demotion {
+    fn demotion(&self, node: NodeId, shown: ManagerClaim) -> Demotion {
         let Some(member) = &self.member else { return Demotion::None };
         member.store.view(|state| demotion(state, node, shown))
     }

@@ -26,7 +26,7 @@ use std::{fs, io};
 
 use super::snapshots::Job;
 use crate::base::pki::KeyFile;
-use crate::base::pki::keyfile::{Lock, Word};
+use crate::base::pki::keyfile::{Lock, LockVerdict};
 use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::files::Disk;
@@ -73,7 +73,7 @@ pub enum Step {
     /// Nothing to do.
     Idle,
     /// Adopt the swarm's autolock setting.
-    Follow(Lock),
+    Observer(Lock),
     /// Log that this version of the cluster object has appeared with two different unlock keys.
     Contradiction(Revision),
     /// Make a new data key.
@@ -106,8 +106,8 @@ impl KeyManager {
     /// Chooses the next action from the key file, the swarm's autolock setting, and the keys in use, if known.
     pub fn step(&mut self, now: Instant, file: &KeyFile, setting: Option<&Lock>, needed: Option<&Needed>) -> Step {
         match setting.map(|setting| (setting, file.lock.judge(setting))) {
-            Some((setting, Word::New)) => return Step::Follow(setting.clone()),
-            Some((setting, Word::Contradiction)) if self.contradiction != Some(setting.version) => {
+            Some((setting, LockVerdict::New)) => return Step::Observer(setting.clone()),
+            Some((setting, LockVerdict::Contradiction)) if self.contradiction != Some(setting.version) => {
                 self.contradiction = Some(setting.version);
                 return Step::Contradiction(setting.version);
             }
@@ -202,7 +202,7 @@ impl Environment {
             };
             match key_manager.step(now, &file, setting.as_ref(), needed.as_ref()) {
                 Step::Idle => return unseen.map_or(Ok(()), Err),
-                Step::Follow(setting) => {
+                Step::Observer(setting) => {
                     self.keys.change(|file| file.follow(setting.clone()))?;
                     match setting.key {
                         Some(_) => {
@@ -360,14 +360,17 @@ mod tests {
         let mut now = file(&[1], false);
         assert_eq!(key_manager.step(at(0), &now, None, None), Step::Idle);
         assert_eq!(key_manager.step(at(0), &now, Some(&setting(None, 9)), None), Step::Idle);
-        assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(5), 9)), None), Step::Follow(setting(Some(5), 9)));
+        assert_eq!(
+            key_manager.step(at(0), &now, Some(&setting(Some(5), 9)), None),
+            Step::Observer(setting(Some(5), 9))
+        );
         now.follow(setting(Some(5), 9));
         assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(5), 11)), None), Step::NewDataKey);
         now.rotate = false;
         assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(6), 9)), None), Step::Contradiction(Revision(9)));
         assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(6), 9)), None), Step::Idle);
         assert_eq!(key_manager.step(at(0), &now, Some(&setting(Some(6), 8)), None), Step::Idle);
-        assert_eq!(key_manager.step(at(0), &now, Some(&setting(None, 10)), None), Step::Follow(setting(None, 10)));
+        assert_eq!(key_manager.step(at(0), &now, Some(&setting(None, 10)), None), Step::Observer(setting(None, 10)));
     }
 
     #[test]
@@ -463,7 +466,7 @@ mod tests {
                 match key_manager.step(at(turn * 500), &file, Some(setting), needed.transpose()?.as_ref()) {
                     Step::Idle if file.data_keys.len() == 1 && !file.rotate => return Ok(()),
                     Step::Idle | Step::Contradiction(_) => {}
-                    Step::Follow(setting) => keys.change(|file| file.follow(setting))?,
+                    Step::Observer(setting) => keys.change(|file| file.follow(setting))?,
                     Step::NewDataKey => keys.change(|file| {
                         file.data_keys.insert(0, key(100 + (seed % 100) as u8));
                         file.rotate = false;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::base::codec::envelope;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::{Gauge, Metrics};
-use crate::base::sys::queue::{self, Bell, Latest, Receiver, Sender, Waiter};
+use crate::base::sys::queue::{self, Latest, Notifier, Receiver, Sender, Waiter};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic, wall_ms, wound_ms};
 use crate::base::types::limits::MAX_CHANGE_BYTES;
@@ -28,7 +28,7 @@ use crate::base::types::{Change, Code, Member, NodeId, Outcome, Status, Term};
 use crate::consensus::raft::run::Handle;
 use crate::consensus::raft::{self, Leadership, Order, OrderResult, Reply};
 use crate::consensus::store::{Cursor, State, Store};
-use crate::manager::term::{Ended, Machine, News, Request, Service, View, Work};
+use crate::manager::term::{Changes, Ended, LeaderLoop, Machine, Request, View, Work};
 
 /// The tokens of this thread's requests. The requests machine uses lower tokens.
 const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;
@@ -46,7 +46,7 @@ const OUTCOMES: usize = 4096;
 const EVENTS: usize = 256;
 
 /// Makes the services of a term.
-pub type LoopFactory = Box<dyn Fn(Term) -> Vec<Box<dyn Service>> + Send>;
+pub type LoopFactory = Box<dyn Fn(Term) -> Vec<Box<dyn LeaderLoop>> + Send>;
 
 /// A handle to the `leader` or `controllers` thread. The thread ends when the last handle is dropped.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub struct LeaderHandle {
     outcomes: Sender<(u64, Ended)>,
     /// See [`Mailbox::armed`].
     armed: Arc<AtomicBool>,
-    bell: Bell,
+    bell: Notifier,
     notices: Notices,
 }
 
@@ -353,7 +353,7 @@ impl Leader {
         }
         // Arm before reading the events, so that any later event wakes the thread.
         self.armed.store(true, SeqCst);
-        let mut news = News { everything: current.polled_at.is_none() || was_set, ..News::default() };
+        let mut news = Changes { everything: current.polled_at.is_none() || was_set, ..Changes::default() };
         current.polled_at = Some(now);
         loop {
             match self.store.poll(&mut current.cursor, EVENTS) {

@@ -21,16 +21,16 @@ use crate::consensus::raft::run::Handle;
 use crate::consensus::store::{State, Store};
 use crate::manager::dispatcher;
 use crate::manager::dispatcher::attendance::VouchSchedule;
-use crate::manager::dispatcher::presence::{Attendance, heartbeat};
+use crate::manager::dispatcher::presence::{SessionTable, heartbeat};
 use crate::node::common::task_host::TaskHost;
 use crate::node::datadir::keys::KeyStore;
 use crate::node::datadir::managers::managers_of;
 use crate::transport::client::{Client, ClientError};
 use crate::transport::net::NetHandle;
-use crate::worker::agent::Own;
+use crate::worker::agent::SharedIdentity;
 use crate::worker::agent::outside::{Remember, is_final, roots_in};
 use crate::worker::agent::remotes::Remotes;
-use crate::worker::agent::run::{News, Swarm};
+use crate::worker::agent::run::{Swarm, SwarmEvent};
 
 /// How often the store is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const ATTEMPTS: usize = 3;
 const VOUCH_FOR_PEERS_LEVEL: u32 = 4;
 
 pub struct LocalSwarm {
-    pub own: Own,
+    pub own: SharedIdentity,
     pub node_id: NodeId,
     pub store: Arc<Store>,
     pub raft: Handle,
@@ -70,7 +70,7 @@ pub struct LocalSwarm {
     /// Whether the key file asked for a new certificate at the last poll.
     pub wanted: bool,
     /// The nodes that have a session with this manager.
-    pub attendance: Attendance,
+    pub attendance: SessionTable,
     /// Schedules the reports of those nodes to the leader.
     pub vouching: VouchSchedule,
     /// Receives the fallback managers for the node's tasks while this manager has no leader.
@@ -82,12 +82,12 @@ pub const SAVE_INTERVAL: Duration = Duration::from_secs(86_400);
 
 impl LocalSwarm {
     /// Polls raft and the store for an update for the agent.
-    fn poll(&mut self) -> News {
+    fn poll(&mut self) -> SwarmEvent {
         let leader = self.raft.report().leader;
         if leader != self.leader {
             self.leader = leader;
             if leader.is_some() {
-                return News::Connected;
+                return SwarmEvent::Connected;
             }
         }
         // Save even in an idle swarm: a machine without a clock battery starts from the saved time.
@@ -97,7 +97,7 @@ impl LocalSwarm {
         let applied = self.store.view(State::applied);
         let wanted = self.keys.wants_new_certificate();
         if self.seen == Some(applied) && self.wanted == wanted {
-            return News::Nothing;
+            return SwarmEvent::Nothing;
         }
         self.wanted = wanted;
         self.seen = Some(applied);
@@ -114,9 +114,9 @@ impl LocalSwarm {
             // State from before this node became a member is outdated, so ignore it.
             Ok(item) if item.member && self.told.as_ref() != Some(&item) => {
                 self.told = Some(item.clone());
-                News::Told(Box::new(item))
+                SwarmEvent::Told(Box::new(item))
             }
-            _ => News::Nothing,
+            _ => SwarmEvent::Nothing,
         }
     }
 
@@ -208,20 +208,20 @@ impl LocalSwarm {
 }
 
 impl Swarm for LocalSwarm {
-    fn wait(&mut self, deadline: Instant) -> News {
+    fn wait(&mut self, deadline: Instant) -> SwarmEvent {
         if self.is_stopping() {
-            return News::Stop;
+            return SwarmEvent::Stop;
         }
         let vouch_at = self.vouch();
         match self.poll() {
-            News::Nothing => {}
+            SwarmEvent::Nothing => {}
             news => return news,
         }
         match self.stop.recv_until(deadline.min(vouch_at).min(monotonic() + POLL_INTERVAL)) {
-            Received::TimedOut => News::Nothing,
+            Received::TimedOut => SwarmEvent::Nothing,
             Received::Item(()) | Received::Closed => {
                 self.stopped = true;
-                News::Stop
+                SwarmEvent::Stop
             }
         }
     }

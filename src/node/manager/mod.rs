@@ -67,7 +67,7 @@ pub struct Manager {
     pub stop: Arc<StopCell<Stopped>>,
     pub raft: Handle,
     pub net: NetHandle<Completion>,
-    pub pulse: wal::run::Pulse,
+    pub pulse: wal::run::Progress,
     pub applied: Counter,
     pub apply_queue: Gauge,
     pub seen: (AtomicU64, AtomicU64),

@@ -10,22 +10,22 @@ use crate::base::sys::entropy::OsEntropy;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::{Answer, Call, IssueRequest, Query};
 use crate::base::types::{Caller, Change, Code, NodeId, ObjectId, Outcome, Refusal, Status, session};
-use crate::consensus::store::{News, State, Store};
-use crate::manager::ca::{self, Decision, Gate, Wish};
+use crate::consensus::store::{RecentChanges, State, Store};
+use crate::manager::ca::{self, Decision, IssueKind, RateLimiter};
 use crate::manager::control::{self, Control};
 use crate::manager::dispatcher;
-use crate::manager::dispatcher::presence::Attendance;
+use crate::manager::dispatcher::presence::SessionTable;
 use crate::transport::net::handler::Incoming;
-use crate::transport::net::requests::{Pull, Service, Step};
+use crate::transport::net::requests::{Pull, Responder, Step};
 
 #[derive(Debug)]
 pub struct Router {
     /// Serves the command line's requests.
     pub control: Control,
     /// Rate-limits joins and nodes' own writes while this manager leads.
-    gate: Gate,
+    gate: RateLimiter,
     /// The nodes with a session here, and on the leader also the nodes that other managers vouch for.
-    pub attendance: Attendance,
+    pub attendance: SessionTable,
     /// Serves the calls of envelope version 2.
     pub workloads: Workloads,
 }
@@ -57,8 +57,8 @@ fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
 }
 
 impl Router {
-    pub fn new(control: Control, attendance: Attendance) -> Self {
-        Self { control, gate: Gate::default(), attendance, workloads: Workloads::default() }
+    pub fn new(control: Control, attendance: SessionTable) -> Self {
+        Self { control, gate: RateLimiter::default(), attendance, workloads: Workloads::default() }
     }
 
     pub fn with_workloads(self, workloads: Workloads) -> Self {
@@ -95,10 +95,10 @@ impl Router {
         let gate = &mut self.gate;
         let now_ms = monotonic().as_nanos() / 1_000_000;
         let permit: ca::Permit<'_> = &mut |wish| match wish {
-            Wish::Newcomer(role) => gate.admit(state, role, now_ms),
+            IssueKind::Newcomer(role) => gate.admit(state, role, now_ms),
             // A retry is the same renewal, and is not counted again.
-            Wish::Renewal(_) if attempt > 0 => Ok(()),
-            Wish::Renewal(node_id) => gate.write(node_id, now_ms),
+            IssueKind::Renewal(_) if attempt > 0 => Ok(()),
+            IssueKind::Renewal(node_id) => gate.write(node_id, now_ms),
         };
         let (now_ms, skew_ms) = (wall_ms(), control::clock_skew_ms(&self.control.context));
         let clock = ca::Clock { now_ms, signing_ms: now_ms.saturating_add_signed(skew_ms) };
@@ -136,9 +136,9 @@ fn handed_out(state: &State, node_id: NodeId) -> Step<Feed> {
     }
 }
 
-impl Service for Router {
+impl Responder for Router {
     type Stream = Feed;
-    type News = News;
+    type News = RecentChanges;
 
     fn is_word_of_every_leader(&self, status: &Status) -> bool {
         ca::is_waiting(status)
@@ -205,11 +205,11 @@ impl Service for Router {
         matches!(stream, Feed::Control(feed) if feed.can_wait())
     }
 
-    fn news(&mut self, may_wait: bool) -> Option<News> {
+    fn news(&mut self, may_wait: bool) -> Option<RecentChanges> {
         self.control.news(may_wait)
     }
 
-    fn has_news(&self, news: &News, stream: &mut Feed) -> bool {
+    fn has_news(&self, news: &RecentChanges, stream: &mut Feed) -> bool {
         match stream {
             Feed::Control(feed) => feed.has_news(news),
             // Sessions poll twice a second instead. Otherwise every change would wake thousands of them.

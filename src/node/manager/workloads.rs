@@ -18,7 +18,7 @@ use crate::consensus::store::Store;
 use crate::manager::control::workload::{attachments, leave};
 use crate::manager::control::{self, Control};
 use crate::manager::dispatcher::assignments::Assignments;
-use crate::manager::dispatcher::presence::Attendance;
+use crate::manager::dispatcher::presence::SessionTable;
 use crate::manager::dispatcher::status::StatusInbox;
 use crate::manager::roles::level::PeerLevels;
 use crate::node::common::task_host::TaskHost;
@@ -59,12 +59,12 @@ impl Workloads {
         lock(&self.assignments)
     }
 
-    /// As [`Service::decide`](crate::transport::net::requests::Service::decide). Reads and logs go [`Step::Elsewhere`],
+    /// As [`Responder::decide`](crate::transport::net::requests::Responder::decide). Reads and logs go [`Step::Elsewhere`],
     /// to the handler.
     pub fn decide(
         &self,
         control: &Control,
-        attendance: &Attendance,
+        attendance: &SessionTable,
         request: &Incoming,
         attempt: u32,
         confirmed: bool,
@@ -157,7 +157,7 @@ impl Workloads {
 }
 
 impl AssignmentFeed {
-    pub fn pull(&self, now: Instant, store: &Store, attendance: &Attendance, room: usize) -> Pull {
+    pub fn pull(&self, now: Instant, store: &Store, attendance: &SessionTable, room: usize) -> Pull {
         if let Some(status) = attendance.refusal(now) {
             return Pull::End(status);
         }

@@ -18,7 +18,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use bytes::Bytes;
-use skep::raft::journal::Happened;
+use skep::raft::journal::JournalEvent;
 use skep::raft::{Event, Fetch, FetchSnapshot, OrderResult, Token};
 use skep::store::State;
 use skep::sys::entropy::SeededEntropy;
@@ -109,7 +109,7 @@ pub struct World {
     /// Leaders that announced themselves, in order.
     pub reigns: Vec<(Instant, NodeId)>,
     /// What the machines noted.
-    pub happened: Vec<(NodeId, Happened)>,
+    pub happened: Vec<(NodeId, JournalEvent)>,
     /// Nodes that may find out that their data is not to be trusted.
     pub may_fence: BTreeSet<NodeId>,
     /// Nodes whose disk was made to fail, or whose files were damaged: their process may end or refuse to start.

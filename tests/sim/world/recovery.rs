@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use skep::node::rebuild::{self, Heir};
+use skep::node::rebuild::{self, Successor};
 use skep::node::{NodeFile, Phase};
 use skep::raft::recover::Snapshots;
 use skep::store::State;
@@ -188,7 +188,7 @@ fn recover(
 ) -> Result<(), String> {
     let (state, known, voted) = everything(node, layout, node.lineage);
     let lineage = Lineage(entropy.next_u128());
-    let heir = Heir { node_id: node.id, addr: node.addr.clone(), node: None, lock: None, voted, known };
+    let heir = Successor { node_id: node.id, addr: node.addr.clone(), node: None, lock: None, voted, known };
     let (state, raft_id) = rebuild::succeed(state, lineage, heir, 1, entropy);
     let seed = std::sync::atomic::AtomicU64::new(entropy.next_u64());
     let random = || -> Box<dyn Entropy> {

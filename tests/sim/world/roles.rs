@@ -15,7 +15,7 @@ use skep::raft::{Event, Order, OrderResult, Reply, Token};
 use skep::roles::Roles;
 use skep::store::State;
 use skep::sys::entropy::Entropy;
-use skep::term::{Ended, Machine, News, Request, View, Work};
+use skep::term::{Changes, Ended, Machine, Request, View, Work};
 use skep::types::api::{Answer, Call, FEATURE_LEVEL, Write, WriteRequest};
 use skep::types::log::Command;
 use skep::types::object::{Cluster, Node, RootCa};
@@ -246,7 +246,7 @@ impl World {
         let applied = state.applied().index;
         let expected = reign.clocks.1 + now.since(reign.clocks.0).as_millis() as u64;
         let was_set = expected.abs_diff(now_ms) > CLOCK_SET_MS;
-        let news = News { everything: begins || was_set || reign.seen != applied, ..News::default() };
+        let news = Changes { everything: begins || was_set || reign.seen != applied, ..Changes::default() };
         (reign.seen, reign.clocks) = (applied, (now, now_ms));
         let requests = reign.machine.look(View { now_ms, state: &state, here: id, reachable: &reachable }, &news);
         self.serve(id, requests);

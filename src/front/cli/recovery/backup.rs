@@ -311,7 +311,7 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
         None => advertise::choose(DEFAULT_LISTEN, None, None, advertise::interfaces)
             .ok()
             .flatten()
-            .unwrap_or_else(|| restore::NOT_TOLD.to_owned()),
+            .unwrap_or_else(|| restore::PLACEHOLDER_ADDR.to_owned()),
     };
     let mut report = opened.report();
     let locks = opened.state.cluster().is_some_and(|cluster| cluster.unlock_key().is_some());

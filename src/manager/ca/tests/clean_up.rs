@@ -7,11 +7,11 @@ use crate::manager::ca::gc::{
     CROWDED_JOIN_MS, ENDED_TOKEN_MS, PENDING_JOIN_MS, RETURN_MS, SIGNED_JOIN_MS, WAITING_JOIN_MS,
 };
 use crate::manager::ca::rate_limiter::{MAX_MANAGERS_UNDER_WAY, MAX_UNDER_WAY};
-use crate::manager::term::{Effect, Ended, Event, Service};
+use crate::manager::term::{Effect, Ended, Event, LeaderLoop};
 
 /// The janitor of a leader that has led for a while.
-fn janitor(seed: u64) -> Janitor {
-    let mut janitor = Janitor::new(Box::new(SeededEntropy::new(seed)), Skew::default());
+fn janitor(seed: u64) -> GarbageCollector {
+    let mut janitor = GarbageCollector::new(Box::new(SeededEntropy::new(seed)), Skew::default());
     janitor.begun_ms = 0;
     janitor
 }
@@ -120,7 +120,7 @@ fn a_new_leader_waits_the_whole_time_for_a_node_whatever_its_clock_shows() {
     for began_ms in [NOW_MS + 9 * SIGNED_JOIN_MS, NOW_MS - 9 * SIGNED_JOIN_MS] {
         let (mut swarm, _) = Swarm::founded();
         swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
-        let mut janitor = Janitor::new(Box::new(SeededEntropy::new(1)), Skew::default());
+        let mut janitor = GarbageCollector::new(Box::new(SeededEntropy::new(1)), Skew::default());
         for (after_ms, removed) in [(0, 0), (RETURN_MS, 0), (SIGNED_JOIN_MS - 1000, 0), (SIGNED_JOIN_MS, 1)] {
             let look = Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] };
             assert_eq!(janitor.step(began_ms + after_ms, look).len(), removed, "after {after_ms} ms");
@@ -159,7 +159,7 @@ fn a_node_that_comes_while_it_is_being_forgotten_stays() {
     let id = swarm.join(&request(&swarm.tokens().worker), 10).unwrap();
     let mut janitor = janitor(1);
     let late_ms = NOW_MS + SIGNED_JOIN_MS;
-    let look = |janitor: &mut Janitor, swarm: &Swarm, at_ms| {
+    let look = |janitor: &mut GarbageCollector, swarm: &Swarm, at_ms| {
         janitor.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[FIRST] })
     };
     let effects = look(&mut janitor, &swarm, late_ms);
@@ -183,7 +183,7 @@ fn many_changes_are_one_look_and_no_work_is_lost() {
     }
     let mut janitor = janitor(1);
     let late_ms = NOW_MS + SIGNED_JOIN_MS;
-    let look = |janitor: &mut Janitor, at_ms| {
+    let look = |janitor: &mut GarbageCollector, at_ms| {
         janitor.step(at_ms, Event::Look { state: &swarm.state, here: FIRST, reachable: &[] }).len()
     };
     let first = look(&mut janitor, late_ms);
@@ -223,7 +223,7 @@ fn a_token_of_a_former_root_goes_and_one_without_end_stays() {
 #[test]
 fn newcomers_are_let_in_at_a_bounded_rate() {
     let (swarm, _) = Swarm::founded();
-    let mut gate = Gate::default();
+    let mut gate = RateLimiter::default();
     let mut let_in = |from_ms: u64, count: u64| {
         (0..count).filter(|_| gate.admit(&swarm.state, Role::Worker, from_ms).is_ok()).count()
     };
@@ -239,7 +239,7 @@ fn newcomers_are_let_in_at_a_bounded_rate() {
 #[test]
 fn a_token_that_leaked_does_not_fill_the_store() {
     let (mut swarm, _) = Swarm::founded();
-    let mut gate = Gate::default();
+    let mut gate = RateLimiter::default();
     let asked = request(&swarm.tokens().worker);
     // Copies of one certificate: signing thousands would only take time.
     let id = swarm.join(&asked, 1).unwrap();
@@ -306,14 +306,14 @@ fn managers_that_never_come_keep_no_worker_out() {
         let copy = Node { id: NodeId(1 << 64 | id), ..node.clone() };
         swarm.write(vec![Operation::Create(copy.into())]);
     }
-    let mut gate = Gate::default();
+    let mut gate = RateLimiter::default();
     check_refusal(gate.admit(&swarm.state, Role::Manager, 1), Code::ResourceExhausted, "100 managers have asked");
     gate.admit(&swarm.state, Role::Worker, 1).unwrap();
 }
 
 #[test]
 fn a_node_writes_of_itself_at_a_bounded_rate_and_holds_up_no_other() {
-    let mut gate = Gate::default();
+    let mut gate = RateLimiter::default();
     let mut writes =
         |node: u128, now_ms: u64, count: u64| (0..count).filter(|_| gate.write(NodeId(node), now_ms).is_ok()).count();
     assert_eq!((writes(1, 5000, 100), writes(1, 5000, 1), writes(2, 5000, 5)), (30, 0, 5));

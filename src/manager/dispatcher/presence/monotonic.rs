@@ -4,7 +4,7 @@
 use super::Presence;
 use crate::base::sys::time::Instant;
 use crate::base::types::{Kind, Timestamp};
-use crate::manager::term::{Effect, Event, Service};
+use crate::manager::term::{Effect, Event, LeaderLoop};
 
 pub struct MonotonicPresence<C> {
     presence: Presence,
@@ -19,7 +19,7 @@ impl<C: Fn() -> Instant> MonotonicPresence<C> {
     }
 }
 
-impl<C: Fn() -> Instant + Send> Service for MonotonicPresence<C> {
+impl<C: Fn() -> Instant + Send> LeaderLoop for MonotonicPresence<C> {
     fn name(&self) -> &'static str {
         self.presence.name()
     }

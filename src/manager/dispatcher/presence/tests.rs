@@ -13,7 +13,7 @@ const ROUND_MS: u64 = VOUCH.as_millis() as u64;
 /// A leader with a manager and a few workers; time goes on by rounds.
 struct Bench {
     state: State,
-    attendance: Attendance,
+    attendance: SessionTable,
     presence: Presence,
     now_ms: u64,
     reachable: Vec<NodeId>,
@@ -21,7 +21,7 @@ struct Bench {
 
 impl Bench {
     fn new(workers: u128) -> Self {
-        let attendance = Attendance::default();
+        let attendance = SessionTable::default();
         let state = State::bootstrap(Lineage(1), NodeId(1), "10.0.0.1:4242");
         let presence = Presence::new(attendance.clone());
         let mut bench = Self { state, attendance, presence, now_ms: 1_800_000_000_000, reachable: vec![NodeId(1)] };
@@ -220,7 +220,7 @@ fn without_workers_there_are_no_rounds() {
 
 #[test]
 fn a_node_is_here_until_its_last_session_ends() {
-    let attendance = Attendance::default();
+    let attendance = SessionTable::default();
     let (first, second) = (attendance.enter(NodeId(7)), attendance.enter(NodeId(7)));
     assert_eq!(attendance.here(), [NodeId(7), NodeId(7)]);
     drop(first);
@@ -300,7 +300,7 @@ fn a_lease_outlasts_a_short_heartbeat_period_and_a_change_of_leader() {
         assert!(bench.grants_lease(10));
         let granted_ms = bench.now_ms;
         if is_new_leader {
-            bench.attendance = Attendance::default();
+            bench.attendance = SessionTable::default();
             bench.presence = Presence::new(bench.attendance.clone());
         }
         while bench.look().is_empty() {

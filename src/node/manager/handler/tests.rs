@@ -22,9 +22,9 @@ struct Node {
 }
 
 /// A manager certificate. These tests do not verify it.
-fn own() -> Own {
+fn own() -> SharedIdentity {
     let root = testing::root(1);
-    Own::new(testing::manager(&root, NodeId(1), testing::NOW_MS), root.certificate_pem().to_owned())
+    SharedIdentity::new(testing::manager(&root, NodeId(1), testing::NOW_MS), root.certificate_pem().to_owned())
 }
 
 impl Node {
@@ -64,7 +64,7 @@ impl Node {
             jobs,
             key_manager,
             advertise: addr(1),
-            attendance: Attendance::default(),
+            attendance: SessionTable::default(),
             workloads: Default::default(),
             queries: bounded(1, Default::default()).0,
         });

@@ -54,7 +54,8 @@ impl Leader {
             full_disks: Default::default(),
             certificate: None,
         };
-        let services = Router::new(Control::new(Arc::new(Store::new(state, 1 << 16)), context), Attendance::default());
+        let services =
+            Router::new(Control::new(Arc::new(Store::new(state, 1 << 16)), context), SessionTable::default());
         let leader = Self { services, token };
         leader.write(
             1 << 100,
