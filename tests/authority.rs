@@ -249,7 +249,7 @@ fn who_was_off_for_too_long_comes_back_once_a_person_says_so() {
     wind(2 * HOUR);
     let refusal = swarm.certificate(Some(&first), &key(), &swarm.token);
     assert!(refusal.as_ref().unwrap_err().hint.contains(&format!("skep node approve {id}")), "{refusal:?}");
-    check_refusal(refusal, Code::FailedPrecondition, "longer ago than the grace period of 0 days");
+    check_refusal(refusal, Code::FailedPrecondition, "longer ago than the grace period of 0s");
     swarm.write(Write::ApproveNode { node: id.to_string() }).unwrap();
     let second = swarm.certificate(Some(&first), &key(), "").unwrap();
     assert_eq!(second.identity().node_id, id);
@@ -258,6 +258,6 @@ fn who_was_off_for_too_long_comes_back_once_a_person_says_so() {
     check_refusal(
         swarm.certificate(Some(&second), &key(), ""),
         Code::FailedPrecondition,
-        "longer ago than the grace period of 0 days",
+        "longer ago than the grace period of 0s",
     );
 }

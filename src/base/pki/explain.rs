@@ -4,6 +4,7 @@ use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
 
 use super::PkiError;
 use crate::base::types::Timestamp;
+use crate::base::types::duration::short_duration;
 
 /// Says what a TLS error means and what to do about it: (message, hint); the hint may be empty.
 ///
@@ -46,12 +47,7 @@ pub fn clock_words(whose: &str, offset_ms: i64) -> String {
     if apart < CLOCKS_AGREE_MS {
         return format!("{whose} and this machine's agree");
     }
-    let amount = match apart / 1000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
-    };
+    let amount = short_duration(apart);
     let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
     format!("{whose} is {amount} {direction} this machine's")
 }
@@ -218,11 +214,11 @@ mod tests {
         let day = 86_400_000;
         for (offset_ms, expected) in [
             (-1500, "its clock and this machine's agree"),
-            (3000, "its clock is 3 s ahead of this machine's"),
-            (-300_000, "its clock is 5 min behind this machine's"),
-            (day, "its clock is 24 h ahead of this machine's"),
-            (-400 * day, "its clock is 400 d behind this machine's"),
-            (i64::MIN, "its clock is 106751991167 d behind this machine's"),
+            (3000, "its clock is 3s ahead of this machine's"),
+            (-300_000, "its clock is 5m behind this machine's"),
+            (day, "its clock is 24h ahead of this machine's"),
+            (-400 * day, "its clock is 400d behind this machine's"),
+            (i64::MIN, "its clock is 106751991167d behind this machine's"),
         ] {
             assert_eq!(clock_words("its clock", offset_ms), expected);
         }

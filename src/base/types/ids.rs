@@ -215,19 +215,11 @@ pub struct Timestamp(pub u64);
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Howard Hinnant, "chrono-compatible low-level date algorithms", civil_from_days.
-        let (seconds, millis) = (self.0 / 1000, self.0 % 1000);
-        let (days, of_day) = (seconds / 86_400, seconds % 86_400);
-        let shifted = days + 719_468;
-        let era = shifted / 146_097;
-        let day_of_era = shifted % 146_097;
-        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month_from_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-        let year = year_of_era + era * 400 + u64::from(month <= 2);
-        let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
+        // `time` ends with the year 9999, and the calendar repeats every 400 years.
+        const ERA_MS: u64 = 146_097 * 86_400_000;
+        let time = time::UtcDateTime::UNIX_EPOCH + std::time::Duration::from_millis(self.0 % ERA_MS);
+        let year = self.0 / ERA_MS * 400 + u64::from(time.year().unsigned_abs());
+        let (month, day, (hour, minute, second, millis)) = (u8::from(time.month()), time.day(), time.as_hms_milli());
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
     }
 }

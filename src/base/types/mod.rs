@@ -10,6 +10,7 @@
 pub mod api;
 pub mod base64;
 pub mod change;
+pub(crate) mod duration;
 pub mod error;
 pub mod ids;
 pub mod limits;

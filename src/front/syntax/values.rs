@@ -12,7 +12,8 @@ use crate::base::types::object::{
 };
 use crate::base::types::size::{self, SizeError};
 use crate::base::types::workload::MAX_DESIRED_TASKS;
-pub use crate::manager::settings::duration::any_duration;
+
+pub use crate::base::types::duration::any_duration;
 
 /// A duration as Go writes it (`0`, `1.5s`, `1m30s`) or in days, in milliseconds, rounded up.
 pub fn duration_ms(text: &str) -> Result<u64, String> {

@@ -8,6 +8,7 @@ use super::{
 use crate::base::pki::{self, JoinToken, same_secret};
 use crate::base::sys::entropy::Entropy;
 use crate::base::types::api::IssueRequest;
+use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Certificate, Cluster, IssuanceState, MembershipState, Node, Sensitive, TokenEnd};
 use crate::base::types::{
     Caller, Change, Code, Kind, NodeId, Object, ObjectId, Operation, Refusal, Role, Standing, Status, Timestamp,
@@ -18,9 +19,9 @@ use crate::consensus::store::State;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
     /// Propose this: it makes the node or renews its certificate, under the request's change id. `term` is left to the
-    /// caller. When it is committed, [`super::status`] has the certificate of [`subject`], or says what it waits for.
+    /// caller. When it is committed, [`crate::manager::ca::status`] has the certificate of [`subject`], or says what it waits for.
     Propose(Change),
-    /// The node has what it asks for: [`super::status`] hands it out.
+    /// The node has what it asks for: [`crate::manager::ca::status`] hands it out.
     Have(NodeId),
 }
 
@@ -166,7 +167,7 @@ fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status
     }
     let message = format!(
         "the certificate of node {id} expired at {expires_at}, longer ago than the grace period of {}",
-        in_days(grace_ms)
+        short_duration(grace_ms)
     );
     let hint =
         format!("to let it back in, run `skep node approve {id}` on a manager, and start the node within 24 hours");
@@ -177,11 +178,6 @@ fn check_grace(cluster: &Cluster, node: &Node, now_ms: u64) -> Result<(), Status
 pub fn may_come_back(state: &State, node_id: NodeId, now_ms: u64) -> bool {
     let (Some(cluster), Some(node)) = (state.cluster(), node_of(state, node_id)) else { return false };
     state.standing(node_id) == Standing::Manager && check_grace(cluster, node, now_ms).is_ok()
-}
-
-fn in_days(ms: u64) -> String {
-    const DAY_MS: u64 = 86_400_000;
-    if ms.is_multiple_of(DAY_MS) { format!("{} days", ms / DAY_MS) } else { format!("{} minutes", ms / 60_000) }
 }
 
 fn removed(node_id: NodeId) -> Status {

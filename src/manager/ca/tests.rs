@@ -447,7 +447,7 @@ fn an_expired_certificate_renews_within_the_grace_and_after_approval_once() {
     let late_ms = swarm.node(id).certificate.expires_at.0 + 30 * DAY_MS + 1;
     let refusal = swarm.ask_as(&expired, &request(""), 12, late_ms);
     assert!(refusal.as_ref().unwrap_err().hint.contains(&format!("skep node approve {id}")), "{refusal:?}");
-    check_refusal(refusal, Code::FailedPrecondition, "longer ago than the grace period of 30 days");
+    check_refusal(refusal, Code::FailedPrecondition, "longer ago than the grace period of 30d");
     // A token does not help a node that has an identity, and a certificate in force needs no grace.
     check_refusal(
         swarm.ask_as(&expired, &request(&swarm.tokens().worker), 13, late_ms),

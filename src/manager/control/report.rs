@@ -1,19 +1,17 @@
 //! What a manager says of itself and of the group.
 
-use std::time::Duration;
-
+use super::{Context, refusal, rotate};
 use crate::base::pki;
 use crate::base::types::api::{
     CertificateReport, DiskLevel, DiskSpace, LinkReport, MemberReport, RaftState, StatusReport,
 };
+use crate::base::types::duration::short_duration;
 use crate::base::types::error::{Code, Status};
 use crate::base::types::object::{IssuanceState, MembershipState, NodeState};
 use crate::base::types::{
     ClusterId, Index, Kind, Member, MemberRole, NodeId, Object, Revision, Selector, Term, Timestamp,
 };
 use crate::consensus::store::State;
-
-use super::{Context, refusal, rotate};
 
 /// Clocks further apart than this confuse people who read logs and certificates.
 const CLOCK_WARNING_MS: u64 = 2000;
@@ -136,7 +134,7 @@ pub fn no_majority(state: &State, context: &Context) -> Option<Status> {
     if context.joining() || raft.leader.is_some() || all == 0 || reachable >= majority {
         return None;
     }
-    let age = seconds(raft.leaderless_ms);
+    let age = short_duration(raft.leaderless_ms);
     let last = match raft.last_leader.and_then(|id| raft.members.iter().find(|member| member.raft_id == id)) {
         Some(member) => {
             format!("the last leader was {} at {}, {age} ago", name(state, context, member.node_id), member.addr)
@@ -281,7 +279,7 @@ pub fn clock_words(name: &str, offset: i64) -> Option<String> {
         let direction = if offset > 0 { "ahead of" } else { "behind" };
         format!(
             "the clock of {name} is {} {direction} this one: synchronize both with NTP",
-            seconds(offset.unsigned_abs())
+            short_duration(offset.unsigned_abs())
         )
     })
 }
@@ -379,14 +377,4 @@ fn reachable(context: &Context) -> usize {
 
 fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
-}
-
-/// `1.2 s`, `3 min`, `2 h`.
-fn seconds(ms: u64) -> String {
-    let seconds = Duration::from_millis(ms).as_secs_f64();
-    match seconds {
-        ..60.0 => format!("{seconds:.1} s"),
-        60.0..7200.0 => format!("{:.0} min", seconds / 60.0),
-        _ => format!("{:.0} h", seconds / 3600.0),
-    }
 }

@@ -4,10 +4,10 @@ use super::jobs::{self, Phase};
 use super::restart::{self, Exhausted};
 use super::update;
 use super::view::{Entry, Slot, SlotKey, View};
+use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use crate::base::types::workload::{Convergence, ServiceSummary};
 use crate::consensus::store::State;
-use crate::manager::settings::short_duration;
 
 /// Why a slot has no running task, or why its task is about to be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,13 +9,14 @@ use super::restart;
 use super::slot::{self, Deadline, Step};
 use super::unplaced::{Excused, unplaced};
 use super::view::{Entry, Slot, View};
+use crate::base::types::duration::short_duration;
 use crate::base::types::object::{
     FailureAction, JobStatus, Service, ServiceMode, ServiceSpec, TaskState, UpdateOrder, UpdateState, UpdateStatus,
 };
 use crate::base::types::{Code, Expect, Kind, Object, Operation, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, networks};
-use crate::manager::settings::{self, TaskTemplate, short_duration};
+use crate::manager::settings::{self, TaskTemplate};
 
 /// Takes the next step in each slot, and begins as many replacements as the service allows. `lacks_slots`: the caller has
 /// more to fill, so an update cannot complete yet.

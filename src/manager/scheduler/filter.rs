@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::load::{NodeLoad, host_ports, reservations};
+use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Task};
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::docker_socket;
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::constraint::{Constraint, has_platform};
-use crate::manager::settings::short_duration;
 
 /// What a task needs of a node.
 #[derive(Debug)]

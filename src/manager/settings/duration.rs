@@ -1,30 +1,11 @@
-//! Durations: one grammar for flags, stack files and labels.
+//! Durations in labels, which may also have the spellings that released versions took.
 
-use std::time::Duration;
-
-use fundu::{CustomDurationParser, CustomTimeUnit, SaturatingInto, TimeUnit};
-
-/// `0`, or numbers with units. One that is too long for a [`Duration`] gives the longest.
-pub fn any_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let parser = CustomDurationParser::builder().time_units(UNITS).disable_exponent().disable_infinity().build();
-    // fundu would also take a sign, or a number without a unit. It cannot find the parts of `1h.5m` by itself.
-    let is_number = |character: char| character.is_ascii_digit() || character == '.';
-    let parse = |part: &[u8]| {
-        let part =
-            str::from_utf8(part).ok().filter(|part| part.starts_with(is_number) && !part.ends_with(is_number))?;
-        parser.parse(part).ok().map(SaturatingInto::<Duration>::saturating_into)
-    };
-    let parts = text.as_bytes().chunk_by(|left, right| !left.is_ascii_alphabetic() || right.is_ascii_alphabetic());
-    parts.map(parse).reduce(|sum, part| Some(sum?.saturating_add(part?)))?
-}
+use crate::base::types::duration::any_duration;
 
 /// The value of a label in milliseconds, rounded up as in flags. `never` is `u64::MAX`.
 ///
 /// Stored labels may have two spellings that flags refuse: white space, and `M` for months.
-pub(super) fn label_ms(text: &str) -> Result<u64, String> {
+pub fn label_ms(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("never") {
         return Ok(u64::MAX);
     }
@@ -57,20 +38,6 @@ fn has_space_between(text: &str, is_of_kind: fn(char) -> bool) -> bool {
     let words = text.split_whitespace();
     words.clone().zip(words.skip(1)).any(|(left, right)| left.ends_with(is_of_kind) && right.starts_with(is_of_kind))
 }
-
-/// `M` is no unit: it could mean minutes or months.
-const UNITS: &[CustomTimeUnit<'_>] = &[
-    CustomTimeUnit::with_default(TimeUnit::NanoSecond, &["ns", "nsec", "nanos"]),
-    CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "\u{b5}s", "\u{3bc}s", "usec"]),
-    CustomTimeUnit::with_default(TimeUnit::MilliSecond, &["ms", "msec", "millis"]),
-    CustomTimeUnit::with_default(TimeUnit::Second, &["s", "sec", "secs", "second", "seconds"]),
-    CustomTimeUnit::with_default(TimeUnit::Minute, &["m", "min", "mins", "minute", "minutes"]),
-    CustomTimeUnit::with_default(TimeUnit::Hour, &["h", "hr", "hrs", "hour", "hours"]),
-    CustomTimeUnit::with_default(TimeUnit::Day, &["d", "day", "days"]),
-    CustomTimeUnit::with_default(TimeUnit::Week, &["w", "wk", "wks", "week", "weeks"]),
-    CustomTimeUnit::with_default(TimeUnit::Month, &["month", "months"]),
-    CustomTimeUnit::with_default(TimeUnit::Year, &["y", "yr", "yrs", "year", "years"]),
-];
 
 #[cfg(test)]
 mod tests {

@@ -8,9 +8,6 @@ mod schedule;
 pub mod warnings;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-use schedule::Schedule;
 
 use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, Task, TaskSpec,
@@ -18,6 +15,8 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::docker_socket;
 use crate::base::types::{Code, Status};
+
+use schedule::Schedule;
 
 /// The settings that the stored spec has no field for.
 #[derive(Clone, Debug)]
@@ -126,12 +125,6 @@ pub const SCHEDULE_LABEL: &str = "skep.schedule";
 /// The labels, for hints.
 pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
                           skep.proxy-protocol=v1|v2, skep.dns.unready=true, skep.docker-socket=read-only";
-
-/// A time span for people, in its largest unit: `4m`.
-pub fn short_duration(ms: u64) -> String {
-    let rounded = if ms < 1000 { Duration::from_millis(ms) } else { Duration::from_secs(ms / 1000) };
-    humantime::format_duration(rounded).to_string().split(' ').next().unwrap_or_default().to_owned()
-}
 
 /// How tasks are replaced, with Docker's defaults where the spec has none.
 pub fn update_config(config: Option<UpdateConfig>) -> UpdateConfig {

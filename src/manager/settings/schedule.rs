@@ -1,8 +1,10 @@
 //! The cron expression of a scheduled job.
 
-use chrono::DateTime;
-use croner::Cron;
+use std::cmp::Ordering;
+
 use croner::parser::{CronParser, Seconds, Year};
+use croner::{CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday};
+use time::{Date, Month, UtcDateTime};
 
 /// Five cron fields, in UTC.
 #[derive(Clone, Debug)]
@@ -30,8 +32,42 @@ impl Schedule {
 
     /// The first time of the schedule after `after_ms`.
     pub(super) fn next_run_ms(&self, after_ms: u64) -> Option<u64> {
-        let after = DateTime::from_timestamp(i64::try_from(after_ms / 1000).ok()?, 0)?;
-        u64::try_from(self.cron.find_next_occurrence(&after, false).ok()?.timestamp_millis()).ok()
+        let after = Utc(UtcDateTime::from_unix_timestamp(i64::try_from(after_ms / 1000).ok()?).ok()?);
+        u64::try_from(self.cron.find_next_occurrence(&after, false).ok()?.0.unix_timestamp() * 1000).ok()
+    }
+}
+
+/// Lets `croner` work with the dates of `time`.
+#[derive(Clone)]
+struct Utc(UtcDateTime);
+
+impl CronDateTime for Utc {
+    fn to_civil(&self) -> CivilDateTime {
+        let ((year, month, day), (hour, minute, second)) = (self.0.to_calendar_date(), self.0.as_hms());
+        CivilDateTime::new(
+            CivilDate::from_parts_unchecked(year, u8::from(month).into(), day.into()),
+            CivilTime::from_parts_unchecked(hour.into(), minute.into(), second.into()),
+        )
+    }
+
+    fn civil_weekday(&self) -> Weekday {
+        Weekday::from_days_from_sunday(self.0.weekday().number_days_from_sunday().into())
+    }
+
+    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
+        Month::try_from(civil.month() as u8)
+            .and_then(|month| Date::from_calendar_date(civil.year(), month, civil.day() as u8))
+            .and_then(|date| date.with_hms(civil.hour() as u8, civil.minute() as u8, civil.second() as u8))
+            .map(|time| Resolution::Single(Self(time.as_utc())))
+            .map_err(|_| CronError::InvalidDate)
+    }
+
+    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
+        self.0.checked_add(time::Duration::seconds(seconds)).map(Self)
+    }
+
+    fn cmp_instant(&self, other: &Self) -> Ordering {
+        self.0.cmp(&other.0)
     }
 }
 

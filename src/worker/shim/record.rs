@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use crate::base::sys::time::wall_ms;
-use crate::base::types::object::{ContainerStatus, TaskState, TaskStatus};
+use crate::base::types::object::{ContainerStatus, TaskState};
 use crate::base::types::workload::process::{Rotation, signal_name};
 use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 use crate::worker::executor::health::HealthCheck;
@@ -210,6 +210,7 @@ const FILE: &str = "record";
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::base::types::object::TaskStatus;
 
     #[test]
     fn the_last_whole_save_counts() {

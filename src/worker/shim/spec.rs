@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
-use crate::base::types::object::{GenericResource, PortConfig, PublishMode, Task, Ulimit};
+use crate::base::types::object::{PortConfig, PublishMode, Task, Ulimit};
 use crate::base::types::workload::process::{Rotation, signal_number};
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, resource_variables};
@@ -102,6 +102,7 @@ fn environment(task: &Task, entries: &[String], node: &NodeInfo) -> BTreeMap<Str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::object::GenericResource;
 
     #[test]
     fn the_spec_overrides_the_path_but_not_the_identity_of_the_task() {

@@ -194,11 +194,6 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Seconds to a tenth.
-pub fn seconds(ms: u64) -> String {
-    format!("{}.{} s", ms / 1000, ms % 1000 / 100)
-}
-
 /// Milliseconds to the microsecond; `None` for what was not measured.
 pub fn micros(us: u64) -> Option<String> {
     (us > 0).then(|| format!("{}.{:03} ms", us / 1000, us % 1000))

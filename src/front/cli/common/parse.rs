@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::exit::{Failure, show_write_id};
+use super::exit::Failure;
 use crate::base::types::api::Filter;
 use crate::base::types::limits::MAX_CONFIG_BYTES;
 use crate::base::types::object::{Kind, Sensitive};
@@ -126,6 +126,7 @@ pub fn filters(terms: &[FilterTerm]) -> Result<Filter, Failure> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::front::cli::common::exit::show_write_id;
 
     #[test]
     fn sizes() {

@@ -9,7 +9,7 @@ use clap::Args;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 use super::text::{TextFile, open_descriptor};
 use crate::base::pki::{UNLOCK_KEY_PREFIX, UnlockKey};
 use crate::base::types::Code;
@@ -161,6 +161,7 @@ pub fn key_to_unlock_with(args: &UnlockArgs) -> Result<UnlockKey, Failure> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::front::cli::common::exit::Exit;
 
     const TEXT: &str = "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
 

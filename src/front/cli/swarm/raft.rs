@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 use crate::base::sys::time::monotonic;
 use crate::base::types::MemberRole;
 use crate::base::types::api::{Admin, Answer, Call, QueryKind, RaftReport, RaftState};
+use crate::base::types::duration::short_duration;
 use crate::front::cli::common::context::{CommandContext, unexpected};
 use crate::front::cli::common::exit::{DONE, Ended, Failure};
 use crate::front::cli::common::nodes::resolve_self;
-use crate::front::cli::common::output::{seconds, table, tell, warn, word};
+use crate::front::cli::common::output::{table, tell, warn, word};
 use crate::front::cli::daemon::shutdown;
 use crate::front::cli::recovery::bundle;
 
@@ -106,7 +107,7 @@ pub fn raft(context: &mut CommandContext, command: &RaftCommand) -> Ended {
 fn raft_text(report: &RaftReport) -> String {
     let mut text = String::new();
     let leader =
-        report.leader.map_or_else(|| format!("none for {}", seconds(report.leaderless_ms)), |id| id.to_string());
+        report.leader.map_or_else(|| format!("none for {}", short_duration(report.leaderless_ms)), |id| id.to_string());
     for (key, value) in [
         ("raft id", report.raft_id.to_string()),
         ("state", word(&json!(report.state))),

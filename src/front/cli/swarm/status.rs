@@ -3,10 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::base::types::api::{Answer, CertificateReport, QueryKind, RaftState, StatusReport};
+use crate::base::types::duration::short_duration;
 use crate::front::cli::common::context::{CommandContext, unexpected};
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::{Ended, Exit};
-use crate::front::cli::common::output::{micros, seconds, table, word};
+use crate::front::cli::common::output::{micros, table, word};
 
 /// `skep status`.
 pub fn status(context: &mut CommandContext) -> Ended {
@@ -33,7 +34,7 @@ fn status_text(report: &StatusReport) -> String {
     }
     let leader = match report.leader {
         Some(leader) => named(leader.to_string(), &report.leader_name),
-        None => format!("none for {}", seconds(report.leaderless_ms)),
+        None => format!("none for {}", short_duration(report.leaderless_ms)),
     };
     let voters = voters_text(report.voters, report.reachable);
     // Before there is a certificate there are neither of these.

@@ -70,8 +70,8 @@ fn status_warns_of_what_will_hurt() {
     let cases: [Case; 11] = [
         (|context| context.raft.reachable.truncate(1), "only 1 of 3 managers can be reached from here; 2 are needed"),
         (|context| context.raft.reachable.truncate(2), "2 of 3 managers can be reached from here: one more loss"),
-        (|context| context.links[0].clock_offset_ms = 2001, "the clock of m2 is 2.0 s ahead of this one"),
-        (|context| context.links[0].clock_offset_ms = -180_000, "the clock of m2 is 3 min behind this one"),
+        (|context| context.links[0].clock_offset_ms = 2001, "the clock of m2 is 2s ahead of this one"),
+        (|context| context.links[0].clock_offset_ms = -180_000, "the clock of m2 is 3m behind this one"),
         (|context| context.links[1].sync_us = 250_000, "the disk of m3 takes 250 ms for a sync"),
         (|context| context.sync_us = 100_001, "the disk of this manager takes 100 ms for a sync"),
         (

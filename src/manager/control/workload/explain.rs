@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use super::read::{node_name, short_name};
+use crate::base::types::duration::short_duration;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason};
@@ -12,7 +13,6 @@ use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, links, networks, port_name};
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
-use crate::manager::settings::short_duration;
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);

@@ -24,6 +24,7 @@ use crate::front::cli::common::args::Common;
 use crate::front::cli::common::context::{CommandContext, unexpected};
 use crate::front::cli::common::exit::{Exit, Failure};
 use crate::front::cli::common::output::{Output, tell};
+use crate::manager::settings::duration::label_ms;
 use crate::transport::client::{Client, ClientError};
 
 mod dial;
@@ -45,7 +46,7 @@ pub struct SwarmBenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     services: u32,
     /// Keep the tasks running for this long, or until Ctrl-C, and count those that start or stop meanwhile
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| label_ms(text).map(Duration::from_millis))]
     hold: Option<Duration>,
 }
 

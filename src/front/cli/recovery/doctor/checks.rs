@@ -3,6 +3,7 @@
 use super::facts::{DirFacts, Facts, JOINING, ManagerFacts, NoReport};
 use crate::base::types::MemberRole;
 use crate::base::types::api::{DiskLevel, DiskSpace, MemberReport, StatusReport};
+use crate::base::types::duration::short_duration;
 use crate::front::cli::common::exit::Exit;
 use crate::manager::control::{OUTLIVED, even_managers};
 
@@ -159,7 +160,7 @@ fn daemon(facts: &Facts) -> Vec<Found> {
     }
     let why = match &facts.manager {
         Ok(manager) => {
-            let (pid, uptime) = (manager.diagnosis.pid, age(manager.diagnosis.uptime_ms));
+            let (pid, uptime) = (manager.diagnosis.pid, short_duration(manager.diagnosis.uptime_ms));
             return ok(format!("the manager answers on {}: process {pid}, up {uptime}", facts.socket.display()));
         }
         Err(why) => why,
@@ -282,7 +283,7 @@ fn state(facts: &Facts) -> Vec<Found> {
     match (status.state.as_str(), status.leader) {
         ("ready", _) => ok(format!("ready: {} in term {}, led by {leader}", role(status), status.term)),
         ("no leader", _) => fail(
-            format!("no leader for {}, in term {}", age(status.leaderless_ms), status.term),
+            format!("no leader for {}, in term {}", short_duration(status.leaderless_ms), status.term),
             match status.reachable > status.voters / 2 {
                 true => "an election should end within seconds; if it does not, see disk-sync and clock below",
                 false => "see quorum below; until then reads work with --stale",
@@ -473,7 +474,7 @@ fn certificate(facts: &Facts) -> Vec<Found> {
         Some(Ok(identity)) => identity,
     };
     if identity.is_expired(facts.now_ms) {
-        let since = age(facts.now_ms - identity.not_after_ms);
+        let since = short_duration(facts.now_ms - identity.not_after_ms);
         return fail(
             format!("the node's certificate expired {since} ago"),
             "check `date -u`; if the clock is right, start the node, which renews its certificate by itself; if it \
@@ -484,7 +485,7 @@ fn certificate(facts: &Facts) -> Vec<Found> {
         return fail("the node's certificate is not valid yet", "set this machine's clock: `timedatectl status`");
     }
     let left = identity.not_after_ms - facts.now_ms;
-    let said = format!("the node's certificate is valid for another {}", age(left));
+    let said = format!("the node's certificate is valid for another {}", short_duration(left));
     if left < CERTIFICATE_WARNING_MS {
         warn(said, "a running node renews its certificate by itself when it reaches a manager")
     } else {
@@ -542,7 +543,7 @@ fn disk_stall(facts: &Facts) -> Vec<Found> {
         return Vec::new();
     }
     let hint = "the disk hangs: see `dmesg | tail`; if this manager still leads, run `skep raft transfer`";
-    fail(format!("a write to the log has been waiting for the disk for {}", age(stalled)), hint)
+    fail(format!("a write to the log has been waiting for the disk for {}", short_duration(stalled)), hint)
 }
 
 fn log_size(facts: &Facts) -> Vec<Found> {
@@ -694,17 +695,6 @@ fn token(facts: &Facts) -> Vec<Found> {
     match mode & 0o077 {
         0 => ok(format!("only the owner can read {path}")),
         _ => warn(format!("others may read the join token in {path}"), format!("`chmod 600 {path}`")),
-    }
-}
-
-/// Formats a duration, such as `1.2 s`, `3 min`, `2 h` or `40 days`.
-fn age(ms: u64) -> String {
-    let seconds = ms as f64 / 1000.0;
-    match seconds {
-        ..60.0 => format!("{seconds:.1} s"),
-        60.0..7200.0 => format!("{:.0} min", seconds / 60.0),
-        7200.0..172_800.0 => format!("{:.0} h", seconds / 3600.0),
-        _ => format!("{:.0} days", seconds / 86_400.0),
     }
 }
 

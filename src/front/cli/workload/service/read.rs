@@ -8,6 +8,7 @@ use super::args::{TaskFilterTerm, TaskListArgs};
 use super::{cannot, rows};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::api::Filter;
+use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Node, NodeState, TaskState};
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskSummary};
@@ -166,7 +167,7 @@ fn mark_unconfirmed(row: &mut Value, doubt: &str, json: bool) {
 
 fn task_for_people(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value {
     let mut row = rows::task(summary);
-    row["since"] = age(now_ms.saturating_sub(summary.task.status.timestamp.0)).into();
+    row["since"] = short_duration(now_ms.saturating_sub(summary.task.status.timestamp.0) / 1000 * 1000).into();
     let mut error = word(&row["error"]).split_whitespace().collect::<Vec<_>>().join(" ");
     if !is_whole {
         row["id"] = word(&row["id"])[..objects::SHORT_ID].into();
@@ -176,15 +177,6 @@ fn task_for_people(summary: &TaskSummary, is_whole: bool, now_ms: u64) -> Value 
     }
     row["error"] = error.into();
     row
-}
-
-fn age(ms: u64) -> String {
-    match ms / 1000 {
-        seconds @ ..120 => format!("{seconds}s"),
-        seconds @ ..7200 => format!("{}m", seconds / 60),
-        seconds @ ..172_800 => format!("{}h", seconds / 3600),
-        seconds => format!("{}d", seconds / 86_400),
-    }
 }
 
 pub fn service_document(context: &mut CommandContext, service: &str) -> Result<Value, Failure> {

@@ -255,7 +255,7 @@ fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
             "`skep recover --data-dir /d`",
         ],
     );
-    assert!(findings.iter().any(|finding| finding.check == "state" && finding.text.contains("no leader for 2 min")));
+    assert!(findings.iter().any(|finding| finding.check == "state" && finding.text.contains("no leader for 2m")));
     assert_eq!(exit(&findings) as u8, 4);
 }
 
@@ -411,7 +411,7 @@ fn certificates_end() {
             identity.not_after_ms = NOW.checked_add_signed(left).unwrap();
         }
     };
-    check(ends(5 * DAY_MS as i64), "certificate", Severity::Warn, &["another 5 days"]);
+    check(ends(5 * DAY_MS as i64), "certificate", Severity::Warn, &["another 5d"]);
     check(ends(-(3 * HOUR_MS as i64)), "certificate", Severity::Fail, &["expired 3 h ago", "`date -u`"]);
     let early = |facts: &mut Facts| facts.now_ms = NOW - 2 * DAY_MS;
     check(early, "certificate", Severity::Fail, &["not valid yet"]);
