@@ -103,7 +103,7 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
 
 /// Raises the standard library's backlog of 128, which overflows when a rack of nodes reconnects at once. The kernel
 /// caps the value at its own limit.
-fn with_system_backlog(listener: TcpListener) -> io::Result<TcpListener> {
+pub(in crate::node) fn with_system_backlog(listener: TcpListener) -> io::Result<TcpListener> {
     socket2::SockRef::from(&listener).listen(i32::MAX).map(|()| listener)
 }
 

@@ -18,6 +18,7 @@ use crate::base::types::{ClusterId, Code, NodeId, Status};
 use crate::manager::control;
 use crate::node::common::description::describe;
 use crate::node::common::sockets::Sockets;
+use crate::node::common::sockets::with_system_backlog;
 use crate::node::common::startup_server::{StartupHandler, StartupServer};
 use crate::node::common::{Config, StartError, StartFailure};
 use crate::node::datadir::keys::{self, WRONG_KEY_HINT};
@@ -81,10 +82,12 @@ pub(super) fn unlock(
     let key = waiting.wait(while_waiting);
     drop(startup_server);
     info!("unlocked");
-    let listen = addr.map(|addr| addr.and_then(TcpListener::bind)).transpose().map_err(|error| {
-        let what = format!("cannot listen on {} again", config.listen);
-        StartError::new(StartFailure::Internal, what, error, "another process listens there now: see `ss -ltnp`")
-    })?;
+    let listen = addr.map(|addr| addr.and_then(TcpListener::bind).and_then(with_system_backlog)).transpose().map_err(
+        |error| {
+            let what = format!("cannot listen on {} again", config.listen);
+            StartError::new(StartFailure::Internal, what, error, "another process listens there now: see `ss -ltnp`")
+        },
+    )?;
     Ok((Sockets { listen, unix, of_group, path, http, advertise }, Some(key)))
 }
 
