@@ -63,7 +63,7 @@ pub struct Lock {
 pub enum LockVerdict {
     /// The received lock has the same key or an older version. Ignore it.
     Old,
-    /// The received lock has another key and a newer version. Apply it.
+    /// The received autolock setting has a different unlock key and a newer version. Apply it.
     New,
     /// The received lock has another key but the same version, so one of the two is not from this swarm.
     Contradiction,

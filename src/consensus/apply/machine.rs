@@ -380,7 +380,7 @@ pub(super) mod tests {
             (member(4, ConfChangeType::AddLearnerNode, 2, &add(2, 20)), judged(&add(2, 20), true)),
             (member(5, ConfChangeType::AddLearnerNode, 3, &add(3, 30)), judged(&add(3, 30), true)),
             (member(6, ConfChangeType::AddLearnerNode, 4, &add(4, 40)), judged(&add(4, 40), true)),
-            // A member without a node object can leave. The last voter cannot, and is not marked.
+            // A member without a node object can leave. The last voter cannot, and its node is not marked `Leaving`.
             (member(7, ConfChangeType::RemoveNode, 4, &leave(4)), judged(&leave(4), true)),
             (member(8, ConfChangeType::RemoveNode, 1, &leave(1)), judged(&leave(1), false)),
             (member(9, ConfChangeType::RemoveNode, 3, &remove), judged(&remove, true)),

@@ -16,7 +16,7 @@ pub enum BackupError {
     /// The backup requires a newer version of skep.
     #[error("it was written in format {version}, which needs a reader of format {min_reader} or newer; this is {ours}")]
     Newer {
-        /// The format it was written in.
+        /// The format version of the backup.
         version: u16,
         /// The oldest reader that understands it.
         min_reader: u16,

@@ -61,7 +61,8 @@ pub(super) fn execute(
     let made = if planted(Fault::ClockInApply) { Timestamp(time::monotonic().as_nanos()) } else { time };
     // Most changes have one event, which needs no allocation.
     let (mut earlier, mut last) = (Vec::new(), None);
-    // Revocations have no event to undo them by, so apply them after all operations have passed.
+    // A refused change is undone from its events, and a revocation produces no event. So apply revocations only after
+    // all other operations have succeeded.
     let mut revoked = Vec::new();
     for Prepared(prepared) in operations {
         let done = match prepared {

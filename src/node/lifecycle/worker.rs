@@ -196,9 +196,9 @@ impl Observer for RoleWatcher {
 }
 
 impl RoleWatcher {
-    /// Records that the node is a worker, and returns whether that succeeded. Deletes the retired logs, which would
-    /// otherwise lie on a worker's disk beside their key. They are kept if the managers belong to another lineage, and
-    /// so may lack that state.
+    /// Records that the node is a worker, and returns whether that succeeded. Deletes the logs from its time as a
+    /// manager, because a worker's disk also holds the key that decrypts them. Keeps the logs if the current managers
+    /// belong to another lineage, because those managers may lack the data in the logs.
     fn confirm_demotion(&mut self) -> bool {
         let has_state = self.file.lineage.is_some() && self.file.lineage == remembered_lineage(&self.dir);
         let mut file = self.file.clone();

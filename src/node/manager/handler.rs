@@ -541,7 +541,8 @@ impl Handler for NodeHandler {
 
     fn next_deadline(&self) -> Option<Instant> {
         if !self.unreachable.is_empty() {
-            // Appends were dropped after the turn ended. Run another turn at once to report that.
+            // Appends to these peers were dropped after `turn_ended` ran. Wake the socket loop at once, to report the
+            // peers to Raft as unreachable.
             return Some(Instant::default());
         }
         let removed_members = self.removed_members.iter().map(|(due, _)| *due).min();

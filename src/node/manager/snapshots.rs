@@ -63,7 +63,7 @@ pub enum Transfer {
     /// The peer has granted credit.
     Credit {
         stream: StreamId,
-        /// The total credit that is left after the `answered` bytes.
+        /// How many more bytes the peer accepts, beyond the bytes counted in `answered`.
         available: u32,
         /// The bytes handed to the socket loop so far. More may still be queued for it.
         answered: u64,
@@ -260,7 +260,7 @@ struct Transfers {
     served: Option<StreamId>,
     pace: Pace,
     receiving: Option<Receiving>,
-    /// When something may be fetched again, after the disk was full.
+    /// The earliest time to fetch a snapshot again, after a fetch failed on a full disk.
     no_room_until: Instant,
 }
 

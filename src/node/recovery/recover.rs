@@ -10,9 +10,10 @@
 //! The old log is only read, and is kept beside the new one. The directory is unchanged until the commit point of
 //! `rebuild::replace_log`.
 //!
-//! The new lineage keeps the old managers out: their messages are never processed. An old manager that meets the
-//! recovered one logs an error, and stops only after minutes without a leader. A recovery on the minority side of a
-//! partition must not stop a healthy swarm. Join tokens, the root certificate and the swarm's id are kept.
+//! The recovered swarm has a new lineage, so messages from the old managers are never processed. An old manager that
+//! contacts the recovered one logs an error. It stops only after minutes without a leader, so that a recovery on the
+//! minority side of a partition cannot stop a healthy swarm. Join tokens, the root certificate and the swarm's id are
+//! kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

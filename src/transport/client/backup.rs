@@ -9,8 +9,8 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::api::{BackupInfo, BackupRequest, Call};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 
-/// A manager's state as a stream of bytes in backup order. The backup is complete only once [`Self::next_part`] has
-/// returned `None`.
+/// A backup of a manager's state, received as a stream of bytes. The backup is complete only once [`Self::next_part`]
+/// has returned `None`.
 #[derive(Debug)]
 pub struct Backup {
     client: Client,

@@ -171,7 +171,7 @@ impl Watch {
         }
     }
 
-    /// Connects again and continues after the position, if the caller's deadline allows it.
+    /// Reconnects and resumes the watch after `self.position`, if the caller's deadline allows it.
     fn resume(&mut self, deadline: Option<Instant>) -> Result<(), ClientError> {
         if self.mid_snapshot {
             let status = Status::new(Code::Unavailable, "the connection broke during the snapshot")

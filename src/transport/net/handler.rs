@@ -25,7 +25,8 @@ pub use ManagerClaim as Shown;
 /// very leader from which the store must catch up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demotion {
-    /// The node's certificate is newer than the store's record, so the node is a manager.
+    /// The node was not demoted: its certificate expires later than any manager certificate that the store records for
+    /// it.
     None,
     /// The certificate is old, but the store does not know the Raft id. The node is refused as a peer, but is not told
     /// that it was demoted.

@@ -27,8 +27,9 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PAUSE_INCREMENT: Duration = Duration::from_millis(100);
 /// The longest pause, at the default heartbeat period.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
-/// During a session, the manager list is saved at least this often, to refresh the timestamp saved with it. A machine
-/// without a real-time clock starts from that timestamp, and refuses certificates issued more than a day later.
+/// During a session, the manager list is saved at least this often, to refresh the timestamp saved with it. After a
+/// reboot without a real-time clock, the node uses that timestamp as the current time. Certificates issued more than a
+/// day after the timestamp would then be refused as not yet valid.
 const SAVE_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Managers of another lineage are rejected for this long after a manager of this node's lineage has answered.
@@ -599,7 +600,8 @@ mod tests {
         assert!(check(&mut fixture.swarm, 0, 1) && check(&mut fixture.swarm, 0, 0), "its own, and one that joins");
         assert!(!check(&mut fixture.swarm, 1, 2));
         fixture.swarm.remotes.failed(ADDR);
-        // A manager that answered recently may soon have a leader again.
+        // Lineage 2 is still rejected: a manager of the worker's own lineage answered recently, and that lineage may
+        // soon elect a leader.
         assert!(!check(&mut fixture.swarm, 2, 2));
         assert!(check(&mut fixture.swarm, 61, 2));
         // The worker waits ten minutes for managers that answer but never serve.

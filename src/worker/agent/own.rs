@@ -42,7 +42,8 @@ impl Inner {
     }
 }
 
-/// How many previous identities are kept. Each forward jump of the clock can cause one renewal.
+/// How many previous identities are kept, for use while the current certificate is not yet valid. Each forward jump of
+/// the clock can cause a renewal that yields such a certificate.
 const MAX_FORMER: usize = 3;
 
 fn end_of(roots: &str) -> u64 {

@@ -22,7 +22,7 @@ pub struct RootFacts {
     pub path_length: Option<u32>,
 }
 
-/// Reads root certificates, PEM; at least one.
+/// Parses a PEM bundle of one or more root certificates.
 ///
 /// # Errors
 /// When the text is unreadable or holds a certificate that may not sign others.

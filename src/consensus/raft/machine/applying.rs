@@ -1,4 +1,4 @@
-//! Committed entries to apply, and what apply reports.
+//! Sends committed entries to the apply thread, and handles that thread's results.
 
 use super::*;
 

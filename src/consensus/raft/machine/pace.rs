@@ -56,7 +56,7 @@ pub(super) struct Pacing {
     /// When the followers in `spared` must be sent their entries.
     spared_due: Option<Instant>,
     spared: Vec<u64>,
-    /// The index of an entry sent to all followers. Those whose responses commit it are the fastest.
+    /// The index of an entry sent to all followers. The first majority to acknowledge this entry counts as the fastest.
     race: u64,
     /// No follower is spared before this time, because reads on a follower wait for the entries.
     readers_until: Instant,

@@ -96,9 +96,9 @@ impl Machine {
         }
     }
 
-    /// Whether a read round can begin. raft-rs silently drops a round if there is no leader, or if the leader has
-    /// committed nothing in its term. A follower learns of that commit slightly later, but could not answer sooner
-    /// anyway.
+    /// Whether a ReadIndex round can begin. raft-rs silently drops a round if there is no leader, or if the leader has
+    /// committed nothing in its term. A follower learns of the term's first commit slightly after the leader. That
+    /// delays no read, because the follower must apply that entry before it answers.
     pub(super) fn can_read(&self) -> bool {
         let raft = &self.node.raft;
         raft.leader_id != 0 && raft.commit_to_current_term()

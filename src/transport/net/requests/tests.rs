@@ -499,7 +499,8 @@ fn an_order_is_given_where_it_can_be_carried_out() {
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "transfer"), "forward t1 to 2 Admin 10000 ms")
         .check(ask(2, Call::Admin, "snapshot"), "raft t2 snapshot")
-        // Forwarded as a `Leave` that names this manager; the original order would remove the leader.
+        // The request is forwarded as a `Leave` that names this manager. Forwarded unchanged, it would make the leader
+        // remove itself.
         .check(ask(3, Call::Admin, "leave"), "forward t3 to 2 Leave 10000 ms")
         .check(replied(3, "gone"), "answer s3 gone");
 }

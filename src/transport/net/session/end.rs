@@ -215,8 +215,8 @@ impl<H: Handler> Net<H> {
 
     /// Closes the connections of removed or demoted nodes. Checks only `nodes`, or every node if it is `None`.
     pub(in crate::transport::net) fn recheck_standing(&mut self, nodes: Option<&[NodeId]>) {
-        // Skip connections that await a hello. Their lineage must be checked first, and `hello` then checks their
-        // standing.
+        // Skip connections that await a hello. `hello` checks the peer's lineage first, and only then whether the peer
+        // was removed or demoted.
         let judged = |connection: &&Connection| !matches!(connection.stage, Stage::Closing | Stage::Greeting);
         let open = self.connections.iter().filter(judged);
         let verdicts: Vec<(ConnectionId, Status)> = open

@@ -50,7 +50,7 @@ pub(super) fn node_addresses(facts: &Facts) -> Vec<Found> {
     found.collect()
 }
 
-/// Whether the node is running. The port notes on disk are current only then.
+/// Whether the node is running. The port settings that the node saved on disk (`PortNotes`) are current only then.
 fn runs(facts: &Facts) -> bool {
     manager(facts).is_some() || facts.worker.is_some()
 }
