@@ -1,7 +1,8 @@
+# shellcheck shell=bash
 # The part of scripts/check-containers that checks where published ports answer, and who reaches the task ports of containers.
 
 OTHER_LAN=198.51.100
-LAN6=2001:db8:
+IPV6_PREFIX=2001:db8:
 UDP_ECHO='
 import os, socket
 server = socket.socket(type=socket.SOCK_DGRAM)
@@ -26,11 +27,11 @@ restart_node() {
 # ADD-OR-DELETE: more addresses for h2, and for the outside.
 more_addresses() {
     on 0 ip address "$1" "$OTHER_LAN.254/24" dev lan
-    on 0 ip address "$1" "$LAN6:fe/64" dev lan nodad
+    on 0 ip address "$1" "$IPV6_PREFIX:fe/64" dev lan nodad
     on 2 ip address "$1" "$OTHER_LAN.2/24" dev eth0
     on 2 ip address "$1" "$OTHER_LAN.3/32" dev eth0
-    on 2 ip address "$1" "$LAN6:2/64" dev eth0 nodad
-    on 2 ip address "$1" "$LAN6:3/64" dev eth0 nodad
+    on 2 ip address "$1" "$IPV6_PREFIX:2/64" dev eth0 nodad
+    on 2 ip address "$1" "$IPV6_PREFIX:3/64" dev eth0 nodad
 }
 
 step_ports() {
@@ -38,15 +39,15 @@ step_ports() {
     task=$(task_port 2)
     skep service create -q --name echo -p 9000:9000/udp host python3 -c "$UDP_ECHO" >/dev/null
     more_addresses add
-    for address in "$OTHER_LAN".{2,3} "$LAN6":{2,3}; do
+    for address in "$OTHER_LAN".{2,3} "$IPV6_PREFIX":{2,3}; do
         check "UDP is answered from $address" eventually prints hello echoes "$address"
     done
-    check "the port answers over IPv6" eventually fetches 0 "http://[$LAN6:2]:8080/"
+    check "the port answers over IPv6" eventually fetches 0 "http://[$IPV6_PREFIX:2]:8080/"
     check "the port answers on the loopback" eventually fetches 2 http://127.0.0.1:8080/
     check "a node reaches a task port" fetches 1 "http://$LAN.2:$task/"
     check "a container on the same node does too" inside far "timeout 2 wget -qO /dev/null $LAN.2:$task"
     check "a stranger does not" fails fetches 0 "http://$LAN.2:$task/"
-    check "nor through the engine's proxy for IPv6" fails fetches 0 "http://[$LAN6:2]:$task/"
+    check "nor through the engine's proxy for IPv6" fails fetches 0 "http://[$IPV6_PREFIX:2]:$task/"
     on 0 ip address add 203.0.113.254/24 dev lan
     on 3 ip address add 203.0.113.3/32 dev eth0
     on 2 ip route add 203.0.113.0/24 dev eth0
@@ -84,11 +85,11 @@ old_ports_stay() {
     task=$(task_port 2)
     more_addresses add
     check "the upgrade has closed no task port" fetches 0 "http://$LAN.2:$task/"
-    check "and has opened no address" fails fetches 0 "http://[$LAN6:2]:8080/"
+    check "and has opened no address" fails fetches 0 "http://[$IPV6_PREFIX:2]:8080/"
     check "doctor names --publish-addr" eventually doctor_says 2 "--publish-addr all"
     check "doctor names --task-ports-allow" eventually doctor_says 2 "--task-ports-allow nodes"
     restart_node 2 --publish-addr all --task-ports-allow nodes
-    check "the flags open the address" eventually fetches 0 "http://[$LAN6:2]:8080/"
+    check "the flags open the address" eventually fetches 0 "http://[$IPV6_PREFIX:2]:8080/"
     check "and close the port of the running task" eventually fails fetches 0 "http://$LAN.2:$task/"
     check "to strangers only" fetches 1 "http://$LAN.2:$task/"
     more_addresses delete

@@ -1,8 +1,10 @@
+# shellcheck shell=bash
 # The part of scripts/check-containers that `scripts/check-containers shop` runs: Traefik, nginx, Redis and PostgreSQL on nodes
 # that are set up as the manual says, deployed and used with the docker command alone.
 #
 # The images are made from the machine's programs: Debian's nginx-light, redis-server and postgresql, and `traefik` on PATH.
 
+: "${dir:?is set by scripts/check-containers}"
 PUBLIC=198.51.100
 # ADDRESS PORT FILE: starts a request every 20 ms until the file is gone, each with a second to succeed. Prints the time at which
 # each began, and whether it did succeed.
@@ -201,12 +203,13 @@ with_requests() {
 
 # check_failures WHAT LIMIT: no request failed that began more than LIMIT seconds after `began`.
 check_failures() {
-    local name figures
+    local name figures failed total last_s
     while read -r name _; do
         figures=$(awk -v began="$began" '$2 == "failed" { count++; if ($1 - began > last) last = $1 - began }
             END { printf "%d %d %.1f", count, NR, last }' "$dir/$name.requests")
-        set -- "$1" "$2" $figures
-        check "$1: $3 of $4 requests through ${name//-/ } fail, for $5 s" awk "BEGIN { exit !($3 == 0 || ($2 > 0 && $5 <= $2)) }"
+        read -r failed total last_s <<<"$figures"
+        check "$1: $failed of $total requests through ${name//-/ } fail, for $last_s s" \
+            awk "BEGIN { exit !($failed == 0 || ($2 > 0 && $last_s <= $2)) }"
     done <"$dir/paths"
 }
 

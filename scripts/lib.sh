@@ -1,0 +1,125 @@
+# shellcheck shell=bash
+# Functions that the scripts share. Source this file before changing directory.
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+target_dir=$(realpath -ms "${CARGO_TARGET_DIR:-$root/target}")
+# The running script: its absolute path, and the name that starts its error messages.
+script=$(realpath -s "$0")
+script_name=${script##*/scripts/}
+
+## Messages and preconditions
+
+say() { printf '%s\n' "$*" >&2; }
+
+# die MESSAGE [HINT [EXIT-CODE]]
+die() {
+    say "$script_name: $1"
+    [ -z "${2:-}" ] || say "hint: $2"
+    exit "${3:-1}"
+}
+
+# usage ARGUMENT: prints the script's opening comment. Exits with 0 if ARGUMENT asks for help, and otherwise with 2.
+usage() {
+    local text
+    text=$(sed -n '2,/^[^#]/s/^# \?//p' "$script")
+    case $1 in
+        -h | --help | help) printf '%s\n' "$text" && exit 0 ;;
+        *) say "$text" && exit 2 ;;
+    esac
+}
+
+need_root() { ((EUID == 0)) || die "it needs root" "run it with sudo"; }
+
+# need_programs PROGRAM[:DEBIAN-PACKAGE]...: exits if any is missing, and names the packages to install.
+# It adds the sbin directories to PATH, because Debian leaves them out for ordinary users.
+need_programs() {
+    local entry programs=() to_install=()
+    PATH=$PATH:/usr/sbin:/sbin
+    for entry; do
+        type -P "${entry%%:*}" >/dev/null && continue
+        programs+=("${entry%%:*}") to_install+=("${entry#*:}")
+    done
+    ((${#programs[@]} == 0)) || die "not installed: ${programs[*]}" "apt-get install ${to_install[*]}"
+}
+
+# lock FILE: exits if another run holds the lock. Start daemons with `9>&-`, so that they do not inherit it.
+lock() {
+    mkdir -p "$(dirname "$1")"
+    exec 9>"$1"
+    flock -n 9 || die "it is already running in this checkout" "wait until that run has ended"
+}
+
+## The binary
+
+# skep_path DEFAULT-PROFILE: prints SKEP_BIN if it is set, and otherwise where cargo puts the binary of SKEP_PROFILE.
+skep_path() { echo "${SKEP_BIN:-$target_dir/${SKEP_PROFILE:-$1}/skep}"; }
+
+# build_skep DEFAULT-PROFILE: builds SKEP_PROFILE (debug, fast or release) unless SKEP_BIN is set. Then exports the binary's
+# absolute path as SKEP_BIN, so that child scripts use the same binary.
+build_skep() {
+    local profile=${SKEP_PROFILE:-$1} path
+    path=$(skep_path "$1")
+    if [ -n "${SKEP_BIN:-}" ]; then
+        [ -x "$path" ] || die "SKEP_BIN=$path is not an executable"
+    else
+        command -v cargo >/dev/null || die "cargo is not installed" "install Rust 1.88 or newer, see https://rustup.rs"
+        command -v cc >/dev/null || die "no C compiler is installed" "apt-get install gcc libc6-dev"
+        [ -x "$path" ] || echo "building skep ($profile): the first time takes a few minutes"
+        [ "$profile" != debug ] || profile=dev
+        cargo build --locked --quiet --bin skep --manifest-path "$root/Cargo.toml" --profile "$profile"
+    fi
+    SKEP_BIN=$(realpath -s "$path")
+    export SKEP_BIN
+}
+
+## Waiting and measuring
+
+# poll TIMEOUT-SECONDS INTERVAL-SECONDS COMMAND...: repeats the command until it succeeds. Returns 1 after the timeout.
+poll() {
+    local deadline=$((SECONDS + $1))
+    until "${@:3}"; do
+        ((SECONDS < deadline)) || return 1
+        sleep "$2"
+    done
+}
+
+now_ms() { date +%s%3N; }
+
+# Prints the median of the numbers on standard input, one to a line. For an even count, that is the mean of the middle two.
+median() {
+    LC_ALL=C sort -n | LC_ALL=C awk '
+        { sorted[NR] = $1 }
+        END { if (NR) printf "%.10g\n", (sorted[int((NR + 1) / 2)] + sorted[int(NR / 2) + 1]) / 2; else exit 1 }'
+}
+
+# json_number NAME: prints the first number with that name in the indented JSON on standard input.
+json_number() { sed -n "s/^ *\"$1\": \([0-9.e-]*\),\?$/\1/p" | sed -n 1p; }
+
+## Private hosts and engines. The caller must run in its own network and mount namespaces.
+
+# add_host NAME PORT ADDRESS/PREFIX: creates the network namespace NAME, and connects its eth0 to the existing bridge `lan`.
+# PORT names the bridge's end of the link.
+add_host() {
+    ip netns add "$1"
+    ip link add "$2" up master lan type veth peer name eth0 netns "$1"
+    ip -n "$1" address add "$3" dev eth0
+    ip -n "$1" link set eth0 up
+    ip -n "$1" link set lo up
+}
+
+# Call this once before `start_dockerd`. Otherwise dockerd would use the machine's containerd and write a key to /etc/docker.
+hide_system_docker() {
+    mount -t tmpfs tmpfs /run
+    [ ! -d /etc/docker ] || mount -t tmpfs tmpfs /etc/docker
+    unset "${!DOCKER_@}" {HTTP,HTTPS,ALL}_PROXY {http,https,all}_proxy
+}
+
+# start_dockerd DIRECTORY CGROUP [WRAPPER...]: starts dockerd on DIRECTORY/engine.sock, and leaves its pid in $!.
+# DIRECTORY must be short enough for socket paths. WRAPPER is a command prefix, such as nsenter.
+start_dockerd() {
+    "${@:3}" dockerd --data-root "$1/data" --exec-root "$1/exec" --pidfile "$1/engine.pid" --host "unix://$1/engine.sock" \
+        --cgroup-parent "/$2" --exec-opt native.cgroupdriver=cgroupfs >>"$1/dockerd.log" 2>&1 </dev/null &
+}
+
+# remove_cgroup CGROUP: removes the cgroups that dockerd leaves behind.
+remove_cgroup() { find /sys/fs/cgroup -depth -type d \( -name "$1" -o -path "*/$1/*" \) -delete 2>/dev/null || true; }
