@@ -10,21 +10,21 @@ server.bind((os.environ["SKEP_HOST"], int(os.environ["PORT"])))
 while True: server.sendto(*server.recvfrom(99))
 '
 
-# HOST URL
+# fetches HOST URL
 fetches() { on "$1" curl -gsf -m 2 -o /dev/null "$2"; }
-# The socket is connected, so it takes an answer from the address that it has asked only.
+# The UDP socket is connected, so it accepts a reply only from the address that it sent to.
 echoes() { on 0 timeout 2 bash -c "exec 3<>/dev/udp/$1/9000; echo hello >&3; head -n 1 <&3"; }
 task_port() { engine "$1" port "$(containers web | awk -v host="$1" '$1 == host { print $2 }')" 80 | sed -n '1s/.*://p'; }
 doctor_says() { { skep_on "$1" doctor || true; } | grep -F -- "$2"; }
 
-# HOST FLAGS...
+# restart_node HOST FLAGS...
 restart_node() {
     end "$1" skep
     start_node "$@"
     eventually skep_on "$1" status
 }
 
-# ADD-OR-DELETE: more addresses for h2, and for the outside.
+# more_addresses add|delete: extra IPv4 and IPv6 addresses on h2 and on the outside host.
 more_addresses() {
     on 0 ip address "$1" "$OTHER_LAN.254/24" dev lan
     on 0 ip address "$1" "$IPV6_PREFIX:fe/64" dev lan nodad
@@ -46,7 +46,7 @@ step_ports() {
     check "the port answers on the loopback" eventually fetches 2 http://127.0.0.1:8080/
     check "a node reaches a task port" fetches 1 "http://$LAN.2:$task/"
     check "a container on the same node does too" inside far "timeout 2 wget -qO /dev/null $LAN.2:$task"
-    check "a stranger does not" fails fetches 0 "http://$LAN.2:$task/"
+    check "an outside host does not" fails fetches 0 "http://$LAN.2:$task/"
     check "nor through the engine's proxy for IPv6" fails fetches 0 "http://[$IPV6_PREFIX:2]:$task/"
     on 0 ip address add 203.0.113.254/24 dev lan
     on 3 ip address add 203.0.113.3/32 dev eth0
@@ -61,7 +61,7 @@ step_ports() {
     check "flushed rules come back without the daemon" eventually fails fetches 0 "http://$LAN.2:$task/"
     check "and admit the nodes" fetches 1 "http://$LAN.2:$task/"
     restart_node 2 --task-ports-allow "$LAN.254" --publish-addr "$OTHER_LAN.2,$OTHER_LAN.9"
-    check "--task-ports-allow admits a stranger" eventually fetches 0 "http://$LAN.2:$task/"
+    check "--task-ports-allow admits an outside host" eventually fetches 0 "http://$LAN.2:$task/"
     check "--publish-addr closes the other addresses" eventually fails published 2
     check "and keeps its own" eventually fetches 0 "http://$OTHER_LAN.2:8080/"
     check "doctor names an address that the node lacks" eventually doctor_says 2 "does not have the address $OTHER_LAN.9"
@@ -70,7 +70,7 @@ step_ports() {
     on 2 ip address delete "$OTHER_LAN.9/32" dev eth0
     restart_node 2
     check "without the flags the port is back" eventually published 2
-    check "and the stranger is out" eventually fails fetches 0 "http://$LAN.2:$task/"
+    check "and the outside host is blocked" eventually fails fetches 0 "http://$LAN.2:$task/"
 
     on 3 ip address add 10.77.0.200/32 dev lo
     check "doctor names a node inside an overlay" eventually doctor_says 1 "10.77.0.200 of node h3"
@@ -79,7 +79,7 @@ step_ports() {
     skep service rm echo >/dev/null
 }
 
-# After an upgrade from version 0.1.0.
+# Checks that an upgrade from version 0.1.0 opens and closes no port until the flags ask for it.
 old_ports_stay() {
     local task
     task=$(task_port 2)
@@ -91,6 +91,6 @@ old_ports_stay() {
     restart_node 2 --publish-addr all --task-ports-allow nodes
     check "the flags open the address" eventually fetches 0 "http://[$IPV6_PREFIX:2]:8080/"
     check "and close the port of the running task" eventually fails fetches 0 "http://$LAN.2:$task/"
-    check "to strangers only" fetches 1 "http://$LAN.2:$task/"
+    check "to outside hosts only" fetches 1 "http://$LAN.2:$task/"
     more_addresses delete
 }

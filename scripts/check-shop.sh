@@ -6,8 +6,8 @@
 
 : "${dir:?is set by scripts/check-containers}"
 PUBLIC=198.51.100
-# ADDRESS PORT FILE: starts a request every 20 ms until the file is gone, each with a second to succeed. Prints the time at which
-# each began, and whether it did succeed.
+# ADDRESS PORT FILE: starts a request every 20 ms, with a timeout of 1 s, until FILE is removed.
+# Prints the start time and the result of each request.
 CLIENT='
 import http.client, os, sys, threading, time
 def ask(began):
@@ -22,7 +22,8 @@ while os.path.exists(sys.argv[3]):
     threading.Thread(target=ask, args=(time.time(),)).start()
     time.sleep(0.02)
 '
-# ADDRESS PORT FILE: opens three connections, which go to three tasks. Once the file is gone, asks on each and prints the outcomes.
+# ADDRESS PORT FILE: opens a connection to each of three tasks, and creates FILE. When FILE is removed, sends a request on each
+# connection and prints the results.
 IDLE_CLIENT='
 import concurrent.futures, http.client, os, sys, time
 def ask(connection):
@@ -44,7 +45,7 @@ print(*sorted(concurrent.futures.ThreadPoolExecutor(3).map(ask, connections)))
 
 swarm() { docker -H "unix://$dir/h$1/skep/docker.sock" "${@:2}"; }
 
-# Replaces the function of check-containers.
+# Overrides start_node of check-containers, to use --listen instead of --advertise.
 start_node() {
     local join=()
     [ "$1" = 1 ] || join=(--join "$LAN.1:4242" --token-file "$dir/token")
@@ -52,7 +53,7 @@ start_node() {
         --engine-socket "$dir/h$1/engine.sock" "${join[@]}"
 }
 
-# import_image NAME HOSTS PATH...: busybox, these files of the machine, and their libraries.
+# import_image NAME HOSTS PATH...: makes an image of busybox, the given local files and their libraries, on each of HOSTS.
 import_image() {
     local tree=$dir/images/$1 host
     mkdir -p "$tree/etc" && cp -a "$dir/image/." "$tree/" && chmod 1777 "$tree/tmp"
@@ -201,7 +202,7 @@ with_requests() {
     wait "${pids[@]}"
 }
 
-# check_failures WHAT LIMIT: no request failed that began more than LIMIT seconds after `began`.
+# check_failures WHAT LIMIT: checks that requests failed only in the first LIMIT seconds after $began. With 0, none may fail.
 check_failures() {
     local name figures failed total last_s
     while read -r name _; do

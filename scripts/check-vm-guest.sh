@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# The checks of scripts/check-vm, which copies this file into a guest and names one function at a time.
+# The checks of scripts/check-vm, which copies this file into a guest and calls one function at a time.
+# The guest has no lib.sh.
 set -Eeu
 trap 'echo "failed in line $LINENO: $BASH_COMMAND"' ERR
 [[ $(hostname) = vm[12] ]] || { echo "this file runs only in a guest of scripts/vm" >&2; exit 2; }
 
-# Its registry is a closed port, so a pull fails at once.
+# The image's registry is a closed port, so a pull fails at once.
 IMAGE=localhost:1/nginx
 MARKS=(--mount 'type=bind,src=/var/marks,dst=/marks')
 
@@ -24,21 +25,21 @@ fails() {
     echo "$output"
     [ $code = "$1" ] && [[ $output =~ $2 ]]
 }
-soon() {
+eventually() {
     local end=$((SECONDS + 300))
     until "$@"; do ((SECONDS < end)) && sleep 3 || return 1; done
 }
-# holds FILTER ARGUMENT...: jq's verdict on the JSON of a command of skep.
+# holds FILTER ARGUMENT...: succeeds if the jq filter is true for the output of `skep --json ARGUMENT...`.
 holds() { skep --json "${@:2}" | jq -e "$1" >/dev/null; }
 main_pid() { systemctl show -P MainPID "$1"; }
-# Those of the shim and of the tasks, if they are alive.
+# Prints the pids of the shim and the running tasks, omitting processes that have exited.
 pids() {
     { main_pid skep-shim; skep task ls --json | jq -r '.[] | select(.state == "running") | .pid'; } | sort | xargs ps -o pid= -p
 }
 container() { docker ps -ql -f status=running -f "name=$1"; }
 
-# Whatever skep could leave behind, by name.
-traces() {
+# Lists the units, files, processes, mounts, links, rules, containers and volumes that skep has left behind.
+leftovers() {
     {
         systemctl list-units --all --plain
         find /etc /usr/local/bin /run /var/tmp /home /sys/fs/cgroup 2>/dev/null || true
@@ -127,13 +128,13 @@ a_group_gets_both_sockets() {
 
 processes_have_limits_and_low_ports() {
     create low -p mode=host,published=81,target=81 host busybox httpd -f -p 81 -h /etc
-    soon says Debian curl -s 127.0.0.1:81/issue
+    eventually says Debian curl -s 127.0.0.1:81/issue
     create memory -d --limit-memory 32M --restart-condition none host tail /dev/zero
-    soon says 'out of memory' skep service ps --json memory
+    eventually says 'out of memory' skep service ps --json memory
     create forks -d --limit-pids 3 --restart-condition none host sh -c 'for i in 1 2 3 4 5; do sleep 9 & done; wait'
-    soon says 'non-zero exit' skep service ps --json forks
+    eventually says 'non-zero exit' skep service ps --json forks
     create cpu --limit-cpu 0.02 host sh -c 'while :; do :; done'
-    soon grep -q '^nr_throttled [1-9]' /sys/fs/cgroup/system.slice/skep-shim.service/skep-task-*/cpu.stat
+    eventually grep -q '^nr_throttled [1-9]' /sys/fs/cgroup/system.slice/skep-shim.service/skep-task-*/cpu.stat
     skep service rm low memory forks cpu
 }
 
@@ -159,28 +160,28 @@ node_add_joins_a_worker() {
 the_overlay_crosses_both() {
     skep service scale --timeout 10m app_web=2
     for node in vm1 vm2; do
-        soon says "on $node" docker exec "$(container app_client)" wget -qO- web
-        soon says "on $node" curl -sm 30 vm2
+        eventually says "on $node" docker exec "$(container app_client)" wget -qO- web
+        eventually says "on $node" curl -sm 30 vm2
     done
 }
 
 start_load() {
     create slow --constraint node.hostname==vm2 --network app_default "${MARKS[@]}" --stop-grace-period 3m $IMAGE \
         sh -c 'trap "sleep 15; wget -qO /marks/last web; exit" TERM; sleep 100000 & wait'
-    # A replacement that waited for the node to be down would not come.
+    # With this heartbeat the node is not declared down during the check, so only its clean shutdown can move the tasks.
     skep cluster update --heartbeat 10m
     create db --constraint node.hostname==vm2 --mount src=db,dst=/db --stop-grace-period 1s $IMAGE sleep 100000
     skep service update --constraint-rm node.hostname==vm2 db
     systemd-run -u load sh -c 'while sleep 0.2; do busybox wget -qO- 127.0.0.1 || echo failed; done >/root/published 2>&1'
     docker exec -d "$(container app_client)" \
         sh -c 'until [ -e /tmp/stop ]; do wget -qO- web || echo failed; sleep 0.2; done >/data/virtual 2>&1'
-    soon grep -q vm2 published
+    eventually grep -q vm2 published
 }
 
 replicas_moved_at_once_and_no_request_failed() {
-    soon holds 'map(select(.state == "running") | .node) == ["vm1", "vm1"]' service ps app_web
+    eventually holds 'map(select(.state == "running") | .node) == ["vm1", "vm1"]' service ps app_web
     says 'its node was shut down' skep task why "$(skep service ps -q -f node=vm2 app_web)"
-    soon holds 'map(.state) | sort == ["running", "shutdown"]' service ps db
+    eventually holds 'map(.state) | sort == ["running", "shutdown"]' service ps db
     holds 'all(.node == "vm2")' service ps db
     systemctl stop load
     docker exec "$(container app_client)" sh -c ': >/tmp/stop'
@@ -204,14 +205,14 @@ the_only_manager_is_not_uninstalled() {
 
 a_worker_leaves() {
     skep leave
-    soon not systemctl is-active skep
+    eventually not systemctl is-active skep
     fails 1 'left the swarm' skep install
 }
 
 node_add_joins_a_manager() {
     the_swarm_has_one_node
     says 'a manager at 198.51.100.2:4242' skep node add --role manager root@vm2
-    soon holds 'map(.role) == ["voter", "voter"]' members
+    eventually holds 'map(.role) == ["voter", "voter"]' members
     skep service wait --timeout 10m slow
 }
 
@@ -219,15 +220,15 @@ the_swarm_has_one_node() { holds 'length == 1' node ls; }
 
 purge_leaves_nothing() {
     skep uninstall --purge --yes
-    not says . traces
+    not says . leftovers
     docker volume inspect foreign
 }
 
 a_job_runs_on() {
     create job -d --mode replicated-job "${MARKS[@]}" $IMAGE \
         sh -c '[ -e /marks/first ] && exec echo again; : >/marks/first; sleep 100000'
-    soon test -e /var/marks/first
-    soon holds '.[0].state == "running"' service ps job
+    eventually test -e /var/marks/first
+    eventually holds '.[0].state == "running"' service ps job
     ln -s /dev/null "/etc/systemd/system/$1.service"
     sync
 }
@@ -235,11 +236,11 @@ a_job_runs_on() {
 write_configs() { for number in {1..1000}; do echo x | skep config create "c$number" - >/dev/null && echo "c$number"; done; }
 
 a_power_cut_loses_no_acknowledged_write() {
-    soon skep status
+    eventually skep status
     xargs skep config inspect <acknowledged
 }
 
-no_dead_container_is_listed_as_running() { soon holds 'all(.state != "running")' task ls; }
+no_dead_container_is_listed_as_running() { eventually holds 'all(.state != "running")' task ls; }
 
 the_interrupted_job_runs_again_on() {
     systemctl unmask "$1.service"
@@ -256,7 +257,7 @@ uninstall_keeps_the_data_and_an_empty_disk_begins_no_swarm() {
     fails 3 'is empty' ./skep install
     mv /var/lib/away /var/lib/skep
     ./skep install
-    soon says 'on vm1' curl -sm 30 127.0.0.1
+    eventually says 'on vm1' curl -sm 30 127.0.0.1
 }
 
 a_container_runs_on_podman() {
@@ -266,12 +267,12 @@ a_container_runs_on_podman() {
     create slow "${MARKS[@]}" --mount src=data,dst=/data --restart-condition on-failure --stop-signal SIGUSR1 \
         --stop-grace-period 3m $IMAGE sh -c 'trap "echo TERM >>/marks/signals" TERM
             trap "sleep 20 && echo USR1 >>/marks/signals; exit 0" USR1; : >/marks/ready; sleep 100000 & wait'
-    soon test -e /var/marks/ready
+    eventually test -e /var/marks/ready
 }
 
 it_got_only_its_stop_signal_and_runs_again() {
     diff /var/marks/signals <(echo USR1)
-    soon holds 'map(.state) | sort == ["running", "shutdown"]' service ps slow
+    eventually holds 'map(.state) | sort == ["running", "shutdown"]' service ps slow
 }
 
 the_old_release_runs() {
@@ -286,17 +287,17 @@ the_old_release_runs() {
 install_upgrades_it_with_the_same_pids() {
     before=$(pids)
     ./skep install
-    soon test "/proc/$(main_pid skep-shim)/exe" -ef /usr/local/bin/skep
-    soon says 'feature_level: 4' skep cluster inspect
+    eventually test "/proc/$(main_pid skep-shim)/exe" -ef /usr/local/bin/skep
+    eventually says 'feature_level: 4' skep cluster inspect
     says 'on vm2' curl -sm 30 vm2
     says 'on vm2' docker exec "$(container app_client)" wget -qO- web
     [ "$(pids)" = "$before" ]
     echo "note: $(wc -l <<<"$before") pids"
     says 7min systemctl show -P TimeoutStopUSec skep-shim
     grep -x 'SKEP_OPTIONS=--advertise 198.51.100.2:4242 --existing' /etc/skep/options
-    # That release did not mark its volumes, so a purge would keep this one.
+    # 008aa98 did not mark its volumes, so a purge would keep this one.
     skep service rm app_client
-    soon docker volume rm app_data
+    eventually docker volume rm app_data
 }
 
 the_package_starts_nothing() {
@@ -310,7 +311,7 @@ its_upgrade_restarts_the_daemon_alone() {
     create process host sleep 100000
     before=$(pids) daemon=$(main_pid skep)
     dpkg -i skep.deb
-    soon test "/proc/$(main_pid skep-shim)/exe" -ef /usr/bin/skep
+    eventually test "/proc/$(main_pid skep-shim)/exe" -ef /usr/bin/skep
     [ "$(pids)" = "$before" ] && [ "$(main_pid skep)" != "$daemon" ]
 }
 

@@ -1,2 +1,2 @@
-/* Goes with the linker's own script when scripts/dist links: no unwind tables. GNU ld needs the C compiler's own piece. */
+/* Extends the default linker script for scripts/dist: discards unwind tables. GNU ld needs those of crtbegin and crtend. */
 SECTIONS { /DISCARD/ : { *(EXCLUDE_FILE(*crtbegin*.o *crtend*.o) .eh_frame) } } INSERT AFTER .text;
