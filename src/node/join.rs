@@ -23,8 +23,8 @@ use crate::transport::net::requests::is_unreachable_joiner;
 use crate::worker::agent::SharedIdentity;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit for all attempts together. While the node waits for an operator, each answer that says so restarts
-/// it.
+/// The time limit for all attempts together. It restarts whenever a manager answers that the request awaits an
+/// operator.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first pause between attempts, and the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -45,7 +45,8 @@ fn failed(addr: &str, status: Status) -> StartError {
         Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Unknown => {
             StartFailure::Unavailable
         }
-        // A board without a battery starts before its clock is set.
+        // A certificate that is invalid because of the clock is worth a retry: a machine without a clock battery starts
+        // before its clock is set.
         Code::Unauthenticated if status.hint == pki::CLOCKS => StartFailure::Unavailable,
         Code::Internal => StartFailure::Internal,
         _ => StartFailure::Refused,
@@ -249,8 +250,9 @@ pub fn certificate(
             && (session::is_forgotten(status)
                 || !status.code.is_transient() && !matches!(status.code, Code::Internal | Code::DeadlineExceeded))
         {
-            // A refused request id stays refused, so drop it; the next start may have another token. Also drop an id
-            // that the swarm has forgotten: it created no node, or the status call above would have found one.
+            // Drop the saved request id. A refused id stays refused, even if the next start has another token. An id
+            // that the swarm has forgotten is safe to drop too: that request created no node, or the status call above
+            // would have found the node.
             forget_request(dir, file)?;
             if (status.code == Code::NotFound || session::is_forgotten(status)) && std::mem::take(&mut is_old) {
                 // The request is from an earlier start, and its node has been removed since.
@@ -339,7 +341,8 @@ pub fn membership(
     })
 }
 
-/// Makes a failed dial-back retryable: DNS, routes or firewall rules may lag behind a new machine.
+/// Makes the error retryable if the leader could not connect back to this node: DNS, routes or firewall rules may lag
+/// behind a new machine.
 fn not_reached_yet(error: ClientError) -> ClientError {
     match error {
         ClientError::Refused(status) if is_unreachable_joiner(&status.message) => {

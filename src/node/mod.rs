@@ -28,7 +28,7 @@
 //! # Invariants
 //!
 //! - A worker has no `raft/`, so no old log can vote when it becomes a manager again.
-//! - Nothing of a new swarm counts until `node.json` says `member`.
+//! - A new swarm exists only once `node.json` says `member`. Until then, its files can be discarded.
 //! - The boot counter is raised and synced before the node sends anything.
 //! - No global logger, signal handler or panic hook is installed, so several nodes can share a process.
 
@@ -241,7 +241,7 @@ impl Drop for Node {
         match self.shared.active_role() {
             ActiveRole::Manager(manager) => {
                 manager.halt(Duration::from_secs(2), &Stopped::Asked);
-                // The `node` thread holds the directory's lock until a stop reason is set.
+                // Set a stop reason: until then, the `node` thread keeps running and holds the data directory's lock.
                 manager.stop.stop(Stopped::Asked);
             }
             ActiveRole::Worker(worker) => worker.stop(Duration::from_secs(2)),

@@ -14,11 +14,12 @@ pub struct Config {
     pub listen: String,
     /// The address at which other nodes reach this one; `None` uses the listen address. Port 0 means the listen port.
     pub advertise: Option<String>,
-    /// With an empty directory: join the swarm of this manager, `host:port`, instead of making a new one.
+    /// The `host:port` of a manager whose swarm to join. Without it, a node with an empty directory creates a new
+    /// swarm.
     pub join: Option<String>,
     /// The join token.
     pub token: Option<Sensitive>,
-    /// Managers to try besides those remembered, `host:port`.
+    /// Managers to try besides those saved in the data directory, `host:port`.
     pub peers: Vec<String>,
     /// Refuse an empty directory, so that an unmounted disk does not lead to a new swarm.
     pub existing: bool,

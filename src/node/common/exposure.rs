@@ -17,7 +17,7 @@ use crate::worker::executor::{Exposure, without_covered};
 
 /// The marker file of a data directory that uses the current defaults.
 pub const DEFAULTS_FILE: &str = "defaults";
-/// Holds [`PortNotes`], if there are any.
+/// The file in which a node saves its [`PortNotes`] for `skep doctor`.
 pub const NOTES_FILE: &str = "ports.json";
 
 /// Who may reach the task ports of containers.
@@ -32,7 +32,7 @@ pub(crate) enum TaskPortClients {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PortNotes {
-    /// Published ports listen only here, because the directory is from version 0.1.0.
+    /// The only address that published ports listen on, if the data directory keeps the defaults of version 0.1.0.
     pub old_publish_ip: Option<IpAddr>,
     /// Task ports are open to all clients, because the directory is from version 0.1.0.
     pub has_old_task_ports: bool,
@@ -51,7 +51,7 @@ impl PortNotes {
         self.publish_ips.iter().copied().filter(|ip| !is_own(*ip)).collect()
     }
 
-    /// Ignores errors such as a full disk: the node works without the file.
+    /// Saves these facts in the data directory. Ignores errors such as a full disk: the node works without the file.
     pub fn write(&self, data_dir: &Path) {
         let path = data_dir.join(NOTES_FILE);
         let _ = match serde_json::to_vec(self) {
@@ -71,7 +71,7 @@ pub struct Addresses {
 
 impl Addresses {
     pub fn of(config: &Config, options: &Options, node: NodeId, is_worker: bool) -> Self {
-        // A name that does not resolve must not open published ports to the world.
+        // If `--listen` does not resolve, assume the loopback, so that the failure cannot expose published ports.
         let listen_ip = resolve(&config.listen).next().map_or(Ipv4Addr::LOCALHOST.into(), |address| address.ip());
         let advertised = config.advertise.as_deref().filter(|_| !options.is_advertise_guessed);
         // A worker has no peer listener, so its tasks can use the advertised address instead of `--listen`. An

@@ -15,7 +15,7 @@ pub fn addresses() -> io::Result<Vec<IpNet>> {
     Ok(indexed_addresses()?.into_iter().map(|(_, address)| address).collect())
 }
 
-/// An address with the link that has it.
+/// An IP address and the network interface (link) that it is assigned to.
 #[derive(Clone, Debug)]
 pub struct LinkAddress {
     pub ip: IpAddr,
@@ -24,7 +24,7 @@ pub struct LinkAddress {
     pub is_up: bool,
 }
 
-/// As [`addresses`], with their links.
+/// Like [`addresses`], but also returns the network interface of each address.
 pub fn link_addresses() -> io::Result<Vec<LinkAddress>> {
     let links = dump(libc::RTM_GETLINK, LINK_HEADER_BYTES, link)?;
     let with_link = |(index, address): (u32, IpNet)| {
@@ -41,7 +41,7 @@ fn indexed_addresses() -> io::Result<Vec<(u32, IpNet)>> {
     Ok(found)
 }
 
-/// Asks for all objects of a kind, and reads the body of each message with `read`.
+/// Requests a netlink dump of all objects of a kind, and parses the body of each reply message with `read`.
 fn dump<T>(kind: u16, body_bytes: usize, read: fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
     let mut socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::DGRAM, None)?;
     socket.set_read_timeout(Some(TIMEOUT))?;

@@ -20,9 +20,10 @@ pub struct Options {
     /// The addresses of published ports; `::` is every IPv4 and IPv6 address. Empty means every address, unless the
     /// node listens on the loopback or its data directory is from version 0.1.0.
     pub publish_ips: Vec<IpAddr>,
-    /// `None` for the default of the data directory.
+    /// Who may connect to the ports of tasks. `None` selects the default, which depends on the version that created the
+    /// data directory.
     pub(crate) task_port_clients: Option<TaskPortClients>,
-    /// The range that the executors were given, if it is not the default.
+    /// The range from which the executors allocate ports for tasks; `None` for the default range.
     pub(crate) task_ports: Option<RangeInclusive<u16>>,
     /// Answers the requests for the status page.
     pub(crate) pages: Option<Pages>,

@@ -76,7 +76,8 @@ fn bind_tcp(addr: &str, flag: &str) -> Result<TcpListener, StartError> {
     let what = format!("cannot listen on {addr}");
     let addresses: Vec<SocketAddr> = addr
         .to_socket_addrs()
-        // Not a refusal: the name may resolve later, once the network is up.
+        // Report `Internal` rather than `Refused`, because a retry may help: the name may resolve later, once the
+        // network is up.
         .map_err(|error| StartError::new(StartFailure::Internal, &what, error, format!("give {flag} an IP address")))?
         .collect();
     TcpListener::bind(&addresses[..]).and_then(with_system_backlog).map_err(|error| {
@@ -156,7 +157,7 @@ pub(crate) fn bind_private_socket(
             let hint = format!("connect to that process, or choose another path with {flag}");
             return Err(StartError::refused(what, "another process is listening on it", hint));
         }
-        // Connecting to a regular file is refused too, and such a file must not be deleted.
+        // `connect` also fails with `ConnectionRefused` on a regular file. Only a socket may be deleted as stale.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_socket(path) => {
             std::fs::remove_file(path).map_err(|error| internal(what.clone(), error))?;
         }

@@ -49,7 +49,7 @@ impl Progress {
     }
 }
 
-/// Answers for a node that has no state yet.
+/// Answers status requests and HTTP probes on a node that is not a running manager.
 pub trait StartupHandler: Send + 'static {
     /// The node and cluster ids; zero while they are unknown.
     fn identity(&self) -> (NodeId, ClusterId);

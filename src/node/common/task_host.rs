@@ -63,7 +63,7 @@ impl TaskHost {
             ..describe_machine(config.name.as_deref())
         };
         options.task_ports.iter().for_each(|ports| description.state_task_ports(ports));
-        // A node without executors publishes nothing.
+        // A node without executors publishes no ports, so it has no facts about ports to save for `skep doctor`.
         let notes = if options.executors.is_empty() { Default::default() } else { addresses.notes.clone() };
         for (port, flag) in addresses.daemon_ports().into_iter().filter(|_| !options.executors.is_empty()) {
             description.add_daemon_port(port, flag);
@@ -95,7 +95,7 @@ impl TaskHost {
         description
     }
 
-    /// The leader has stored this description.
+    /// Tells the task manager that the leader has stored this description of the node.
     pub fn described(&self, description: &NodeDescription) {
         self.manager.iter().for_each(|manager| manager.described(description));
     }
@@ -119,7 +119,8 @@ impl TaskHost {
         *self.uplink.lock() = Some(source);
     }
 
-    /// Call when a role ends. The control socket stays open but unserved, so a new connection to it would hang.
+    /// Stops fetching task assignments. Call this when the manager or worker role ends. The control socket stays open
+    /// but unserved, so a new connection to it would hang.
     pub fn unfollow(&self) {
         *self.uplink.lock() = None;
     }
@@ -147,7 +148,8 @@ impl Uplink {
         self.fallback.lock().expect("no code panics while it holds this lock")
     }
 
-    /// Picks the peers round-robin. A peer that has no leader either closes the stream, and the next is tried.
+    /// Returns the next peer to ask for assignments, round-robin. A peer that is also leaderless closes the stream, and
+    /// the next peer is tried.
     fn next_fallback(&self) -> Option<(NodeId, String)> {
         let mut fallback = self.fallback();
         let peer = fallback.pop_front()?;

@@ -26,8 +26,8 @@ const OLDEST_MS: u64 = 1_767_225_600_000;
 /// The Raft id of the first manager.
 const FIRST: RaftId = RaftId(1);
 
-/// The signing time for the first certificate of a swarm or a new lineage. Fails if the clock is unset, because no
-/// other manager can supply the time.
+/// The time at which to sign the first certificate of a new, recovered or restored swarm. Fails if the clock is unset,
+/// because no other manager can supply the time.
 pub fn time(what: impl std::fmt::Display) -> Result<u64, StartError> {
     let now_ms = wall_ms();
     if now_ms >= OLDEST_MS {

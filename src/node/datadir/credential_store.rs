@@ -23,7 +23,8 @@ impl CredentialStore {
         Self { dir, keys, has_reserve: false }
     }
 
-    /// Reserves disk space for the next certificate. For workers, which cannot draw on a log's reserve.
+    /// Reserves disk space for the next certificate. Only workers need this: on a full disk, a manager uses the space
+    /// reserved for its Raft log.
     pub fn with_reserve(self) -> Self {
         reserve::fill(self.dir.disk().as_ref(), &self.dir.path().join("pki"));
         Self { has_reserve: true, ..self }

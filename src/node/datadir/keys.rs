@@ -2,8 +2,8 @@
 //!
 //! `pki/node.key` holds the node's private key and its data keys, in plaintext or sealed (`pki::keyfile` defines the
 //! format). It is read at startup into a [`KeyStore`]. Two threads change it: `key_manager` changes the data keys and
-//! the lock, and the agent changes the private key. [`KeyStore::change`] serializes their changes and replaces the
-//! whole file atomically.
+//! the autolock setting, and the agent changes the private key. [`KeyStore::change`] serializes their changes and
+//! replaces the whole file atomically.
 //!
 //! Invariant: the key file on disk has the keys of all files on disk. A new data key is written before anything is
 //! sealed with it. An old key is removed only when no file refers to it.
@@ -86,14 +86,15 @@ impl KeyStore {
         })
     }
 
-    /// Removes the lock from a former manager's keys, because a worker must start without an unlock key. With `forget`,
-    /// also replaces all data keys, so that the old logs on disk cannot be decrypted.
+    /// Turns autolock off in a former manager's key file, because a worker must start without an unlock key. With
+    /// `forget`, also replaces all data keys, so that the old logs on disk cannot be decrypted.
     pub fn unseal(&self, forget: bool) -> io::Result<()> {
         if self.file().lock.key.is_none() {
             return Ok(());
         }
         self.change(|file| {
-            // Reset the lock's version too, so that the node adopts the swarm's lock if it is promoted again.
+            // Reset the autolock setting's version too, so that the node adopts the swarm's setting if it is promoted
+            // again.
             file.lock = Lock::default();
             if forget {
                 file.data_keys = vec![DataKey::generate(&mut OsEntropy)];
@@ -118,7 +119,8 @@ impl KeyStore {
         let disk = self.0.disk.as_ref();
         disk.create_dir(&self.0.dir.join("pki"))?;
         let text = changed.encode(&mut OsEntropy);
-        // A manager on a full disk must be able to lock itself, and to start again.
+        // On a full disk, use the space reserved for the Raft log: a manager must still be able to apply autolock and
+        // to restart.
         let raft = self.0.dir.join("raft");
         wal::with_reserve(disk, &raft, || files::replace(disk, &path, text.as_bytes()))?;
         let newest = &changed.data_keys[0];

@@ -46,12 +46,14 @@ fn read(dir: &DataDir) -> io::Result<ManagersFile> {
 /// The saved managers. Empty if the file is damaged or too new; the node then relies on `--join` and `--peer`.
 pub fn remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
     let mut managers = all_remembered(dir);
-    // Omitted managers may belong to another lineage, and would still let this node join.
+    // Skip the managers that a sole manager dropped from its list, as after `skep recover`. They may still run the old
+    // lineage, and would let this node join that one.
     managers.retain(|(node, _)| *node != LEFT_OUT);
     managers
 }
 
-/// As [`remembered`], but includes the earlier managers that a sole manager omitted from its list ([`LEFT_OUT`]).
+/// Like [`remembered`], but includes former managers that the swarm's only manager no longer lists. Their id is
+/// [`LEFT_OUT`].
 pub fn all_remembered(dir: &DataDir) -> Vec<(NodeId, String)> {
     match read(dir) {
         Ok(file) if file.min_reader <= FORMAT => file.managers,

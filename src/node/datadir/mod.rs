@@ -104,15 +104,16 @@ pub struct NodeFile {
     /// The manager address given with `--join`.
     pub join: Option<String>,
     /// Describes the part of the log that a repair cut off. Those entries may have been acknowledged, so a member with
-    /// this mark must never vote again.
+    /// this field set must never vote again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repaired: Option<String>,
-    /// Set to the reason when peers find that this member has lost acknowledged writes. The mark blocks further starts,
-    /// because a restart raises the boot counter and peers might then accept the member.
+    /// Set to the reason when peers find that this member has lost acknowledged writes. This field blocks further
+    /// starts, because a restart raises the boot counter and peers might then accept the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fenced: Option<String>,
-    /// Set from the commit point of a log replacement until its end. `raft/` is renamed to this name, and `raft.next/`
-    /// replaces it. The other fields already describe the new log.
+    /// The name under which to keep the old log. Set while a recovery's replacement of the log is committed but
+    /// unfinished. `raft/` is renamed to this name, and `raft.next/` replaces it. The other fields already describe the
+    /// new log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_log: Option<String>,
     /// The certificates to install in `pki/` together with the new log.
@@ -159,7 +160,7 @@ impl NodeFile {
 }
 
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
-/// operator has moved the other files away. A shim with its own systemd unit creates its folder before the daemon
+/// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
 const HARMLESS: [&str; 12] = [
     DEFAULTS_FILE,
@@ -235,7 +236,8 @@ impl DataDir {
             node_id: Some(identity.node_id),
             cluster_id: Some(identity.cluster_id),
             lineage: Some(lineage),
-            // Peers reject a boot counter that went back, so use a value above any real count.
+            // The boot counter was lost with `node.json`. Peers reject a counter that went back, so use the time in
+            // milliseconds, which exceeds any real count.
             boot: wall_ms(),
             ..NodeFile::new(Phase::Member, Profile::Lan)
         })
@@ -382,7 +384,7 @@ impl DataDir {
         self.replace(NODE_FILE, &encode(file))
     }
 
-    /// Gives a directory that has no `node.json` yet the defaults of this version.
+    /// Marks a new directory (one without `node.json`) as using the current port defaults, not those of version 0.1.0.
     pub fn mark_new(&self) -> Result<(), StartError> {
         self.replace(DEFAULTS_FILE, b"0.3.0\n")
     }
@@ -390,7 +392,8 @@ impl DataDir {
     /// Replaces a file of the directory, durably.
     pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StartError> {
         let path = self.path.join(name);
-        // A manager on a full disk must be able to start again, to make room.
+        // On a full disk, use the space reserved for the Raft log: a manager must be able to start, so that it can
+        // compact its log.
         let replace = || files::replace(self.disk.as_ref(), &path, bytes);
         wal::with_reserve(self.disk.as_ref(), &self.raft(), replace).map_err(|error| {
             StartError::new(StartFailure::Internal, format!("cannot write {}", path.display()), error, IO_HINT)
@@ -513,7 +516,8 @@ pub(crate) fn lock_data_dir(path: &Path) -> Result<impl Sized + use<>, StartErro
 pub fn is_member(path: &Path) -> bool {
     start(path).is_some_and(|start| match start.phase {
         Phase::Member | Phase::Worker => true,
-        // The id is written after the certificate. A worker that is being promoted has both.
+        // The node id is saved after the certificate, so a node with an id needs no token. That includes a worker that
+        // is being promoted.
         Phase::Joining => start.node_id.is_some(),
         Phase::Founding | Phase::Restoring => false,
     })

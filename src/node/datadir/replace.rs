@@ -30,7 +30,8 @@ pub enum ReplaceError {
 pub fn replace_log(disk: &dyn Disk, path: &Path, file: &NodeFile, aside: &str) -> Result<(), ReplaceError> {
     let deciding = NodeFile { replaced_log: Some(aside.to_owned()), ..file.clone() };
     if let Err(error) = write(disk, path, &deciding) {
-        // The new `node.json` may be in place although its sync failed. The next start would then follow it.
+        // The new `node.json` may be in place although its sync failed. The next start would then finish the
+        // replacement.
         let decided = files::read(disk, &path.join(NODE_FILE)).is_ok_and(|found| found == encode(&deciding));
         return Err(if decided { ReplaceError::Decided(error) } else { ReplaceError::Undecided(error) });
     }
@@ -57,7 +58,7 @@ pub fn finish(disk: &dyn Disk, path: &Path, file: &NodeFile) -> io::Result<Optio
         disk.rename(&next, &log)?;
         disk.sync_dir(path)?;
     }
-    // The old log no longer needs its reserve, and the writes below may need the space.
+    // The old log no longer needs its reserved disk space, and the writes below may need the space.
     wal::abandon_reserve(disk, &aside);
     if let Some(issued) = &file.replaced_certificate {
         replace(disk, path, "pki/node.crt", issued.chain.as_bytes())?;

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use super::DataDir;
 use crate::consensus::wal;
 
-/// The name prefix of a retired log.
+/// The name prefix of a retired log: a Raft log that was moved aside when the node left the Raft group.
 pub(super) const RETIRED: &str = "raft.removed-";
 /// The name prefix of a retired log inside `raft/`, used when `raft/` is a mount point and cannot be renamed.
 pub(in crate::node) const RETIRED_WITHIN: &str = "removed-";
 /// The extension of a retired log's directory while files are still being moved into it.
 const PART: &str = "part";
 
-/// The retired logs in a data directory, oldest first, as paths relative to `dir`.
+/// The logs that were moved aside when the node left the Raft group, oldest first, as paths relative to `dir`.
 pub fn retired_logs(dir: &Path) -> Vec<String> {
     let find = |dir: &Path, beginning: &str| -> Vec<String> {
         let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -30,8 +30,9 @@ pub fn retired_logs(dir: &Path) -> Vec<String> {
 impl DataDir {
     /// Moves a former member's log aside, so that the node cannot vote with it, and returns the new path.
     ///
-    /// Earlier retired logs are deleted, so that repeated promotions and demotions do not fill the disk. The oldest is
-    /// kept: the node has not had the swarm's state since, so that log may be the only copy.
+    /// Logs that were moved aside earlier are deleted, so that repeated promotions and demotions do not fill the disk.
+    /// The oldest is kept: the node has not received the swarm's state since it wrote that log, so the log may be the
+    /// only copy.
     pub fn retire(&self, now_ms: u64) -> io::Result<PathBuf> {
         // The names must sort by age, even if the clock was set back between two demotions.
         let number = |name: &String| name.rsplit_once('-')?.1.parse::<u64>().ok();
@@ -44,13 +45,13 @@ impl DataDir {
             Err(error) => return Err(error),
         };
         self.disk.sync_dir(&self.path)?;
-        // A retired log is never written again.
+        // This log is never written again, so free the disk space reserved for it.
         wal::abandon_reserve(self.disk.as_ref(), &aside);
         self.forget_between(&aside);
         Ok(aside)
     }
 
-    /// Finishes any retirement that a crash interrupted.
+    /// Finishes moving a log aside, if a crash interrupted [`Self::retire`].
     pub(super) fn finish_all_retiring(&self) -> io::Result<()> {
         for part in retired_logs(&self.path).into_iter().filter(|name| name.ends_with(PART)) {
             let aside = self.finish_retiring(&self.path.join(part))?;
@@ -90,7 +91,7 @@ impl DataDir {
         retired_logs(&self.path).iter().for_each(|old| self.forget(&self.path.join(old)));
     }
 
-    /// Deletes all retired logs except the oldest and `last`.
+    /// Deletes the logs that [`Self::retire`] moved aside, except the oldest and `last`.
     fn forget_between(&self, last: &Path) {
         let earlier = retired_logs(&self.path).into_iter().map(|name| self.path.join(name)).filter(|old| old != last);
         earlier.skip(1).for_each(|old| self.forget(&old));

@@ -1,4 +1,4 @@
-//! Passes a worker's requests for attachments from its control socket to a manager.
+//! Relays requests to attach containers to networks from a worker's control socket to a manager.
 //!
 //! The control socket's thread must not wait for a manager. It answers `Relaying` until the manager's answer is here,
 //! and the caller repeats the request.

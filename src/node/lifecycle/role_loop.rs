@@ -63,7 +63,8 @@ impl Shared {
     pub fn ask_to_stop(&self) {
         self.asked.store(true, SeqCst);
         self.progress.cancel();
-        // Do this before the role stops answering. Otherwise the `tasks` thread would reconnect, hang, and stop late.
+        // Stop fetching assignments before the manager or worker stops. Otherwise the `tasks` thread would reconnect to
+        // a socket that nobody serves, and delay the shutdown.
         self.tasks.unfollow();
     }
 
@@ -125,7 +126,7 @@ struct RoleLoop {
     pause: Duration,
     /// When the current pause ends.
     retry_at: Instant,
-    /// Retiring the log failed at the last demotion, and must be retried before the next join.
+    /// Moving the Raft log aside failed at the last demotion, and must be retried before the next join.
     unretired: bool,
 }
 
@@ -201,7 +202,7 @@ impl RoleLoop {
             manager.raft.stop();
         }
         if let Stopped::Fenced(why) = &reason {
-            // Persist the mark at once, so that the next start sees it however this process ends.
+            // Save `fenced` in `node.json` at once, so that the next start is refused however this process ends.
             self.file.fenced = Some(why.clone());
             if let Err(error) = self.context.dir.write(&self.file) {
                 error!("{error}");
@@ -211,14 +212,14 @@ impl RoleLoop {
         let left = reason == Stopped::Removed && manager.stop.was_asked_to_leave();
         if departed {
             let managers = managers::managers_of(&manager.store, self.shared.node_id);
-            // A manager that was removed before it received any state must keep its saved addresses.
+            // A manager that was removed before it received any state knows no managers. Keep the saved addresses then.
             if !managers.is_empty() {
                 managers::remember(
                     &self.context.dir,
                     &managers,
                     Some(manager.store.view(crate::consensus::store::State::lineage)),
                 );
-                // The current log has the state, so earlier retired logs are not needed.
+                // The current log holds the swarm's state, so delete the logs that earlier demotions moved aside.
                 self.context.dir.forget_retired();
             }
         }
@@ -283,7 +284,8 @@ impl RoleLoop {
 
     fn join(&mut self, managers: Vec<String>) -> Result<ActiveRole, StartError> {
         if self.unretired {
-            // The old log must not be reused: it may be half moved, and its keys may be gone.
+            // Finish moving the previous Raft log aside. It must not be reused: it may be half moved, and its keys may
+            // be gone.
             self.context.dir.retire(wall_ms()).map_err(internal)?;
             self.unretired = false;
         }

@@ -34,7 +34,7 @@ pub fn start(
     options: Options,
     mut while_waiting: Option<&mut dyn FnMut(&str)>,
 ) -> Result<(Arc<Shared>, Thread), StartError> {
-    // The embedding program may change its working directory.
+    // Make the paths absolute, because a program that embeds the node may change its working directory.
     for path in [Some(&mut config.data_dir), config.socket.as_mut()].into_iter().flatten() {
         *path = std::path::absolute(&*path).map_err(internal)?;
     }
@@ -203,8 +203,9 @@ fn must_not_vote(file: &NodeFile, dir: &DataDir) -> Option<StartError> {
 /// Detects an unset clock, as on a machine without a clock battery. If the clock is unset, makes the wall time continue
 /// from the newest time that the node knows, and returns true.
 ///
-/// Shortly after boot, a time before the node's certificate counts as unset. Later, the clock may be right and the
-/// issuer's clock may have been ahead, so only a time before the swarm's root certificate counts.
+/// Shortly after boot, the clock counts as unset if it is earlier than the start of the node's certificate. After a
+/// longer uptime, the local clock may be right and the issuer's may have been ahead. The clock then counts as unset
+/// only if it is earlier than the start of the swarm's root certificate.
 fn correct_unset_clock(own: &SharedIdentity, known_ms: u64) -> bool {
     let identity = own.identity();
     let is_young = rustix::system::sysinfo().uptime < CLOCK_SET_UPTIME_S;
@@ -239,7 +240,7 @@ fn correct_unset_clock(own: &SharedIdentity, known_ms: u64) -> bool {
 /// The uptime by which a machine with a time source has set its clock.
 const CLOCK_SET_UPTIME_S: std::ffi::c_long = 600;
 
-/// Retires a log that a crash during demotion left on a worker.
+/// Moves aside a Raft log that a crash during demotion left on a worker.
 fn retire_leftover_log(dir: &DataDir, file: &NodeFile) {
     if file.phase == Phase::Worker && has_log(dir) {
         match dir.retire(wall_ms()) {

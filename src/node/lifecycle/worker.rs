@@ -208,7 +208,8 @@ impl RoleWatcher {
         match unsealed.and_then(|()| self.dir.write(&file)) {
             Ok(()) => {
                 self.file = file;
-                // Delete only after the write: a member with neither a log nor a retired log cannot start.
+                // Delete the old logs only after `node.json` says `worker`. While the file says `member`, a start
+                // without any log is refused.
                 if has_state {
                     self.dir.forget_retired();
                 }
@@ -335,8 +336,8 @@ impl StartupHandler for WorkerHandler {
 }
 
 impl WorkerHandler {
-    /// Blocks the control socket while it asks the leader. The removal ends the node, so a later answer could not be
-    /// fetched.
+    /// Asks the leader to remove this worker, and blocks the control socket until the leader answers. The removal stops
+    /// the node, so the caller could not poll for the answer later.
     fn leave(&self, force: bool) -> Result<(), Status> {
         let asked =
             self.tasks.connect().and_then(|mut it| it.leave_as_worker(LEAVE_TIMEOUT).map_err(ClientError::into_status));

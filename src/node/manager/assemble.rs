@@ -150,7 +150,7 @@ impl<'a> Starter<'a> {
         })
     }
 
-    /// Joins with one of these managers if there is no log yet, then starts everything else.
+    /// Starts the manager's threads. A node without a log first joins the Raft group through one of `managers`.
     pub fn run(self, managers: &[String]) -> Result<Manager, StartError> {
         let (raft, net, stop) = (self.raft.clone(), self.net.clone(), self.stop.clone());
         self.assemble(managers).inspect_err(|_| {
@@ -314,7 +314,7 @@ impl<'a> Starter<'a> {
         let mut active = Some(active);
         if self.net_parts.is_none()
             && let Some(active) = active.take()
-            // Must reach the net thread before any report from raft.
+            // `Active` must reach the net thread before any report from raft.
             && self.net.send(Completion::Active(Box::new(active))).is_err()
         {
             return Err(internal("the net thread does not answer"));
@@ -337,7 +337,7 @@ impl<'a> Starter<'a> {
         let mut uncalled = None;
         if kept.view(|state| state.members().is_empty()) {
             // The managers dial a new member at the address that it joined with. If the member has since moved, or was
-            // removed before its first snapshot, no call arrives and it must dial them.
+            // removed before its first snapshot, no manager connects, so the member must dial the managers itself.
             uncalled = (!begun_before && addrs.is_empty()).then(|| kept.clone());
             addrs.extend(managers::remembered(&dir).into_iter().map(|(_, addr)| addr).chain(self.file.join.clone()));
             addrs.sort();
@@ -403,7 +403,8 @@ impl<'a> Starter<'a> {
             leader: None,
             remember: Box::new(move |managers, lineage| managers::remember(&remembering, managers, lineage)),
             remembered: (managers::remembered(&self.context.dir), monotonic()),
-            // Keep retired logs until this manager has the state: they may be the last copy.
+            // Logs that earlier demotions moved aside may be the last copy of the swarm's state. Delete them only once
+            // this manager has received the state.
             has_state: Some(Box::new(move || dir.forget_retired())),
             given: self.context.config.peers.iter().cloned().chain(self.file.join.clone()).collect(),
             clock_unset: self.context.clock_unset,
@@ -458,8 +459,8 @@ impl<'a> Starter<'a> {
         move || Hello { raft_id: Some(raft_id), lineage, last: raft.durable().last, ..hello.clone() }
     }
 
-    /// Dials addresses whose node ids are unknown, such as those of `--peer`, on a separate thread. With `uncalled`,
-    /// dials only if that store is still empty after [`DIAL_PEERS_AFTER_MS`] without a leader.
+    /// Dials addresses whose node ids are unknown, such as those of `--peer`, on a separate thread. If `uncalled` holds
+    /// this manager's store, dials only if the store is still empty after [`DIAL_PEERS_AFTER_MS`] without a leader.
     fn look_for_peers(
         &mut self,
         addrs: Vec<String>,
@@ -474,7 +475,7 @@ impl<'a> Starter<'a> {
         let own = self.context.own.clone();
         let (net, stop, raft) = (self.net.clone(), self.stop.clone(), self.raft.clone());
         let found = move |node, addr| {
-            // A full queue may drop the hint: the member list has an address too.
+            // If the queue is full, losing this address is harmless: the member list also has one for the node.
             let _ = net.send(Completion::Hint(node, addr));
         };
         let told = self.net.clone();
@@ -515,7 +516,8 @@ impl<'a> Starter<'a> {
         }
         let hello = self.hello();
         let advertise = &self.identity.advertise;
-        // A promoted worker has saved managers. It can fail fast, because it runs as a worker between attempts.
+        // Only a promoted worker has saved manager addresses. Its join can fail fast, because it runs as a worker
+        // between attempts.
         let is_first = managers::remembered(&self.context.dir).is_empty();
         let history = managers::remembered_lineage(&self.context.dir);
         let (keys, progress) = (&self.opened.keys, &self.context.progress);

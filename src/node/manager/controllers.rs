@@ -1,7 +1,7 @@
 //! The `controllers` thread: runs the controllers of services and tasks while this manager leads.
 //!
-//! It is apart from the `leader` thread, so that a burst of scheduling delays neither certificates nor roles nor
-//! presence.
+//! It is separate from the `leader` thread, so that a burst of scheduling does not delay certificates, role changes or
+//! the tracking of which nodes are up.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,8 +23,8 @@ use crate::manager::controller::{Machine, Now, Proposal};
 use crate::manager::dispatcher::status::{StatusInbox, StatusWriter};
 use crate::manager::orchestrator::{self, EventLog};
 
-/// After two idle steps within this time, store changes do not wake the thread for the same time. Writes unrelated to
-/// tasks then cost an occasional step instead of one step each.
+/// If the controllers find no work twice within this time, store changes do not wake the thread for this long.
+/// Otherwise every write that is unrelated to tasks would run the controllers.
 const IDLE_PAUSE: Duration = Duration::from_millis(5);
 /// Caps the wait for a controller's deadline, because the wall clock may be stepped meanwhile.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
@@ -105,10 +105,10 @@ impl Runner {
         }
     }
 
-    /// Returns whether an outcome arrived or a change was proposed.
+    /// Runs the controllers once. Returns whether they received a proposal's outcome or proposed a change.
     fn step(&mut self) -> bool {
         let outcomes: Vec<_> = std::iter::from_fn(|| self.mailbox.outcomes.try_recv()).collect();
-        // Arm before reading the store, so that any later change wakes the thread.
+        // Set `armed` before reading the store, so that any later change wakes the thread.
         self.mailbox.armed.store(self.current.is_some(), SeqCst);
         let Some((_, machine)) = &mut self.current else { return false };
         outcomes.iter().for_each(|(token, ended)| machine.ended(clocks(), *token, ended));

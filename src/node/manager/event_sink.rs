@@ -100,7 +100,7 @@ impl EventSink {
 
     fn send(&self, completion: Completion) {
         if self.net.send(completion).is_err() {
-            // Completions must not be lost, and the calling threads must not block.
+            // Abort if the queue is full: a message to the net thread must not be lost, and its sender must not block.
             thread::abort("the net thread is stuck: it does not take reports from raft and apply");
         }
     }

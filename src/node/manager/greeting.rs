@@ -6,16 +6,17 @@
 //! - the boot counter went back;
 //! - the same boot counter comes with another nonce;
 //! - a new process connects while the previous one still answers;
-//! - the log ends below the member's floor, an index that a mark in the log records it to have had on disk.
+//! - the log ends below the member's floor: the highest index that the replicated state records as on that member's
+//!   disk.
 //!
 //! These cases are not detected:
 //!
-//! - a rollback that stays above the floor, while all other managers were down too;
+//! - a rollback that loses only entries after the member's floor, while all other managers were down too;
 //! - a rolled-back node that restarts in isolation until its boot counter exceeds the one its peers have seen;
 //! - a copy that connects to a peer which the original cannot reach.
 //!
-//! A node that is rejected as rolled back cannot restart its way in: it sets [`crate::node::NodeFile::fenced`], which
-//! blocks further starts. A node that is rejected as a duplicate may start again. Peers may disagree about which
+//! A node that is rejected as rolled back cannot get accepted by restarting: it sets [`crate::node::NodeFile::fenced`],
+//! which blocks further starts. A node that is rejected as a duplicate may start again. Peers may disagree about which
 //! process is the original, and would otherwise fence both.
 //!
 //! A recovery or restore starts a new lineage, and members of other lineages are rejected. Revisions show which of two
@@ -88,9 +89,10 @@ impl From<serde_json::Error> for Unreadable {
 #[derive(Debug, Default)]
 pub struct Greetings {
     seen: BTreeMap<NodeId, Seen>,
-    /// Processes (node, boot, nonce) whose hello was below their floor, with that floor and the time. One such hello
-    /// proves nothing, because the floor may have risen during the handshake. A rollback is certain only if a hello at
-    /// least [`MAX_HELLO_DELAY`] later is still below the same floor.
+    /// Processes (node, boot, nonce) whose hello reported a log that ends below their floor, the index that they are
+    /// known to have had on disk. The value is that floor and the time of the hello. One such hello proves nothing,
+    /// because the floor may have risen during the handshake. A rollback is certain only if a hello at least
+    /// [`MAX_HELLO_DELAY`] later is still below the same floor.
     suspects: BTreeMap<(NodeId, u64, u64), (Index, Instant)>,
     /// Processes that connected while an earlier process of the same node still answered, with the time of their first
     /// hello.
@@ -127,7 +129,8 @@ const MAX_SUSPECTS: usize = 64;
 const MAX_HELLO_DELAY: Duration = Duration::from_secs(5);
 
 impl Greetings {
-    /// Loads `peers.json`. A missing or damaged file counts as empty; the floors in the log still apply.
+    /// Loads `peers.json`. A missing or damaged file counts as empty; a rolled-back peer can still be detected by its
+    /// shortened log.
     ///
     /// # Errors
     /// When a newer skep wrote it in a format that this one does not understand.
@@ -294,7 +297,8 @@ impl Greetings {
         if status.message.contains(ROLLED_BACK) {
             return Some(Stopped::Fenced(status.message.clone()));
         }
-        // Do not fence the directory: another peer may have accepted this process and rejected the other one.
+        // A process that is rejected as a duplicate stops, but may start again: another peer may have accepted this
+        // process and rejected the other one.
         status.message.contains(TWICE).then(|| Stopped::Twice(status.message.clone()))
     }
 }
@@ -308,7 +312,8 @@ pub fn demotion(state: &State, node: NodeId, shown: ManagerClaim) -> Demotion {
     if known_until.is_none_or(|until| until.0 < shown.certificate_ends_ms) {
         return Demotion::None;
     }
-    // A demotion removes the Raft id before it changes the role, so any other Raft id may come from a new promotion.
+    // A demotion removes the node's Raft id before it changes the role. So if the node shows a Raft id that was not
+    // removed, it may have been promoted again without this store knowing yet.
     match shown.raft_id.is_none_or(|raft_id| state.is_removed_raft_id(raft_id)) {
         true => Demotion::Certain,
         false => Demotion::Perhaps,
@@ -543,7 +548,8 @@ mod tests {
         };
         assert!(!judge(at(1), 5, 10));
         assert!(!judge(at(2), 5, 10));
-        // A peer that has lost nothing reaches the first floor in a later hello.
+        // A peer that has lost nothing is not rejected as rolled back: its later hello reaches the index that its first
+        // hello lacked.
         assert!(!judge(at(7), 10, 20));
         assert!(!judge(at(8), 19, 20));
         assert!(judge(at(12), 19, 30));

@@ -1,5 +1,5 @@
-//! The manager's handler on the net thread. It passes requests to the requests machine, Raft messages to the raft
-//! thread and snapshot parts to the transfer thread, and sends their output.
+//! The manager's handler on the net thread. It passes requests to the `Requests` state machine, Raft messages to the
+//! raft thread and snapshot parts to the transfer thread, and sends their output.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -63,7 +63,8 @@ use snapshots::Fetching;
 /// The time that a manager gets to reach its peers after it starts, or renews an expired certificate. A missing
 /// majority is not reported during this time.
 const CONNECT_GRACE: Duration = Duration::from_millis(1500);
-/// The first token for the handler's own calls. The requests machine uses lower tokens.
+/// Tokens match replies to calls. The handler's own calls use tokens from this value up, and the `Requests` state
+/// machine uses lower ones.
 const FIRST_OWN_TOKEN: u64 = 1 << 63;
 /// How long the reports of raft and the links are cached. A query for those reports bypasses the cache.
 const REPORT_TTL: Duration = Duration::from_millis(20);
@@ -104,7 +105,7 @@ pub struct Active {
     pub key_manager: Sender<key_manager::Order>,
     /// The address that this manager advertises to the swarm.
     pub advertise: String,
-    /// Warnings about blocked work of the leader's services.
+    /// Warnings for the operator about work that the leader's control loops cannot finish.
     pub leader_notices: Notices,
     /// The nodes that have a session with this manager.
     pub attendance: SessionTable,
@@ -152,7 +153,7 @@ pub struct NodeHandler {
     fetching: Option<Fetching>,
     /// Schedules address lookups for unreachable members.
     addresses: Addresses,
-    /// Pending address lookups by token: the member, and the hinted address that just failed, if any.
+    /// Pending address lookups by token: the member, and the address from an earlier lookup that just failed, if any.
     resolving: BTreeMap<u64, (NodeId, Option<String>)>,
     /// The token of the pending call that reports this manager's new address to the leader.
     moving: Option<u64>,
@@ -168,11 +169,13 @@ pub struct NodeHandler {
     connect_grace_until: Option<Instant>,
     /// This node's certificate was expired at the last check.
     was_expired: bool,
-    /// The store's revision at the end of the last turn, if another manager on this machine led then.
+    /// The store's revision after the socket loop's last iteration. Set only if the leader was then another manager on
+    /// this host.
     nearby_revision: Option<Revision>,
-    /// Peers for whom appends were dropped in this turn.
+    /// Peers for whom appends were dropped in this iteration of the socket loop.
     unreachable: BTreeSet<NodeId>,
-    /// Input was queued for raft in this turn. Raft is woken once, so that it handles all of the input as one batch.
+    /// Input was queued for raft in this iteration of the socket loop. Raft is woken once, so that it handles all of
+    /// the input as one batch.
     raft_waits: bool,
     effects: Vec<Effect>,
     backlog: VecDeque<Event>,
@@ -185,7 +188,7 @@ pub struct NodeHandler {
     /// The time and message of each manager's last rejection of this node.
     refusals: BTreeMap<Option<NodeId>, (Instant, String)>,
     logs: LogBroker<StreamId>,
-    /// Calls that ask other managers for logs, and the read that each belongs to.
+    /// Requests for task logs that were relayed to other managers: the id of the log read, by the call's token.
     relaying: BTreeMap<u64, u64>,
     samples: samples::Samples,
 }
@@ -579,7 +582,8 @@ impl Handler for NodeHandler {
     fn admits_expired(&self, node: NodeId) -> bool {
         let Some(member) = &self.member else { return false };
         let now_ms = wall_ms();
-        // While there is a leader, a peer with an expired certificate can renew it, and needs no exception.
+        // Accept a peer's expired certificate only if there is no leader, or if ours has expired too. Otherwise the
+        // peer can have the leader renew its certificate.
         let in_need = self.leadership.leader.is_none() || self.own.identity().is_expired(now_ms);
         in_need && member.store.view(|state| state.member_of(node).is_some() && ca::may_come_back(state, node, now_ms))
     }

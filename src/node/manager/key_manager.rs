@@ -93,7 +93,7 @@ pub struct KeyManager {
     asked: Option<(Instant, Duration)>,
     /// No file scan is needed until this time, because only logs that were moved aside use old keys.
     next_scan_at: Option<Instant>,
-    /// The version for which a contradiction was last logged.
+    /// The version of the cluster object that was last logged as having two different unlock keys.
     contradiction: Option<Revision>,
 }
 
@@ -268,8 +268,8 @@ pub fn needed(
     file: &KeyFile,
 ) -> Result<Needed, UpdateError> {
     let keyring = keys.keyring();
-    // Check threads before files. No thread starts using an old key, so any file written with a released key already
-    // exists when the scan begins.
+    // Check which old keys threads hold before scanning the files. No thread acquires an old key, so if none holds a
+    // key now, all files sealed with that key already exist and the scan finds them.
     let held = file.data_keys.iter().skip(1).map(DataKey::id).filter(|id| keyring.is_held(*id));
     let mut needed = Needed { live: held.collect(), ..Needed::default() };
     if let Some(raft) = raft {

@@ -1,13 +1,13 @@
-//! The `leader` thread: runs the services of a term while this manager leads and serves.
+//! The `leader` thread: runs the leader's control loops while this manager leads.
 //!
-//! The thread lives as long as the manager, and creates one [`Machine`] for each term. A term's services start when
-//! raft announces that the term's first entry is applied. They are dropped before those of the next term start. On a
-//! follower, the thread sleeps.
+//! The thread lives as long as the manager, and creates one [`Machine`] for each term. A term's control loops start
+//! when raft announces that the term's first entry is applied. They are dropped before those of the next term start. On
+//! a follower, the thread sleeps.
 //!
 //! Leadership changes, outcomes, deadlines and store changes wake the thread. The apply thread wakes it at most once
-//! between two polls of the store, so a busy store costs apply one atomic load per batch. Polls are at least
-//! [`POLL_INTERVAL`] apart. Each reads the new events, and takes a snapshot of the state only if a service has work to
-//! do.
+//! between two polls of the store, so a busy store costs the apply thread one atomic load per batch. Polls are at least
+//! [`POLL_INTERVAL`] apart. Each reads the new events, and takes a snapshot of the state only if a control loop has
+//! work to do.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,7 +30,7 @@ use crate::consensus::raft::{self, Leadership, Order, OrderResult, Reply};
 use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::term::{Changes, Ended, LeaderLoop, Machine, Request, View, Work};
 
-/// The tokens of this thread's requests. The requests machine uses lower tokens.
+/// The tokens that match this thread's Raft requests to their replies. The `Requests` state machine uses lower tokens.
 const LEADER_TOKENS: Range<u64> = 2 << 61..3 << 61;
 /// The tokens of the `controllers` thread. The net thread's own calls use higher tokens.
 pub const CONTROLLER_TOKENS: Range<u64> = 3 << 61..4 << 61;
@@ -42,10 +42,10 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 const CLOCK_SET_MS: u64 = 1000;
 /// The capacity of the outcome queue. It exceeds the number of requests in flight, even across rapid term changes.
 const OUTCOMES: usize = 4096;
-/// Batches of events read under one lock of the store.
+/// The most event batches that are read from the store while holding its lock once.
 const EVENTS: usize = 256;
 
-/// Makes the services of a term.
+/// Creates the leader's control loops for a term.
 pub type LoopFactory = Box<dyn Fn(Term) -> Vec<Box<dyn LeaderLoop>> + Send>;
 
 /// A handle to the `leader` or `controllers` thread. The thread ends when the last handle is dropped.
@@ -78,7 +78,7 @@ pub fn mailbox(tokens: Range<u64>, depth: Gauge) -> (LeaderHandle, Mailbox) {
     (LeaderHandle { tokens, leadership, outcomes, armed, bell, notices: Notices::default() }, mailbox)
 }
 
-/// Warnings about blocked work of the leader's services; empty on a follower. Clones share the list.
+/// Warnings about work that the leader's control loops cannot finish; empty on a follower. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub struct Notices(Arc<Mutex<Vec<String>>>);
 
@@ -150,7 +150,7 @@ impl LeaderHandle {
 
     fn send(&self, token: u64, ended: Ended) {
         if self.outcomes.try_send((token, ended)).is_err() {
-            // A lost outcome would leave its service waiting for ever.
+            // Abort, because a control loop would wait for ever for a dropped outcome.
             thread::abort("the leader thread is stuck: it does not take the outcomes of its requests");
         }
     }
@@ -255,7 +255,7 @@ struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    /// Reads the wall clock, and notifies the services if it was stepped.
+    /// Reads the wall clock, and notifies the control loops if it was stepped.
     fn wall_ms(&mut self) -> u64 {
         let (then, then_ms, then_wound_ms) = std::mem::replace(&mut self.clocks, clocks());
         let (now, now_ms, wound_ms) = self.clocks;
@@ -330,7 +330,7 @@ impl Leader {
         }
     }
 
-    /// Delivers the outcomes of requests to the services.
+    /// Delivers the outcomes of requests to the control loops that made them.
     fn deliver_outcomes(&mut self) {
         while let Some((token, ended)) = self.outcomes.try_recv() {
             let Some(current) = &mut self.current else { continue };
@@ -351,7 +351,7 @@ impl Leader {
         if self.armed.load(SeqCst) && !due && !was_set {
             return;
         }
-        // Arm before reading the events, so that any later event wakes the thread.
+        // Set `armed` before reading the events, so that any later event wakes the thread.
         self.armed.store(true, SeqCst);
         let mut news = Changes { everything: current.polled_at.is_none() || was_set, ..Changes::default() };
         current.polled_at = Some(now);
@@ -363,7 +363,8 @@ impl Leader {
                     news.kinds.extend(kinds.filter(|kind| current.machine.concerns(*kind)));
                 }
                 Err(_) => {
-                    // The ring has moved past the cursor: anything may have changed.
+                    // The store has already discarded events that this thread has not read, so anything may have
+                    // changed.
                     (_, current.cursor) = self.store.view_and_watch();
                     news.everything = true;
                     break;

@@ -37,8 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many other managers are tried for one request.
 const ATTEMPTS: usize = 3;
-/// The feature level from which managers vouch for their peers. An older leader would mistake a manager that two peers
-/// vouch for as running on two machines.
+/// The feature level from which a manager also reports its connected peers to the leader as alive. An older leader
+/// would conclude that a manager reported by two peers runs on two machines.
 const VOUCH_FOR_PEERS_LEVEL: u32 = 4;
 
 pub struct LocalSwarm {
@@ -71,9 +71,10 @@ pub struct LocalSwarm {
     pub wanted: bool,
     /// The nodes that have a session with this manager.
     pub attendance: SessionTable,
-    /// Schedules the reports of those nodes to the leader.
+    /// Schedules the reports that tell the leader which nodes are connected to this manager.
     pub vouching: VouchSchedule,
-    /// Receives the fallback managers for the node's tasks while this manager has no leader.
+    /// The node's task host. While this manager has no leader, the host is told which other managers to ask for
+    /// assignments.
     pub tasks: TaskHost,
 }
 
@@ -102,7 +103,8 @@ impl LocalSwarm {
         self.wanted = wanted;
         self.seen = Some(applied);
         if self.clock_unset {
-            // Keep raising the time floor: entries not known to be committed at startup are applied only later.
+            // The clock is unset, so advance it to the newest timestamp in the store. Repeat this until the store has
+            // caught up: entries not known to be committed at startup are applied only later.
             set_floor(newest_ms(&self.store));
             let report = self.raft.report();
             self.clock_unset = report.leader.is_none() || applied.term < report.term;
@@ -148,7 +150,7 @@ impl LocalSwarm {
             here.extend(peers.iter().map(|(peer, _)| *peer));
         }
         self.tasks.set_fallback(if self.attendance.refusal(now).is_some() { peers } else { Vec::new() });
-        // An empty list is reported too.
+        // Report to the leader even if no node is connected.
         if let Some(here) = self.vouching.check(now, period, here)
             && let Err(status) = self.ask(Call::Vouch, &envelope::encode(&here).into())
         {
@@ -161,7 +163,8 @@ impl LocalSwarm {
     fn ask(&self, call: Call, body: &Bytes) -> Result<Answer, Status> {
         let (reply, answered) = bounded(1, Gauge::default());
         let deadline = monotonic() + CALL_TIMEOUT;
-        // Flag expiry only for a renewal, where the leader decides: the local clock may be wrong.
+        // Report the certificate as expired only in a renewal, where the leader decides. Other calls must not fail
+        // because the local clock is wrong.
         let expired = call == Call::Issue && self.own.identity().is_expired(wall_ms());
         let ask = Ask { call, body: body.clone(), deadline, expired, reply };
         let busy = || Status::new(Code::Unavailable, "this manager is too busy to handle its own request");
@@ -253,7 +256,7 @@ impl Swarm for LocalSwarm {
     }
 }
 
-/// The newest time in the state.
+/// The latest `updated_at` of any object in the store, in Unix milliseconds.
 pub(super) fn newest_ms(store: &Store) -> u64 {
     let state = store.snapshot();
     let times = Kind::ALL.into_iter().flat_map(|kind| state.iter(kind).map(|stored| stored.object.meta().updated_at.0));

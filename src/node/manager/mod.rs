@@ -164,7 +164,7 @@ impl Manager {
         let raft = self.seen.0.swap(turns, Relaxed) != turns;
         let apply = self.seen.1.swap(applied, Relaxed) != applied || self.apply_queue.get() == 0;
         let log = self.pulse.oldest_unsynced().is_none_or(|since| monotonic().since(since) < SYNC_TIMEOUT);
-        // A stopping manager counts as healthy: its raft thread has ended, and it may be waiting for the disk.
+        // A stopping manager counts as making progress: its raft thread has ended, and it may be waiting for the disk.
         self.stop.is_stopped() || raft && apply && log
     }
 

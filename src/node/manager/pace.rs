@@ -1,8 +1,8 @@
 //! Rate limits for writing and sending snapshots. All peers share one limit for sending.
 //!
-//! The receiver's credit already bounds a transfer. On a small board, that rate still takes disk, CPU and network from
-//! heartbeats and the log. Writing a local snapshot competes with the log on any machine, and is rarely urgent
-//! ([`WritePacer`]). This module reads no clock.
+//! Flow control already limits a transfer to the receiver's speed. On a single-board computer, that speed still takes
+//! disk, CPU and network from heartbeats and the log. Writing a local snapshot competes with the log on any machine,
+//! and is rarely urgent ([`WritePacer`]). This module reads no clock.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ impl Pace {
             return self.saved;
         };
         let earned = now.since(at).as_nanos() * u128::from(self.bytes_per_s) / 1_000_000_000;
-        // Leave `at` unchanged until a whole byte is earned, so that short intervals add up.
+        // Leave `at` unchanged until a whole byte has accrued, so that short intervals add up.
         if earned > 0 {
             let earned = u64::try_from(earned).unwrap_or(u64::MAX);
             (self.at, self.saved) = (Some(now), self.saved.saturating_add(earned).min(self.burst()));

@@ -20,7 +20,7 @@ use crate::transport::net::handler::StreamId;
 /// `net` thread.
 const QUEUE: usize = 256;
 
-/// A read that has passed its read barrier, or needs none.
+/// A query that may be answered from the local store: its ReadIndex round has completed, or it needs none.
 #[derive(Debug)]
 pub struct Query {
     pub stream: StreamId,

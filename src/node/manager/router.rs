@@ -1,4 +1,4 @@
-//! Routes calls from the requests machine to `control`, the certificate authority and the dispatcher.
+//! Routes calls from the `Requests` state machine to `control`, the certificate authority and the dispatcher.
 
 use std::sync::Arc;
 
@@ -24,9 +24,9 @@ pub struct Router {
     pub control: Control,
     /// Rate-limits joins and nodes' own writes while this manager leads.
     gate: RateLimiter,
-    /// The nodes with a session here, and on the leader also the nodes that other managers vouch for.
+    /// The nodes with a session here, and on the leader also the nodes that other managers report as connected.
     pub attendance: SessionTable,
-    /// Serves the calls of envelope version 2.
+    /// Serves the calls about services and tasks (envelope version 2).
     pub workloads: Workloads,
 }
 
@@ -41,7 +41,7 @@ pub enum Feed {
     Assignments(AssignmentFeed),
 }
 
-/// Converts one service's step to the router's stream type.
+/// Converts a [`Step`] to the router's stream type, by applying `wrap` to the stream that it may hold.
 fn step<W>(step: Step<W>, wrap: impl FnOnce(W) -> Feed) -> Step<Feed> {
     match step {
         Step::Stream(stream) => Step::Stream(wrap(stream)),
@@ -96,7 +96,7 @@ impl Router {
         let now_ms = monotonic().as_nanos() / 1_000_000;
         let permit: ca::Permit<'_> = &mut |wish| match wish {
             IssueKind::Newcomer(role) => gate.admit(state, role, now_ms),
-            // A retry is the same renewal, and is not counted again.
+            // A retry after a conflict is the same renewal, so it does not count against the rate limit again.
             IssueKind::Renewal(_) if attempt > 0 => Ok(()),
             IssueKind::Renewal(node_id) => gate.write(node_id, now_ms),
         };
@@ -105,7 +105,7 @@ impl Router {
         match ca::issue(state, &incoming.caller, &request, clock, &mut OsEntropy, permit) {
             Ok(Decision::Propose(change)) => Step::Propose(Change { id, ..change }),
             Ok(Decision::Have(node_id)) => handed_out(state, node_id),
-            // A token that was rotated a moment ago may not have reached this store.
+            // Refuse only after a ReadIndex round: a join token that was just rotated may not have reached this store.
             Err(status) if matches!(status.code, Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition) => {
                 Step::RefuseIfConfirmed(status)
             }
@@ -212,7 +212,8 @@ impl Responder for Router {
     fn has_news(&self, news: &RecentChanges, stream: &mut Feed) -> bool {
         match stream {
             Feed::Control(feed) => feed.has_news(news),
-            // Sessions poll twice a second instead. Otherwise every change would wake thousands of them.
+            // A store change does not wake sessions, because there may be thousands. They poll the store twice a
+            // second.
             Feed::Session(_) => false,
             // The handler wakes only the streams that an event affects.
             Feed::Assignments(_) => false,

@@ -118,7 +118,8 @@ pub fn spawn_writer(
                 continue;
             }
             if let Job::Tidy = job {
-                // If the log was lost, the files now in its place are not this manager's, and must not be removed.
+                // If the log's files were removed or replaced, the snapshots now in the directory are not this
+                // manager's, so keep them.
                 if !raft.report().disk.is_log_lost() {
                     remove_old_keys(&snapshots, &recorded);
                 }
@@ -235,7 +236,7 @@ struct Receiving {
     /// The queue of the `decode` thread; decoding takes as long as writing, so it runs in parallel. `None` once all
     /// parts have arrived.
     parts: Option<Sender<Bytes>>,
-    /// Credit in bytes that is withheld from the sender while the decoder is behind.
+    /// Flow-control credit, in bytes, that is withheld from the snapshot's sender until the decoder catches up.
     owed: Arc<AtomicU32>,
     /// The decoder's result.
     decoded: Latest<Result<State, String>>,
@@ -247,7 +248,7 @@ const DECODE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long fetching pauses after the disk was full. The leader would otherwise trigger a new fetch every few seconds.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(120);
 
-/// Credit is withheld once this many parts, about 8 MiB, wait for the decoder.
+/// The snapshot's sender gets no more flow-control credit once this many parts, about 8 MiB, wait for the decoder.
 const PARTS: usize = 32;
 
 struct Transfers {
@@ -366,7 +367,7 @@ impl Transfers {
         };
         match chunk {
             Ok(Some(mut chunk)) => {
-                // Bytes beyond the credit or the rate limit are kept for the next turn.
+                // Bytes beyond the credit or the rate limit are kept for a later call.
                 let window = u64::try_from(serving.credit).unwrap_or(0).min(allowed);
                 let room = usize::try_from(window).unwrap_or(usize::MAX).min(chunk.len());
                 let rest = chunk.split_off(room);
@@ -393,8 +394,8 @@ impl Transfers {
     }
 
     fn begin(&mut self, mark: SnapshotMark) {
-        // The handler knows that this replaces any running fetch. Drop that fetch first: its file may have the same
-        // name.
+        // Drop any running fetch first, because its file may have the same name. The net thread's handler started the
+        // new fetch, so it needs no notice of the old one's end.
         self.receiving = None;
         let Snapshots { disk, dir, keys, lineage } = &self.snapshots;
         let position = mark.position;
@@ -427,7 +428,7 @@ impl Transfers {
         owed: &Arc<AtomicU32>,
         decoded: &Latest<Result<State, String>>,
     ) -> io::Result<Sender<Bytes>> {
-        // The sender's credit bounds this queue: see `part`.
+        // This queue needs no limit: `part` stops granting the sender flow-control credit when the queue grows.
         let (parts, inbox) = bounded(usize::MAX, Gauge::default());
         let (net, owed, decoded) = (self.net.clone(), owed.clone(), decoded.clone());
         thread::spawn_background("decode", move || {

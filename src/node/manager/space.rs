@@ -1,5 +1,5 @@
-//! The thread that watches how full the disk is, keeps the log's reserve, and checks that the log's files are still
-//! there.
+//! The thread that watches how full the disk is, reserves disk space for the log, and checks that the log's files are
+//! still there.
 
 use std::io;
 use std::path::Path;
@@ -96,7 +96,8 @@ struct Files {
 }
 
 impl Files {
-    /// Orders a snapshot if that repairs the log. Returns a report for raft if the log is beyond repair.
+    /// Checks that the log's files still exist, and requests a snapshot if one can replace a lost file. Returns a disk
+    /// report for raft if the loss cannot be repaired.
     fn check(&mut self, raft: &Handle) -> Option<DiskSpace> {
         let loss = self.monitor.check();
         match &loss {

@@ -1,4 +1,4 @@
-//! Serves the calls of envelope version 2 (services and tasks) for the requests machine.
+//! Serves the calls of envelope version 2 (services and tasks) for the `Requests` state machine.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub struct Workloads {
     assignments: SharedAssignments,
 }
 
-/// One node's stream of assignments, as the requests machine holds it.
+/// One node's stream of assignments, as the `Requests` state machine holds it.
 #[derive(Debug)]
 pub struct AssignmentFeed {
     assignments: SharedAssignments,
@@ -59,8 +59,8 @@ impl Workloads {
         lock(&self.assignments)
     }
 
-    /// As [`Responder::decide`](crate::transport::net::requests::Responder::decide). Reads and logs go [`Step::Elsewhere`],
-    /// to the handler.
+    /// As [`Responder::decide`](crate::transport::net::requests::Responder::decide). Returns [`Step::Elsewhere`] for
+    /// queries and task logs, which the net thread's handler serves.
     pub fn decide(
         &self,
         control: &Control,
@@ -91,7 +91,8 @@ impl Workloads {
                 WorkloadQuery::Read { .. } | WorkloadQuery::Logs { .. } | WorkloadQuery::Raft { .. } => Step::Elsewhere,
             },
             Call::Report => match (node()?, decode(request)?) {
-                // An empty report asks for a lease. Confirm leadership first: a deposed leader must not grant one.
+                // An empty status report asks for a lease to start tasks. Confirm leadership first: a deposed leader
+                // must not grant one.
                 (_, NodeReport::Statuses(statuses)) if statuses.0.is_empty() && !confirmed => Step::Barrier,
                 (node, NodeReport::Statuses(statuses)) if statuses.0.is_empty() => {
                     attendance.grant_lease(store, node)?;
@@ -121,7 +122,8 @@ impl Workloads {
                         _ => return Err(Status::new(Code::PermissionDenied, "a node can shut down only itself")),
                     },
                     NodeCall::Logs { .. } => Step::Elsewhere,
-                    // A manager that lags would leave out a fresh task, and the node would stop it.
+                    // Run a ReadIndex round first. A lagging manager would omit a new task from the assignments, and
+                    // the node would stop that task.
                     NodeCall::Assignments | NodeCall::Confirm { .. } if !confirmed => Step::Barrier,
                     NodeCall::Confirm { request: number } => {
                         let is_callers = |stream: StreamId| stream.connection == request.stream.connection;
@@ -150,7 +152,7 @@ impl Workloads {
         }
     }
 
-    /// The managers to disconnect, because the swarm's level has risen above theirs.
+    /// Takes the managers to disconnect because they do not support the swarm's new feature level.
     pub fn take_outdated_peers(&self, store: &Store) -> Vec<NodeId> {
         self.levels.take_below(|| store.view(|state| state.feature_level()))
     }

@@ -1,4 +1,4 @@
-//! Builds the data directory of a single-manager swarm with a new lineage from a state. Used by recovery and restore.
+//! Turns a recovered or restored state into the data directory of a single-manager swarm with a new lineage.
 //!
 //! The functions take the disk as a parameter, so that tests can fail any system call. They read no clock.
 
@@ -150,8 +150,8 @@ pub fn write_log(
     Ok(())
 }
 
-/// As [`write_log`], into [`NEXT_LOG`] in the data directory `path`. On a full disk, frees the old log's reserve and
-/// retries. On failure, removes the partial files.
+/// As [`write_log`], into [`NEXT_LOG`] in the data directory `path`. On a full disk, frees the disk space reserved for
+/// the old log and retries. On failure, removes the partial files.
 pub fn write_next(
     disk: &Arc<dyn Disk>,
     path: &Path,

@@ -237,7 +237,7 @@ impl Recovery {
         };
         rebuild::write_next(&disk, dir.path(), &keys.store.keyring(), &state, segment_bytes, random)
             .map_err(|error| give_up(&error))?;
-        // Reset the other fields: marks such as `repaired` and `fenced` apply only to the old log.
+        // Reset the other fields: flags such as `repaired` and `fenced` apply only to the old log.
         let file = NodeFile {
             node_id: Some(found.node_id),
             cluster_id: Some(found.cluster_id),
@@ -379,8 +379,8 @@ struct Renewed {
 }
 
 /// Issues a manager certificate for the existing key if the current one is a worker's, is not valid now, or has a root
-/// that the state lacks. No other manager is left to issue it. It is installed only with the new log, because until
-/// then the node may need the old certificate to return to its peers.
+/// that the state lacks. No other manager is left to issue it. The certificate is installed only with the new log,
+/// because until then the node may need the old certificate to return to its peers.
 fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewed, StartError> {
     let now_ms = wall_ms();
     let Some(cluster) = state.cluster() else { return Ok(Renewed::default()) };
@@ -411,7 +411,8 @@ fn renew(keys: &Keys, state: &State, entropy: &mut dyn Entropy) -> Result<Renewe
     let key = keys.store.file().node_key;
     let (node, identity) = match ca::succeed_with(cluster, node_id, key, description, now_ms, entropy) {
         Ok(signed) => signed,
-        // Recover anyway: the data stays readable, although no node can join.
+        // No certificate can be issued, but the current one is still valid. Recover anyway: the data stays readable,
+        // although no node can join.
         Err(status) if in_force => {
             warn!(
                 "the recovered swarm cannot issue a certificate for this node, which \

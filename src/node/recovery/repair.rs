@@ -1,7 +1,8 @@
 //! Repairs the log of a stopped manager, as a last resort: see `wal::repair`.
 //!
-//! The entries that are cut off may have been acknowledged. The directory is therefore marked first, and can no longer
-//! start as a member; `skep recover` can still use it. No mark is needed if a snapshot covers all removed entries.
+//! The entries that are cut off may have been acknowledged. The directory is therefore first marked as `repaired` in
+//! `node.json`, and can no longer start as a member; `skep recover` can still use it. No mark is needed if a snapshot
+//! covers all removed entries.
 
 use std::path::Path;
 use std::sync::Arc;

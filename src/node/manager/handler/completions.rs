@@ -7,8 +7,8 @@ impl NodeHandler {
         match completion {
             Completion::Active(active) => {
                 self.activate(*active);
-                // Reconnect with a new hello. Peers connected so far lack this node's Raft id, and could not tell it of
-                // its removal.
+                // Reconnect, to send a hello with the new Raft id. Peers need that id to notify this node if it is
+                // removed.
                 out.commands.extend(self.links.keys().map(|node| Command::Disconnect(*node)));
                 self.announce(now, out);
             }
@@ -60,8 +60,8 @@ impl NodeHandler {
             Completion::FetchEnded(position) => {
                 if let Some(fetching) = self.fetching.take_if(|f| f.fetch.mark.position == position) {
                     out.commands.push(Command::Abandon { token: fetching.token });
-                    // The completion may be from an earlier fetch of the same position. Abort, so that the current
-                    // fetch is not left half done.
+                    // `FetchEnded` may come from an earlier fetch of the same snapshot. The current fetch was just
+                    // cancelled, so tell the transfer thread to discard what it has received.
                     self.transfer(Transfer::Abort);
                 }
             }

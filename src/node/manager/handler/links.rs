@@ -3,7 +3,8 @@
 use super::*;
 use crate::manager::roles::level;
 
-/// A rejection by a manager that is known only by address stops this node only after this long without a leader.
+/// How long this node must be leaderless before it stops because of a rejection by a manager whose node id is unknown,
+/// such as one from `--peer`.
 const TRUST_REJECTION_AFTER_MS: u64 = 10_000;
 
 impl NodeHandler {
@@ -15,7 +16,8 @@ impl NodeHandler {
         match verdict {
             Verdict::Welcome => {}
             Verdict::WelcomeNew(peers) => {
-                // A full queue may drop this write. The floors in the log still detect rollbacks.
+                // If the queue is full, `peers.json` misses this boot counter. A rolled-back peer can still be detected
+                // by its shortened log.
                 let _ = member.jobs.try_send(Job::Remember(peers));
             }
             Verdict::Refused(status) => return Err(status),
@@ -38,8 +40,8 @@ impl NodeHandler {
         let by = peer.map_or_else(|| "a manager".to_owned(), |peer| format!("manager {peer}"));
         match Greetings::meaning(status) {
             Some(Stopped::Outlived(why)) => self.stale_lineage(monotonic(), peer, &by, why),
-            // The address may belong to a removed manager whose certificate is still valid. If this node had really
-            // been removed or rolled back, it would have no leader.
+            // Do not stop yet. The rejecting address may belong to a removed manager whose certificate is still valid.
+            // If this node had really been removed or rolled back, it would have no leader.
             Some(_) if peer.is_none() && self.raft.report().leaderless_ms < TRUST_REJECTION_AFTER_MS => {
                 warn!("{by} rejected this node: {status}; ignored while there is a leader");
             }
@@ -107,7 +109,8 @@ impl NodeHandler {
         if self.peers.iter().any(|member| member.node_id == peer) {
             self.addresses.lost(monotonic(), peer);
         }
-        // Drop the failed hint, so that the address in the member list is tried. Without a member list, keep the hint.
+        // Forget the peer's discovered address (its hint), which has failed, so that the address in the member list is
+        // tried. Without a member list, the hint is the only address, so keep it.
         if !self.peers.is_empty() && self.hints.remove(&peer).is_some() {
             self.dial_peers(out);
         }

@@ -1,4 +1,4 @@
-//! Handles changes of leadership and membership. Informs the requests machine, dials members at their current
+//! Handles changes of leadership and membership. Informs the `Requests` state machine, dials members at their current
 //! addresses, and reports this manager's own address changes.
 
 use super::*;
@@ -21,7 +21,8 @@ impl NodeHandler {
         self.move_if_needed(out);
     }
 
-    /// The number of changes since the last call, if there were any and the leader is another manager on the same host.
+    /// The number of changes applied to the store since the last call, if there were any and the leader is another
+    /// manager on the same host.
     pub(super) fn take_nearby_changes(&mut self) -> Option<usize> {
         let before = self.nearby_revision.take();
         let leader = self.leadership.leader.filter(|leader| *leader != self.identity.node_id)?;
@@ -73,9 +74,9 @@ impl NodeHandler {
         self.dial_peers(out);
     }
 
-    /// Asks a connected manager for the address of each unreachable member that is due. A hint that failed is dropped
-    /// in favour of the member list. The listed address alternates with the one where the member was last seen: if all
-    /// managers have moved, the list stays wrong until they elect a leader.
+    /// Asks a connected manager for the address of each unreachable member whose lookup is due. An address from an
+    /// earlier lookup that failed is dropped. Dials then alternate between the address in the member list and the one
+    /// where the member was last seen: if all managers have moved, the list stays wrong until they elect a leader.
     pub(super) fn ask_for_addresses(&mut self, now: Instant, out: &mut Outbox) {
         let connected: Vec<NodeId> = self.links.values().filter(|link| link.alive).map(|link| link.node_id).collect();
         let mut dial = false;
@@ -102,8 +103,8 @@ impl NodeHandler {
         }
     }
 
-    /// Handles the reply to an address lookup. The reply may be stale, so it does not replace another lookup's hint.
-    /// The address that just `failed` is not retried before the one in the member list.
+    /// Handles the reply to an address lookup. The reply may be stale, so it does not replace an address that another
+    /// lookup found. The address that just `failed` is not retried before the one in the member list.
     pub(super) fn resolved(&mut self, node: NodeId, failed: Option<&str>, reply: Reply, out: &mut Outbox) {
         let Reply::Answer { body, .. } = reply else { return };
         let Ok(Answer::Address(addr)) = crate::base::codec::envelope::decode(&body, body.len()) else { return };
@@ -157,7 +158,8 @@ impl NodeHandler {
             let addr = self.hints.get(&member.node_id).unwrap_or(&member.addr);
             (member.node_id, addr.clone())
         };
-        // A manager without state has no member list, so it dials the hinted addresses.
+        // A manager without state has no member list, so it dials the addresses at which it has found managers
+        // (`hints`).
         let found = self.hints.iter().filter(|(node, _)| self.peers.is_empty() && **node != own);
         let found = found.map(|(node, addr)| (*node, addr.clone()));
         out.commands.push(Command::Peers(peers.map(dial).chain(found).collect()));

@@ -1,9 +1,10 @@
-//! Drives the requests machine: carries out its effects, and feeds it raft's replies.
+//! Drives the `Requests` state machine: carries out its effects, and feeds it raft's replies.
 
 use super::*;
 use crate::base::codec::envelope;
 
-/// The largest effects buffer that is kept for reuse. A round of reads yields one effect for each caller.
+/// The largest effects buffer that is kept for reuse. A completed ReadIndex round yields one effect for each waiting
+/// read.
 const EFFECTS_KEPT: usize = 256;
 
 impl NodeHandler {
@@ -57,7 +58,8 @@ impl NodeHandler {
         self.drive(now, Event::Request(request), out);
     }
 
-    /// Delegates to the key manager's thread, because the key file must be synced. Concurrent orders are merged.
+    /// Passes a request to rotate the data key to the key manager's thread, because the net thread must not wait for
+    /// the key file's sync. Concurrent requests are merged.
     fn rotate_data_key(&self, request: &Incoming, out: &mut Outbox) {
         if let Some(member) = &self.member {
             let _ = member.key_manager.try_send(key_manager::Order::RotateDataKey);
@@ -65,7 +67,7 @@ impl NodeHandler {
         }
     }
 
-    /// Passes an in-process request to the requests machine, like any other request.
+    /// Passes an in-process request to the `Requests` state machine, like any other request.
     pub(super) fn ask(&mut self, now: Instant, ask: Ask, out: &mut Outbox) {
         let Ask { call, body, deadline, expired, reply } = ask;
         if self.member.is_none() {
@@ -83,7 +85,7 @@ impl NodeHandler {
         self.drive(now, Event::Request(Incoming { stream, caller, addr, forwarded: false, call, deadline, body }), out);
     }
 
-    /// Steps the requests machine and carries out its effects until no event is left.
+    /// Steps the `Requests` state machine and carries out its effects until no event is left.
     pub(super) fn drive(&mut self, now: Instant, event: Event, out: &mut Outbox) {
         self.backlog.push_back(event);
         while let Some(event) = self.backlog.pop_front() {

@@ -38,7 +38,7 @@ impl Samples {
 }
 
 impl NodeHandler {
-    /// Answers for this manager, or asks `manager`.
+    /// Answers with this manager's Raft state, or relays the query if `manager` names another manager.
     pub(super) fn serve_sample(&mut self, request: &Incoming, manager: Option<NodeId>, out: &mut Outbox) {
         let now = monotonic();
         let Some(peer) = manager.filter(|peer| *peer != self.identity.node_id) else {

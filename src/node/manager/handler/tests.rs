@@ -93,7 +93,8 @@ impl Node {
         out.commands
     }
 
-    /// Ends a turn `seconds` after the start of the test.
+    /// Calls `turn_ended`, as the socket loop would, `seconds` after the start of the test. Returns the handler's
+    /// commands.
     fn turn(&mut self, seconds: u64) -> Vec<Command> {
         let at = self.begun + Duration::from_secs(seconds);
         self.act(|handler, out, _| handler.turn_ended(at, out))

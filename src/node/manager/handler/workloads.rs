@@ -1,5 +1,5 @@
-//! Carries reads of services and tasks to their thread, reads of logs to their node, and store events to assignment
-//! streams.
+//! Passes queries of services and tasks to the `queries` thread, requests for task logs to the task's node, and store
+//! events to the streams that send nodes their assignments.
 
 use super::*;
 use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
@@ -8,7 +8,8 @@ use crate::node::manager::queries;
 use crate::node::manager::workloads::decode;
 
 impl NodeHandler {
-    /// A request of version 2 that the requests machine has admitted and does not answer itself.
+    /// Serves a request about services or tasks (envelope version 2) that the `Requests` state machine has left to the
+    /// handler.
     pub(super) fn serve_workload(&mut self, request: &Incoming, out: &mut Outbox) {
         let Some(member) = &self.member else { return };
         let (stream, deadline) = (request.stream, request.deadline);
@@ -38,7 +39,7 @@ impl NodeHandler {
         self.carry_out_log_effect(effect, out);
     }
 
-    /// Another manager has answered a read of logs.
+    /// Handles another manager's reply to a relayed request for task logs.
     pub(super) fn relayed_logs(&mut self, read: u64, reply: Reply, out: &mut Outbox) {
         let result = match reply {
             Reply::Answer { body, .. } => Ok(body),
@@ -49,7 +50,8 @@ impl NodeHandler {
         self.carry_out_log_effect(effect, out);
     }
 
-    /// Must run before the requests machine ends its turn.
+    /// Does the batched work for services and tasks, such as timing out requests for task logs. Must run before the
+    /// `Requests` state machine gets `TurnEnded`.
     pub(super) fn end_workload_turn(&mut self, now: Instant, out: &mut Outbox) {
         while let Some(effect) = self.logs.expire(now) {
             self.carry_out_log_effect(Some(effect), out);

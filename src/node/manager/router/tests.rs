@@ -1,4 +1,4 @@
-//! The certificate authority behind the requests machine, in a manager without threads.
+//! The certificate authority behind the `Requests` state machine, in a manager without threads.
 
 use super::*;
 use crate::base::codec::envelope;

@@ -366,7 +366,7 @@ fn a_locked_directory_is_recovered_with_the_unlock_key_and_stays_locked_with_it(
     assert!(crate::node::is_locked(dir.path()));
     let config = Config { unlock_key: Some(unlock.clone()), ..Config::local(dir.path()) };
     let node = Manager::start(config).unwrap();
-    // The state predates the lock, so the manager's unlock key must have become the swarm's.
+    // The state was saved before autolock was turned on, so the manager's unlock key must have become the swarm's.
     let query = crate::base::types::api::QueryKind::UnlockKey;
     let answer = node.client().unwrap().query(query, false, Duration::from_secs(30)).unwrap();
     let crate::base::types::api::Answer::UnlockKey { key, .. } = answer else { panic!() };
@@ -442,7 +442,7 @@ fn what_is_no_member_is_not_recovered() {
     opened.retire(7).unwrap();
     drop(opened);
     assert!(refusal(dir.path()).contains("left the swarm or was removed"));
-    // A demoted manager: its retired log may be the last copy.
+    // A demoted manager: the log that it moved aside may be the last copy of the state.
     let write = |phase| DataDir::open(dir.path()).unwrap().write(&NodeFile { phase, ..file.clone() }).unwrap();
     for phase in [Phase::Worker, Phase::Joining] {
         write(phase);
