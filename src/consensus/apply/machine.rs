@@ -16,7 +16,8 @@ use crate::consensus::store::{Event, EventBatch, Prepared, State, Store};
 pub struct Applier {
     store: Arc<Store>,
     departed: Vec<NodeId>,
-    /// During a replay, the first entry whose events are kept. The ring would evict nearly all earlier events.
+    /// During a replay, the first entry whose events are kept for watchers. The bounded watch ring would evict nearly
+    /// all earlier events anyway.
     watched_from: Index,
     /// A read-ahead buffer. It is empty between calls, and kept for its capacity.
     ahead: Commands,
@@ -30,7 +31,7 @@ const AHEAD_BYTES: usize = 256 << 10;
 /// What an entry did.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Nothing: the first entry of a leader's term, or a mark in a replay.
+    /// No effect: the entry is the empty one that begins a term, or a `Mark` during a replay.
     None,
     /// A change was decided, with this outcome.
     Outcome(Outcome),
@@ -43,7 +44,7 @@ pub enum Effect {
     },
     /// A member's address was noted, or refused because no such member exists.
     Address,
-    /// The state's hash at a mark. A replay computes none.
+    /// The state hash that a `Mark` entry asks for, so that replicas can compare their states. A replay computes none.
     Mark(StateHash),
 }
 

@@ -18,8 +18,8 @@
 //! # Replay
 //!
 //! Applying dominates the start of a manager with a long log. So another thread decodes ahead, and builds and hashes
-//! the objects that creates will store, under the revisions that it predicts ([`Decoder`]). A replay also skips the
-//! digests of remembered changes and the watch events that would be evicted before it ends.
+//! the objects that creates will store, under the revisions that it predicts ([`Decoder`]). A replay also skips work on
+//! data that would be evicted before it ends: hashing deduplication records, and keeping watch events.
 //!
 //! Not here: whether an entry is committed (`raft`), what a change may do (`store`), and recovery, which feeds the same
 //! entries to the same [`Applier`] before its thread runs.

@@ -62,7 +62,7 @@ impl Decoded {
     }
 }
 
-/// An entry that was read, without the operations of its change.
+/// A decoded entry without its change's operations, which are stored separately.
 #[derive(Debug)]
 pub(super) struct Head {
     pub(super) position: Position,

@@ -1,6 +1,6 @@
 //! The apply thread and its handle.
 //!
-//! If the queue is empty and the stage is idle, a small request runs on the caller's thread
+//! If the queue is empty and no other request is running, a small request runs on the caller's thread
 //! ([`crate::base::sys::stage`]). Switching threads and back costs more than applying one small write.
 
 use std::io;
@@ -44,7 +44,7 @@ pub struct Progress {
     pub applied: Position,
     /// Membership entries and whether each was accepted.
     pub members: Vec<(Index, bool)>,
-    /// The last mark's hash.
+    /// The state hash at the last `Mark` entry applied.
     pub mark: Option<StateHash>,
     /// The entries' payload bytes, for callers that bound the backlog.
     pub bytes: u64,
@@ -52,7 +52,7 @@ pub struct Progress {
     pub configuration_changed: bool,
     /// Nodes that were removed or demoted.
     pub departed: Vec<NodeId>,
-    /// A snapshot replaced the whole state, so any node may have departed.
+    /// A snapshot replaced the whole state, so any node may have been removed or demoted.
     pub installed: bool,
 }
 

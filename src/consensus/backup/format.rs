@@ -100,7 +100,7 @@ pub struct Head {
     pub kind: RecordKind,
     /// The payload's length in the file, including the tag if sealed.
     pub len: u32,
-    /// Counts records from 0; the seal's nonce.
+    /// The record's number, counted from 0. Also the nonce for its encryption.
     pub number: u64,
     pub payload_crc: u32,
 }

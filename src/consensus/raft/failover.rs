@@ -2,14 +2,16 @@
 //!
 //! With CheckQuorum, a follower ignores vote requests while it knows a leader, so a campaign right after the leader's
 //! death gets no answers. A follower therefore *forgets* the leader when all connections to the leader are closed and a
-//! redial is refused. This is safe because reads never rely on leases. The follower then waits for its turn and
-//! campaigns with PreVote. Turns are staggered by rank: simultaneous campaigns split the vote for a dozen ticks.
+//! redial is refused. This is safe because reads never rely on leases. The follower then campaigns with PreVote, after
+//! a delay of one *turn* for each remaining voter with a lower Raft id. The delays differ because simultaneous
+//! campaigns split the vote for a dozen ticks.
 //!
-//! Managers also campaign in turns, without waiting for a timeout, when a majority becomes reachable after a start or
-//! an outage. At that point either there is no leader, or the leader makes contact at once.
+//! Managers also campaign one after another, without waiting for a timeout, when a majority becomes reachable after a
+//! start or an outage. At that point either there is no leader, or the leader makes contact at once.
 //!
 //! In a split vote (a *duel*), candidates vote for themselves and reject each other, and raft-rs waits for another
-//! timeout. Here a rejected candidate that has not won about a turn later retries, a few times per timeout.
+//! timeout. Here a rejected candidate that has not won after a few round trips campaigns again, up to a few times per
+//! timeout.
 
 use std::time::Duration;
 
@@ -24,10 +26,11 @@ const MAX_RETRIES: u8 = 3;
 /// Schedules the campaigns that do not wait for a timeout: after a leader's death, and after a split vote.
 #[derive(Debug, Default)]
 pub struct Failover {
-    /// The (term, leader) forgotten last. Each pair is forgotten only once.
+    /// The last (term, leader) that this member stopped following because the leader's process was gone. That happens
+    /// only once per pair.
     forgotten: Option<(u64, u64)>,
     campaign_at: Option<Instant>,
-    /// See [`turn`], as of the last event.
+    /// The delay between the campaigns of successive voters (see [`turn`]), as of the last event.
     turn: Duration,
     retries_left: u8,
     /// Why the current series of campaigns began; `None` after a timeout.
@@ -35,8 +38,8 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// Schedules a campaign in `rank` turns because the leader's process is gone. Returns true if the caller must
-    /// forget the leader.
+    /// Schedules a campaign after `rank` times the delay `turn`, because the leader's process is gone. Returns true if
+    /// the caller must clear the leader in raft-rs.
     pub fn leader_died(&mut self, now: Instant, term: u64, leader: u64, rank: u32, turn: Duration) -> bool {
         if self.forgotten == Some((term, leader)) {
             return false;
@@ -46,8 +49,8 @@ impl Failover {
         true
     }
 
-    /// Schedules a campaign because a majority is reachable again and no leader is known. The delay is one turn longer
-    /// than after a leader's death, so that an existing leader can make contact.
+    /// Schedules a campaign because a majority is reachable again and no leader is known. The delay is one `turn`
+    /// longer than after a leader's death, so that an existing leader can make contact.
     pub fn majority_returned(&mut self, now: Instant, rank: u32, turn: Duration) {
         if self.campaign_at.is_none() && !planted(Fault::LeaderDeathUnnoticed) {
             self.begin(now + turn * (1 + rank), turn, Cause::MajorityBack);
@@ -58,7 +61,7 @@ impl Failover {
         (self.campaign_at, self.turn, self.retries_left, self.cause) = (Some(at), turn, MAX_RETRIES, Some(cause));
     }
 
-    /// Whether this leader of this term was forgotten.
+    /// Whether [`Self::leader_died`] has already handled this leader in this term.
     pub fn has_forgotten(&self, term: u64, leader: u64) -> bool {
         self.forgotten == Some((term, leader))
     }
@@ -76,7 +79,7 @@ impl Failover {
     }
 
     /// Schedules a retry after a rejected vote request, most likely a split vote. Other votes, or a new leader's first
-    /// message, may still be in flight. The retry therefore waits a third of a turn (one round trip and one sync), plus
+    /// message, may still be in flight. The retry therefore waits a third of `turn` (one round trip and one sync), plus
     /// a delay derived from `jitter`.
     pub fn duel_lost(&mut self, now: Instant, turn: Duration, jitter: u64) {
         if planted(Fault::LostDuelWaits) {
@@ -106,7 +109,8 @@ impl Failover {
         self.campaign_at = None;
         if self.retries_left > 0 {
             self.retries_left -= 1;
-            // Two round trips and two syncs decide most campaigns: two thirds of a turn.
+            // Retry after at least two thirds of `turn`. That is two round trips and two syncs, which decide most
+            // campaigns.
             self.campaign_at = Some(now + self.turn * (32 + (jitter() % 64) as u32) / 48);
         }
         true
@@ -118,8 +122,8 @@ impl Failover {
     }
 }
 
-/// The delay per rank before a follower campaigns after its leader's death: long enough for the previous rank to win.
-/// `rtt_us` and `sync_us` are the slowest known values.
+/// The delay between the campaigns of successive voters after their leader's death: long enough for one to win before
+/// the next begins. `rtt_us` and `sync_us` are the slowest known round trip and disk sync.
 ///
 /// Retries after a split vote are spread over about the same time, so that one candidate usually wins before the next
 /// begins.

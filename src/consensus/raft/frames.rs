@@ -12,7 +12,7 @@ use crate::base::types::NodeId;
 /// A frame of messages is sent when it is this long.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Splits a message into parts that each fit a frame. raft-rs merges all appends to a peer in one turn, up to the
+/// Splits a message into parts that each fit a frame. raft-rs merges all appends to a peer in one `Ready`, up to the
 /// in-flight limit. Without splitting, every message to a lagging follower would be too long to send.
 fn parts(mut message: Message) -> impl Iterator<Item = Message> {
     let mut entries = VecDeque::new();
@@ -47,8 +47,8 @@ pub fn send_all(outlet: &dyn Outlet, messages: Vec<Outgoing>) -> Vec<NodeId> {
     for (to, message) in
         messages.into_iter().flat_map(|Outgoing { to, message }| parts(message).map(move |it| (to, it)))
     {
-        // An empty append is not urgent either: it would overtake earlier appends, be rejected, and cause them all to
-        // be resent.
+        // Urgent messages are sent first. No append is urgent, not even an empty one: it would overtake earlier
+        // appends, be rejected, and cause them all to be resent.
         let urgent = !matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot);
         let open = frames.iter_mut().find(|(node, lane, body)| *node == to && *lane == urgent && !body.is_empty());
         let body = match open {

@@ -113,7 +113,7 @@ pub enum JournalEvent {
     DiskStalled,
     /// Replicas' state hashes differ.
     HashesDiffer {
-        /// The log index of the mark at which they differ.
+        /// The log index at which the state hashes were compared.
         index: Index,
     },
     /// This replica stops because its state is wrong.

@@ -55,7 +55,7 @@ const HEARTBEAT_TICKS: usize = 2;
 /// Entry bytes handed to the log and not yet synced, above which a leader refuses proposals and a follower drops
 /// appends.
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
-/// Maximum entry bytes handed to apply and not yet applied. Further entries wait in the machine.
+/// Maximum entry bytes handed to the apply thread and not yet applied. Further entries wait in the machine.
 const MAX_APPLYING_BYTES: u64 = 16 << 20;
 /// Entry bytes committed and not yet applied, above which a leader refuses proposals and a follower drops appends.
 const MAX_UNAPPLIED_BYTES: u64 = 64 << 20;
@@ -63,17 +63,18 @@ const MAX_UNAPPLIED_BYTES: u64 = 64 << 20;
 const DISK_STALL: Duration = Duration::from_secs(5);
 /// A stalled leader prefers to hand over to a voter whose median sync takes at most this long.
 const HEALTHY_SYNC_US: u64 = 100_000;
-/// Minimum interval between snapshots taken to free log segments on a low disk.
+/// Minimum interval between snapshots taken to free log segments when disk space is low.
 const LOW_DISK_PAUSE: Duration = Duration::from_secs(30);
 /// A leader sends a new commit index with its next entries, or alone after this delay.
 const COMMIT_BROADCAST_DELAY: Duration = Duration::from_millis(2);
-/// An unanswered read round is retried after this long.
+/// An unanswered ReadIndex round is retried after this long.
 const READ_RETRY: Duration = Duration::from_millis(300);
 /// A read fails after this long.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// A snapshot is offered again if the follower has not fetched any of it for this long.
 const SNAPSHOT_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a transfer's caller waits after this member steps down, in minimum election timeouts.
+/// How long the caller of a leadership transfer waits for a new leader after this member steps down, in minimum
+/// election timeouts.
 const TRANSFER_ELECTION_TIMEOUTS: u32 = 2;
 /// Initial backoff after a failed snapshot. It doubles up to [`SNAPSHOT_BACKOFF_MAX`].
 const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(2);
@@ -95,11 +96,13 @@ const NON_MEMBER_MESSAGES: [MessageType; 5] = [
 const MAX_LAG_ENTRIES: u64 = 4096;
 /// Maximum lag, in bytes, of a learner that is promoted. With more, every write would wait for it to catch up.
 const MAX_LEARNER_LAG_BYTES: u64 = 2 << 20;
-/// A mark is due after this many changes...
+/// A leader proposes a `Mark` entry after this many changes. At a mark, replicas compare state hashes and record the
+/// voters' log positions.
 const MARK_CHANGES: u64 = 4096;
-/// ...or this long after the first of them, so that the voters' recorded log positions stay recent.
+/// A leader also proposes a `Mark` entry this long after the first change since the last one, so that the voters'
+/// recorded log positions stay recent.
 const MARK_AGE: Duration = Duration::from_secs(10);
-/// Number of recent marks kept, for comparison with peers that report late.
+/// Number of recent state hashes kept, for comparison with peers that report late.
 const MARKS_KEPT: usize = 8;
 /// The cumulative log size is sampled at this interval, in bytes, to map sizes to indexes.
 const SIZE_GRAIN: u64 = 64 << 10;
@@ -133,7 +136,7 @@ pub struct Options {
     pub log_ends: Vec<(Index, u64)>,
     /// The hard state on disk.
     pub hard_state: wal::HardState,
-    /// The last persist number used; the next is one more.
+    /// The number of the last write requested from the log (`Persist::number`). The next is one more.
     pub persist_number: u64,
 }
 
@@ -197,20 +200,23 @@ pub struct Machine {
     handed: VecDeque<(Index, u64)>,
     applying_bytes: u64,
     applied: Index,
-    /// The membership entry that apply is deciding. Later entries are held back until raft-rs has the result.
+    /// The membership entry that the apply thread has yet to accept or refuse. Later entries are held back until
+    /// raft-rs has the result.
     deciding: Option<(Index, ConfChange)>,
-    /// The persist number and log index of the snapshot being installed.
+    /// The snapshot being installed: the number of the log write that records it, and its log index.
     installing: Option<(u64, Index)>,
-    /// Apply's report of that snapshot, held back until the installation is durable.
+    /// The apply thread's report that it has installed a snapshot, held back until the log has durably recorded the
+    /// snapshot.
     installed_early: Option<Applied>,
-    /// Vote responses that arrived before [`Event::Persisted`] for the sync that released the requests.
+    /// Vote responses that arrived early. The log thread sends vote requests right after its sync, so a response can
+    /// overtake the [`Event::Persisted`] of that sync.
     early_votes: Vec<Message>,
 
     pacing: Pacing,
     proposing: Vec<(Token, Bytes)>,
     pending: VecDeque<(Index, Term, Token)>,
     reads: Reads,
-    /// The term and leader that read rounds were last sent to.
+    /// The term and leader that ReadIndex rounds were last sent to.
     reads_sent_to: (u64, u64),
     /// A pre-vote request that arrived while this member still had a leader.
     early_request: Option<(Instant, Message)>,
@@ -244,28 +250,28 @@ pub struct Machine {
     fetched_bytes: u64,
     marks: VecDeque<StateHash>,
     changes_since_mark: u64,
-    /// When the first change since the last mark was committed.
+    /// When the first change since the last `Mark` entry was committed.
     unmarked_since: Instant,
     mark_proposed: Option<Index>,
-    /// The state hash mismatch that was logged last, and the index of its mark.
+    /// The state hash mismatch that was logged last, and the log index at which the hashes were compared.
     alarm: Option<(Index, String)>,
     /// The (term, Raft id) of a leader whose log contradicts locally committed entries, and the alarm text.
     contradiction: Option<((u64, u64), String)>,
-    /// A reason to fence this replica at the end of the current batch.
+    /// A reason to take this replica out of service at the end of the current batch.
     fence_due: Option<Stop>,
-    /// Set while a fenced leader transfers leadership.
+    /// Set while a leader that must stop, because its state is wrong, transfers leadership.
     fencing: Option<fence::Fencing>,
     /// The role, term and leader at the end of the last batch, for the journal.
     noted: (StateRole, u64, u64),
     own_sync_us: u64,
     disk: DiskSpace,
-    /// When a low disk last triggered a snapshot.
+    /// When low disk space last triggered a snapshot.
     low_disk_snapshot: Option<Instant>,
     retiring: Option<snapshots::Retiring>,
-    /// The lowest segment count since `low_disk_snapshot`; `None` once the disk has room.
+    /// The fewest log segments since low disk space last triggered a snapshot; `None` once the disk has room.
     low_disk_floor: Option<u64>,
-    /// The last log index at `low_disk_snapshot`, if it was not yet applied, as after a start. Such an unapplied tail
-    /// may keep an old segment alive.
+    /// The log's last index when low disk space last triggered a snapshot, if that entry was not yet applied, as after
+    /// a start. The snapshot does not cover unapplied entries, so it may not have freed their segment.
     low_disk_tail: Option<Index>,
     effects: Effects,
 }
@@ -481,7 +487,7 @@ impl Machine {
         self.end_sparing(now);
         self.run_ready_loop(now);
         if !lingers && self.reads.can_begin() && self.can_read() {
-            // A round has just finished, so the waiting reads can start one.
+            // A ReadIndex round has just finished, so the waiting reads can start another.
             self.begin_reads(now);
             self.run_ready_loop(now);
         }
@@ -506,9 +512,10 @@ impl Machine {
 
     /// When to call [`Machine::finish`] even if no event arrives.
     pub fn deadline(&self) -> Option<Instant> {
-        // A retry that is due and cannot be made must not keep the caller spinning.
+        // Ignore read retries while no ReadIndex round can begin. An overdue deadline would make the caller spin.
         let retry = self.reads.next_retry(READ_RETRY).filter(|_| self.can_read());
-        // While a batch lingers, read retries and the commit index are sent with it.
+        // While proposals wait for a larger batch, read retries and the commit index wait too, and are sent with that
+        // batch.
         let [retry, commit] = [retry, self.commit_due].map(|due| due.filter(|_| !self.pacing.has_batch()));
         [self.failover.deadline(), retry, self.fence_deadline(), commit, self.pacing.deadline()]
             .into_iter()
@@ -516,7 +523,8 @@ impl Machine {
             .min()
     }
 
-    /// Time from one [`Event::Tick`] to the next. A leader has nothing to do between two heartbeats.
+    /// Time from one [`Event::Tick`] to the next. A leader ticks only once per heartbeat, because it has nothing to do
+    /// in between.
     pub fn tick_interval(&self) -> Duration {
         Duration::from_millis(self.timing.tick_ms * self.ticks_at_once() as u64)
     }
@@ -535,7 +543,7 @@ impl Machine {
         self.durable
     }
 
-    /// This replica's state hash at the latest mark.
+    /// This replica's state hash at the latest `Mark` entry.
     pub fn last_mark(&self) -> Option<StateHash> {
         self.marks.back().copied()
     }
@@ -555,7 +563,8 @@ impl Machine {
 
     fn address(&self, mut message: Message) -> Option<Outgoing> {
         let to = self.node_of(message.to)?;
-        // Another leader may have changed the log since a message of an older term was made.
+        // Look up terms in the log only if this member still leads in the message's term. Otherwise another leader may
+        // have changed the log since the message was created.
         let leads = self.is_leader() && message.term == self.node.raft.term;
         let term = |index| if leads { self.node.raft.raft_log.term(index).ok() } else { None };
         // raft-rs returns term 0 for compacted entries.
@@ -624,7 +633,8 @@ impl Machine {
 
     fn campaign(&mut self, cause: Cause) {
         let raft = &self.node.raft;
-        // raft-rs lets a learner campaign and even win, and panics without voters.
+        // Check here whether this member may campaign: raft-rs would let a learner campaign and even win, and panics if
+        // there are no voters.
         let unsynced = self.is_sole_voter() && (!self.in_flight.is_empty() || self.is_unsynced());
         let must_wait = unsynced || self.is_installing();
         if raft.promotable() && !self.is_leader() && !must_wait {
@@ -723,7 +733,7 @@ impl Machine {
 /// Returns `None` if the predecessor's term is no longer known. The caller drops the message, and the entries are
 /// resent after the next heartbeat.
 fn set_predecessor(message: &mut Message, term: impl Fn(u64) -> Option<u64>) -> Option<()> {
-    // Read rounds carry their context in an entry that has no log index.
+    // ReadIndex rounds carry their context in an entry that has no log index.
     let first = message.entries.first().filter(|_| message.msg_type == MessageType::MsgAppend);
     let Some(before) = first.map(|first| first.index.saturating_sub(1)) else { return Some(()) };
     if before != message.index {

@@ -1,21 +1,21 @@
 //! Consensus: tikv/raft-rs, wrapped in a machine that adds what the library leaves out.
 //!
-//! [`machine::Machine`] takes events: a tick, a peer's message, proposals, a completed sync, a completed apply. It
-//! returns [`Effects`]: what to send, persist, apply and answer. It has no clock, I/O or randomness. A seed and the
-//! sequence of events determine everything, so the simulator can run a whole group in one thread. `run` gives the
-//! machine a thread, queues and the clock.
+//! [`machine::Machine`] takes events: a tick, a peer's message, proposals, a completed sync, a report of applied
+//! entries. It returns [`Effects`]: what to send, persist, apply and answer. It has no clock, I/O or randomness. A seed
+//! and the sequence of events determine everything, so the simulator can run a whole group in one thread. `run` gives
+//! the machine a thread, queues and the clock.
 //!
 //! # Guarantees
 //!
-//! - A proposal gets exactly one answer: the outcome from apply, [`Reply::NotLeader`], [`Reply::Overloaded`],
-//!   [`Reply::Refused`], [`Reply::Lost`] (certainly not applied) or [`Reply::Uncertain`] (leadership ended while it was
-//!   in the log).
+//! - A proposal gets exactly one answer: the outcome from the apply thread, [`Reply::NotLeader`],
+//!   [`Reply::Overloaded`], [`Reply::Refused`], [`Reply::Lost`] (certainly not applied) or [`Reply::Uncertain`]
+//!   (leadership ended while it was in the log).
 //! - No vote or acknowledgement is sent before the state that it depends on is synced: such messages travel with the
 //!   [`Persist`] that they wait for. A leader's appends wait for no sync once its term is durable; a sole voter's term
 //!   is not durable at first. Answers to heartbeats and read-index requests are sent at once if their term is durable.
 //!   Otherwise a slow disk would silence a follower and depose a healthy leader.
-//! - A membership change goes to apply only after its commit is synced. Apply accepts or refuses it, and raft-rs learns
-//!   the result before any later entry is applied.
+//! - A membership change goes to the apply thread only after its commit is synced. That thread accepts or refuses it,
+//!   and raft-rs learns the result before any later entry is applied.
 //! - Above 5,000 changes a second, a proposal or read may wait 2 ms to share a batch, and a follower that the majority
 //!   does not need lags by up to 8 ms ([`machine::Pace`]). A snapshot that would not halve the log waits until the rate
 //!   has been lower for a second.
@@ -24,7 +24,7 @@
 //! # Additions to raft-rs
 //!
 //! - Validation of peers' messages (`validate`).
-//! - Read rounds that serve many reads and are restarted when lost (`reads`).
+//! - ReadIndex rounds that serve many reads and are restarted when lost (`reads`).
 //! - Membership changes one at a time, with automatic promotion and a quorum guard (`orders`).
 //! - Failover within milliseconds when the leader's process is gone (`failover`).
 //! - Leadership transfer when the disk stalls or fills up.
@@ -92,14 +92,14 @@ pub struct Replicated {
     pub settings: RaftSettings,
 }
 
-/// Apply's progress since its last report.
+/// The apply thread's progress since its last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// The last entry applied.
     pub position: Position,
     /// The membership entries applied, and whether each was accepted.
     pub members: Vec<(Index, bool)>,
-    /// The state hash at the last mark applied.
+    /// The state hash at the last `Mark` entry applied.
     pub mark: Option<StateHash>,
     /// The replicated state that raft reads, if it changed.
     pub replicated: Option<Replicated>,
@@ -149,11 +149,11 @@ pub enum Order {
 /// How an [`Order`] ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OrderResult {
-    /// The order was executed.
+    /// The request was executed.
     Done(Answer),
-    /// The order was refused.
+    /// The request was refused.
     Refused(Status),
-    /// Leadership ended while the order was in the log: it may still take effect.
+    /// Leadership ended while the request's entry was in the log: it may still take effect.
     Uncertain,
     /// Not executed, because another member leads or is taking over. Retry at the leader.
     Again,
@@ -190,12 +190,12 @@ pub enum Event {
         /// The request to execute.
         order: Order,
     },
-    /// Everything up to this persist number is durable.
+    /// All log writes up to this number are durable.
     Persisted {
         /// `wal::Persist::number`.
         number: u64,
     },
-    /// Apply made progress.
+    /// The apply thread has applied more entries.
     Applied(Applied),
     /// A read of old log entries finished.
     Fetched {
@@ -248,12 +248,12 @@ pub enum Event {
         node: NodeId,
         /// Round trip, microseconds.
         rtt_us: u64,
-        /// Its median sync, microseconds.
+        /// The peer's median disk sync time, in microseconds.
         sync_us: u64,
-        /// Its last state hash: log index and sum.
+        /// The peer's latest state hash, with the log index at which it was computed.
         mark: (Index, u128),
     },
-    /// A peer's disk level changed.
+    /// A peer's free disk space has changed to another level, such as low or full.
     PeerDisk {
         /// The peer.
         node: NodeId,
@@ -318,7 +318,7 @@ pub enum Reply {
     ReadReady(Vec<Token>),
     /// These reads found no leader in time.
     ReadFailed(Vec<Token>),
-    /// An order ended.
+    /// The result of an administrative request ([`Order`]).
     Order(Token, OrderResult),
 }
 

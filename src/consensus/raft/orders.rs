@@ -1,4 +1,4 @@
-//! Tracks pending orders: membership changes (one at a time), leadership transfers and snapshots.
+//! Tracks pending administrative requests: membership changes (one at a time), leadership transfers and snapshots.
 
 use std::collections::VecDeque;
 
@@ -70,7 +70,7 @@ pub struct Transfer {
     pub ended: Option<Instant>,
 }
 
-/// The pending orders.
+/// The pending administrative requests.
 #[derive(Debug, Default)]
 pub struct Orders {
     /// Membership changes not yet proposed.
@@ -102,7 +102,7 @@ impl Orders {
     }
 
     /// Ends the membership and address changes at a step-down. Queued ones must be retried at the next leader, and
-    /// proposed ones are uncertain.
+    /// proposed ones may or may not be committed.
     pub fn leadership_ended(&mut self) -> Vec<Reply> {
         let waiting = std::mem::take(&mut self.waiting).into_iter().filter_map(|wanted| wanted.token);
         let proposed = self.proposed.take().and_then(|proposed| proposed.token);

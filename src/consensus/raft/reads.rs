@@ -14,7 +14,7 @@ use crate::base::types::Index;
 /// Identifies a request. The caller chooses it.
 pub type Token = u64;
 
-/// Maximum concurrent rounds: each costs a heartbeat to every peer.
+/// Maximum concurrent ReadIndex rounds: each costs a heartbeat to every peer.
 const MAX_ROUNDS: usize = 4;
 
 #[derive(Debug)]
@@ -66,7 +66,8 @@ impl Reads {
         !self.waiting.is_empty() && self.rounds.len() < MAX_ROUNDS
     }
 
-    /// Contexts of rounds to begin now: one for the reads that wait, and one for each round that is `retry_after` old.
+    /// Returns the contexts of the ReadIndex requests to send now: one for all waiting reads, and one to retry each
+    /// round that has been unanswered for `retry_after`.
     pub fn begin(&mut self, now: Instant, retry_after: Duration) -> Vec<Vec<u8>> {
         let mut contexts = Vec::new();
         for round in &mut self.rounds {

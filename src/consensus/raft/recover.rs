@@ -257,8 +257,8 @@ pub fn replay(applier: &mut Applier, reader: &LogReader, mut next: Index, last: 
     })
 }
 
-/// The first position of each term after the log's base. `recovered.terms` omits a first run that continues the base's
-/// term.
+/// The position of each term's first entry in the log. `recovered.terms` lacks the first of these if that entry has the
+/// same term as the compacted entry before it.
 fn runs(recovered: &Recovered) -> Vec<Position> {
     let mut terms = recovered.terms.iter().copied();
     let base = terms.next().unwrap_or_default();

@@ -1,13 +1,13 @@
 //! The raft thread: owns the [`Machine`], its queues and the clock.
 //!
-//! Events wait in queues (lanes). Each turn drains them in a fixed order, up to a cap for each: reports from local
-//! threads, votes and heartbeats, a tick, appends, requests. A turn is one batch for the machine, and wakes each
-//! affected thread once.
+//! Events wait in queues (lanes). Each iteration of the loop (a *turn*) drains them in a fixed order, up to a cap for
+//! each: reports from local threads, votes and heartbeats, a tick, appends, requests. A turn is one batch for the
+//! machine, and wakes each affected thread once.
 //!
-//! Any thread can run a turn. If few events are queued and no turn is running, the sender runs it inline
-//! ([`Handle::turn`], [`crate::base::sys::stage`]). A single write then crosses 6 threads on leader and follower
-//! instead of 12. Larger batches go to the raft thread, so that a busy leader uses one core for sockets and one for
-//! Raft.
+//! Any thread can run a turn, that is, process one batch of events. If few events are queued and no turn is running,
+//! the sender runs it inline ([`Handle::turn`], [`crate::base::sys::stage`]). A single write then crosses 6 threads on
+//! leader and follower instead of 12. Larger batches go to the raft thread, so that a busy leader uses one core for
+//! sockets and one for Raft.
 
 use std::collections::VecDeque;
 use std::io;
@@ -96,11 +96,11 @@ impl From<QueuedRequest> for Event {
     }
 }
 
-/// Messages per turn and lane.
+/// The most events that one batch takes from each queue.
 const TURN: usize = 1024;
-/// Appends per turn: each may be 256 KiB.
+/// The most append messages in one batch. Each may be 256 KiB.
 const APPENDS_PER_TURN: usize = 64;
-/// The maximum number of queued events for which a caller runs the turn inline.
+/// The maximum number of queued events that a caller processes on its own thread, instead of waking the raft thread.
 const MAX_INLINE_EVENTS: usize = 8;
 
 /// A handle to the raft thread.
@@ -120,9 +120,10 @@ pub struct Handle {
 #[derive(Debug)]
 struct Shared {
     stage: Stage<Raft>,
-    /// The raft thread's next wake-up, as an [`Instant`] in nanoseconds. Written only inside the stage.
+    /// The raft thread's next wake-up, as an [`Instant`] in nanoseconds. Written only by the thread that is running the
+    /// machine.
     wakes_at: AtomicU64,
-    /// A turn queued work for the log thread, which has not been woken yet.
+    /// Work was queued for the log thread, which has not been woken yet.
     log_waits: AtomicBool,
     log: OnceLock<Waker>,
     report: Mutex<Report>,
@@ -149,7 +150,7 @@ impl Shared {
 }
 
 impl Handle {
-    /// Queues a peer's message. Returns false and drops it if the lane is full; Raft retransmits. Wakes no thread: see
+    /// Queues a peer's message. Returns false and drops it if the queue is full; Raft retransmits. Wakes no thread: see
     /// [`Self::turn`].
     pub fn peer(&self, from: NodeId, message: Message) -> bool {
         let bulky = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot);
@@ -157,7 +158,8 @@ impl Handle {
         lane.put(Box::new(Event::Peer { from, message })).is_ok()
     }
 
-    /// Queues a proposal, read or order. Returns false if the lane is full. Wakes no thread: see [`Self::turn`].
+    /// Queues a proposal, read or administrative request. Returns false if the queue is full. Wakes no thread: see
+    /// [`Self::turn`].
     pub fn request(&self, event: Event) -> bool {
         let asked = match event {
             Event::Propose { token, command } => QueuedRequest::Propose { token, command },
@@ -167,17 +169,19 @@ impl Handle {
         self.requests.put(asked).is_ok()
     }
 
-    /// Triggers a turn for the events that [`Self::peer`] and [`Self::request`] queued. Call it once after queueing
-    /// several, so that they form one batch. A small batch runs inline, unless another thread is running a turn.
+    /// Has the machine process the events that [`Self::peer`] and [`Self::request`] queued. Call it once after queueing
+    /// several, so that they form one batch. A small batch runs on the calling thread, unless another thread is running
+    /// the machine.
     pub fn turn(&self) {
-        // Only the caller that runs the turn, possibly further up this stack, knows when to wake the log thread.
+        // Wake the log thread only if this call ran the machine. Otherwise the call that is running the machine,
+        // possibly further up this stack, chooses when to wake it.
         if self.turn_before_log() {
             self.wake_log();
         }
     }
 
     /// Like [`Self::turn`], but lets the caller send its messages before the log thread takes the CPU. The caller must
-    /// then call [`Self::wake_log`]. Returns false if the turn did not run inline.
+    /// then call [`Self::wake_log`]. Returns false if the events were not processed on the calling thread.
     pub fn turn_before_log(&self) -> bool {
         if self.shared.stop.load(Relaxed) {
             return false;
@@ -187,7 +191,8 @@ impl Handle {
             self.bell.ring();
             return false;
         }
-        // If another thread is running a turn, it checks the queues again before it leaves.
+        // If another thread is running the machine, no event is missed: that thread checks the queues again before it
+        // returns.
         self.shared.stage.try_run(|raft| {
             raft.turns();
             if raft.deadline().as_nanos() < self.shared.wakes_at.load(Relaxed) {
@@ -219,7 +224,8 @@ impl Handle {
         self.internal(Input::Event(event));
     }
 
-    /// The report: its log indexes as of the last turn, the rest as of the last tick or change of leadership.
+    /// Raft's status. The log indexes are as of the last batch of events, the rest as of the last tick or change of
+    /// leadership.
     pub fn report(&self) -> Report {
         lock(&self.shared.report).clone()
     }
@@ -229,7 +235,7 @@ impl Handle {
         *lock(&self.shared.durable)
     }
 
-    /// This replica's state hash at the latest mark.
+    /// This replica's state hash at the latest `Mark` entry.
     pub fn mark(&self) -> Option<StateHash> {
         *lock(&self.shared.mark)
     }
@@ -239,12 +245,12 @@ impl Handle {
         lock(&self.shared.journal).show(now)
     }
 
-    /// The number of turns so far. A growing count shows that the loop makes progress.
+    /// The number of iterations of the raft loop so far. A growing count shows that the loop makes progress.
     pub fn turns(&self) -> u64 {
         self.shared.turns.load(Relaxed)
     }
 
-    /// Tells the thread to stop after this turn.
+    /// Tells the thread to stop after the current batch of events.
     pub fn stop(&self) {
         self.shared.stop.store(true, Relaxed);
         self.bell.ring();
@@ -391,17 +397,19 @@ struct Lanes {
     shared: Arc<Shared>,
 }
 
-/// The stage: everything that a turn needs.
+/// The machine with its queues and outputs. One thread at a time runs it: the raft thread, or a caller of
+/// [`Handle::turn`].
 struct Raft {
     machine: Machine,
     inbox: Lanes,
     workers: Workers,
     outlet: Arc<dyn Outlet>,
     fetches: Sender<super::Fetch>,
-    /// What did not fit into a worker's queue yet; bounded by the machine's byte budgets.
+    /// Requests that did not fit into the log thread's queue yet. The machine's limit on unsynced bytes bounds them.
     backlog: VecDeque<wal::run::Request<Vec<Outgoing>>>,
     apply_backlog: VecDeque<apply::Request>,
-    /// Snapshots fetched in this turn. Raft installs at most one, in the same turn, and the rest are dropped.
+    /// The fetched snapshots that arrived in this batch of events. Raft installs at most one, in the same batch, and
+    /// the rest are dropped.
     fetched: Vec<(Position, Box<State>)>,
     next_tick: Instant,
     sync_histogram: Histogram,
@@ -418,12 +426,12 @@ impl Raft {
         self.publish(monotonic());
     }
 
-    /// Runs turns until the queues are empty.
+    /// Processes batches of events until the queues are empty.
     fn turns(&mut self) {
         while self.turn() && !self.inbox.shared.stop.load(Relaxed) {}
     }
 
-    /// When the next turn is due if no event arrives.
+    /// When the machine must run next if no event arrives.
     fn deadline(&self) -> Instant {
         self.machine.deadline().map_or(self.next_tick, |at| at.min(self.next_tick))
     }
@@ -536,7 +544,8 @@ impl Raft {
         }
         for fetch in effects.fetch {
             if let Err(queue::Full(fetch)) = self.fetches.try_send(fetch) {
-                // The follower is probed again later.
+                // The queue of log reads is full, so report an empty result. raft-rs asks again when it next probes the
+                // follower.
                 self.machine.step(monotonic(), Event::Fetched { fetch, entries: Vec::new() });
             }
         }

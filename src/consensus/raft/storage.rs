@@ -66,7 +66,7 @@ pub struct LogView {
     hard_state: HardState,
     /// The position before the log's first entry. Its term stays available.
     base: Position,
-    /// First position of each term run after `base`.
+    /// The position of each term's first entry after `base`.
     runs: VecDeque<Position>,
     /// Entries in memory, contiguous, ending at `last`.
     tail: VecDeque<Entry>,
@@ -90,8 +90,8 @@ fn conf_state(configuration: &Configuration) -> ConfState {
 }
 
 impl LogView {
-    /// A log that begins after `base`, has the given term runs, ends at `last`, and whose entries from
-    /// `tail[0].index` on are in memory.
+    /// Creates the view of a log that begins after `base` and ends at `last`. It takes the first position of each term,
+    /// and in `tail` the newest entries, which stay in memory.
     pub fn new(
         base: Position,
         runs: Vec<Position>,
@@ -260,7 +260,8 @@ impl LogView {
         std::mem::take(&mut self.pending.get_mut().fetches)
     }
 
-    /// A read came back. The caller passes the context on to raft, which then asks for the entries again.
+    /// Stores old entries that were read from disk. The caller passes the context on to raft, which then asks for the
+    /// entries again.
     pub fn fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) -> GetEntriesContext {
         let pending = self.pending.get_mut();
         pending.outstanding.retain(|low| *low != fetch.low.0);

@@ -8,7 +8,7 @@ use raft::{RaftLog, Storage};
 
 use crate::base::sys::faults::{Fault, planted};
 
-/// Why a message was not stepped.
+/// Why a message was rejected instead of being passed to raft-rs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
     /// The message has the wrong recipient or an impossible sender.
@@ -68,7 +68,7 @@ impl<T: Storage> Log for RaftLog<T> {
     }
 }
 
-/// An election a millisecond reaches this in 35,000 years.
+/// The highest valid term. One election per millisecond would take 35,000 years to reach it.
 const MAX_TERM: u64 = 1 << 50;
 
 /// Whether raft-rs can take `message`. `own` is this member's raft id.

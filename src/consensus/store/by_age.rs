@@ -14,7 +14,7 @@ pub(super) type AgeKey = (Timestamp, ObjectId);
 
 /// The number of buffered insertions: few enough for a linear search.
 const BUFFER_KEYS: usize = 64;
-/// The maximum keys per run. Every change to a run copies it.
+/// The most keys in one run (a sorted array in the tree). Every change to a run copies it.
 const RUN: usize = 64;
 
 /// A set of resources' keys. Insertions are buffered to amortise the tree traversal.
@@ -24,14 +24,14 @@ pub(super) struct ByAge {
     settled: OrdMap<ShortKey, Arc<[ShortKey]>>,
     /// The number of short keys in `settled`.
     shorts: usize,
-    /// Keys whose short key was already taken, which is rare because ids are random. A key stays here even after its
-    /// short key becomes free again.
+    /// Full keys whose truncated form ([`ShortKey`]) already belonged to another resource, which is rare because ids
+    /// are random. A key stays here even after its short key becomes free again.
     collisions: OrdSet<AgeKey>,
     /// The unsorted insertion buffer.
     buffered: Vec<AgeKey>,
 }
 
-/// A [`AgeKey`] in two thirds of the space: 48 bits of the time and the first 80 bits of the id. A range lookup in the
+/// An [`AgeKey`] in two thirds of the space: 48 bits of the time and the first 80 bits of the id. A range lookup in the
 /// table recovers the full id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ShortKey(u128);

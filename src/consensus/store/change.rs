@@ -21,7 +21,7 @@ pub struct Prepared(pub(super) Step);
 #[derive(Debug)]
 pub(super) enum Step {
     AsGiven(Operation),
-    /// The object that a create stores if the guessed revision is right.
+    /// A new object, built in advance with a predicted revision. It is stored as is if the prediction holds.
     Create(New),
     Task(TaskOperation),
 }

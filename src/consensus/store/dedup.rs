@@ -1,4 +1,5 @@
-//! The ring of remembered changes: what makes a retried write happen at most once.
+//! Deduplication: a ring buffer remembers the outcomes of recent changes, so that a retried write is applied at most
+//! once.
 //!
 //! The ring is replicated state. The oldest record is evicted when the count or the size exceeds its limit. Eviction
 //! advances the *horizon*: the newest revision at which an evicted record was made.
@@ -20,7 +21,7 @@ use crate::base::sys::faults::{Fault, planted};
 use crate::base::types::limits::{MAX_REMEMBERED_BYTES, MAX_REMEMBERED_CHANGES};
 use crate::base::types::{ChangeId, Outcome, Refusal, Revision};
 
-/// Remembered changes, oldest first. A clone shares everything until one side writes.
+/// The ids and outcomes of recent changes, oldest first. A clone shares everything until one side writes.
 #[derive(Clone)]
 pub(super) struct Ring {
     /// The records, indexed by [`slot`].
@@ -53,12 +54,12 @@ impl Limits {
     pub const PRODUCT: Self = Self { records: MAX_REMEMBERED_CHANGES as u64, bytes: MAX_REMEMBERED_BYTES as u64 };
 }
 
-/// The revisions that eviction has reached.
+/// The newest revisions of evicted records. They determine whether a retry is too old to be deduplicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Horizons {
     /// The newest revision at which an evicted record was made.
     newest: Option<Revision>,
-    /// The second newest such revision.
+    /// The second newest revision at which an evicted record was made.
     before: Option<Revision>,
 }
 
@@ -89,8 +90,8 @@ type Sequence = u32;
 /// with one bit (*mark*) per id. An empty chain's head may hold any value: at worst it points to other ids.
 type Head = u32;
 
-/// The bits of a [`Head`] that hold a [`Sequence`]. Three more than a slot needs, so that a stale head rarely looks
-/// live.
+/// The bits of a [`Head`] that hold a [`Sequence`]. Three more than are needed to index the ring, so that a head that
+/// points to an evicted record is rarely mistaken for a live one.
 const SEQUENCE_BITS: u32 = MAX_REMEMBERED_CHANGES.ilog2() + 3;
 const MARKS: Head = Head::MAX << SEQUENCE_BITS;
 
@@ -196,7 +197,7 @@ impl Ring {
         self.horizon(revision).is_none_or(|horizon| after > horizon)
     }
 
-    /// The newest revision that the ring does not cover.
+    /// The newest revision for which [`Self::covers`] is false.
     pub fn horizon(&self, revision: Revision) -> Option<Revision> {
         self.horizons.newest.filter(|newest| *newest < revision).or(self.horizons.before)
     }
@@ -234,7 +235,7 @@ impl Ring {
         let mut ring = Self::resume(self.limits, self.forgotten, horizons);
         for record in self.iter() {
             let at = match record.outcome {
-                // Keep `at` directly before the commit's new revision.
+                // A commit's `at` must stay one below its revision, so derive it from the renumbered revision.
                 Outcome::Committed(revision) => Revision(renumber(revision).0 - (revision.0 - record.at.0)),
                 _ => renumber(record.at),
             };
@@ -320,7 +321,7 @@ impl Ring {
 
     /// # Panics
     ///
-    /// When digests are deferred.
+    /// Between [`Self::defer`] and [`Self::settle`], when the hash is out of date.
     pub fn hash(&self) -> u128 {
         assert!(self.deferred.is_none(), "a replay asks for no sum before it settles");
         self.hash

@@ -14,10 +14,10 @@ pub const ERA: u64 = 1 << 40;
 impl State {
     /// Turns this state into the first state of `lineage`, with `node_id` at `addr` as the only member.
     ///
-    /// Objects and remembered changes are kept, so an answered write is not executed again. The member gets a new Raft
-    /// id and all former ids count as removed, so messages from former members are ignored. `voted` is the newest term
-    /// in which the member may have voted. The new lineage begins in a later term, with one entry that represents all
-    /// earlier ones.
+    /// Objects and the outcomes of recent changes are kept, so an answered write is not executed again. The member gets
+    /// a new Raft id and all former ids count as removed, so messages from former members are ignored. `voted` is the
+    /// newest term in which the member may have voted. The new lineage begins in a later term, with one entry that
+    /// represents all earlier ones.
     ///
     /// `known` is the newest revision known to be committed. Later writes are kept, but their versions and outcomes are
     /// raised by [`ERA`], like the revision. The lost members may have issued the original revisions for other changes,

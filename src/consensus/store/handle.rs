@@ -75,7 +75,7 @@ impl Store {
         let evicted = batch.map(|batch| inner.ring.push(batch));
         self.revision.store(inner.state.revision().0, Release);
         drop(inner);
-        // Old events are freed after the lock.
+        // Free the evicted events after releasing the lock.
         drop(evicted);
         result
     }
@@ -126,7 +126,8 @@ impl Store {
         (inner.state.clone(), cursor)
     }
 
-    /// A cursor on the events after `revision`, which may lie ahead of this manager: then it waits there.
+    /// A cursor on the events after `revision`, which this manager may not have reached yet. The cursor then yields
+    /// nothing until the manager has passed it.
     pub fn watch_from(&self, lineage: Lineage, revision: Revision) -> Result<Cursor, WatchError> {
         let cursor = Cursor::after(lineage, revision);
         self.lock().check(&cursor)?;

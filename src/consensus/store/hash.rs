@@ -14,8 +14,8 @@ use super::state::State;
 use crate::base::codec::{digest128, envelope};
 use crate::base::types::{Kind, Object};
 
-/// Each type of part has its own seed, so that digests of different types do not cancel out. A remembered change uses
-/// the complement of its sequence number, which makes the order part of the hash.
+/// The XXH3 seed for objects. Each part of the state has its own seed, so that their digests do not cancel out. The
+/// seed of a deduplication record is the complement of its sequence number, so the records' order affects the hash.
 const OBJECT: u64 = 0;
 const COUNTERS: u64 = 1;
 
@@ -29,7 +29,7 @@ pub fn encoded_object(bytes: &[u8]) -> u128 {
     xxh3_128_with_seed(bytes, OBJECT)
 }
 
-/// The digest of the remembered change with this sequence number.
+/// The digest of the deduplication record with this sequence number.
 pub fn change(number: u64, record: &Record) -> u128 {
     digest(!number, record).0
 }

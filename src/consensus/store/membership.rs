@@ -1,4 +1,5 @@
-//! The Raft group's membership: replicated state, decided by apply.
+//! The Raft group's membership. It is replicated state, and each change to it is accepted or refused when its entry is
+//! applied.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub(super) struct Membership {
     pub members: BTreeMap<RaftId, Member>,
     /// The next id to assign. All lower ids have been used.
     pub next_raft_id: RaftId,
-    /// Log indexes that members had on disk, as the last marks recorded them.
+    /// Each member's floor: the highest log index that a `Mark` entry has recorded as on that member's disk.
     pub floors: BTreeMap<RaftId, Index>,
     /// Nodes that must not be accepted as managers, even with a valid certificate.
     pub revoked: Revocations,
@@ -30,7 +31,7 @@ impl Membership {
     }
 
     /// The single-member group that starts a new lineage. All former Raft ids count as removed, including this node's.
-    /// The floors are cleared, because the logs that they describe are gone.
+    /// The members' recorded log indexes (`floors`) are cleared, because the logs that they describe are gone.
     pub fn for_new_lineage(&self, node_id: NodeId, addr: String) -> Self {
         let raft_id = self.next_raft_id;
         let member = Member { raft_id, node_id, addr, role: MemberRole::Voter };
@@ -108,8 +109,8 @@ impl Membership {
         }
     }
 
-    /// Raises the members' floors. A floor never falls: it records what a member once had on disk, and a new leader
-    /// reports zero for a member that it has not heard from.
+    /// Records the highest log index that each member has had on disk (its floor). Lower values are ignored, because a
+    /// new leader reports zero for a member that it has not heard from.
     pub fn raise_floors(&mut self, floors: &[(RaftId, Index)]) {
         for (raft_id, index) in floors {
             if self.members.contains_key(raft_id) {

@@ -32,8 +32,8 @@
 //! Use [`Store::view`] for a short read. For a long one, use [`Store::snapshot`] and drop it soon: while a clone
 //! exists, the writer copies each tree node that it touches, once.
 //!
-//! The indexes by id, by name and by state use the purpose-built map in `radix`. Remembered changes are in the arrays
-//! of `pages`. The other indexes are `imbl` B-trees.
+//! The indexes by id, by name and by state use the purpose-built map in `radix`. The outcomes of recent changes are in
+//! the arrays of `pages`. The other indexes are `imbl` B-trees.
 //!
 //! Not here: authorisation and validation of specs (`control`), the order of entries (`apply`), files (`wal`), and
 //! redaction. Objects and events contain secrets.

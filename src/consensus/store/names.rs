@@ -27,8 +27,9 @@ pub(super) struct Names {
 /// therefore adjacent, and one radix digit is one letter. The lower 32 bits are zero if the upper bits hold the whole
 /// name, and otherwise an odd hash of the lower-case name.
 ///
-/// The last two bytes beyond the first sixteen are added to the hash, not mixed in. Numbered names are usually created
-/// in sequence, so each insertion finds the previous one's leaf in the CPU cache.
+/// If a name is longer than sixteen bytes, its last two bytes are added to the hash instead of being hashed, so
+/// consecutively numbered names get nearby keys. Such names are usually created in sequence, so each insertion finds
+/// the previous one's leaf in the CPU cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NameKey(u128);
 
@@ -43,7 +44,8 @@ impl NameKey {
         if name.len() <= LETTERS && name.last() != Some(&b' ') && is_plain(first) && is_plain(second) {
             return Self::of(first, second, 0);
         }
-        // Deliberate collisions only share an entry, at the cost of one comparison per name and a copy of their ids.
+        // The hash need not resist deliberate collisions. Colliding names share an index entry, which costs only one
+        // comparison per name and a copy of their ids.
         let rest = name.get(LETTERS..).unwrap_or_default();
         let (stem, end) = rest.split_at(rest.len().saturating_sub(2));
         let hash = mix(mix(name.len() as u64, first), second);
@@ -75,7 +77,7 @@ impl NameKey {
 }
 
 impl Names {
-    /// Adds this key's path to a prefetch.
+    /// Adds this key to `paths`, which prefetches the tree nodes that a lookup will read.
     pub fn add_path<'a>(&'a self, key: NameKey, paths: &mut Paths<'a, Arc<Stored>>) {
         paths.add(&self.first, key.0);
     }
@@ -142,7 +144,8 @@ impl Names {
     /// Points the index at `stored`, a new version of an object whose key is unchanged.
     pub fn renew(&mut self, key: NameKey, stored: &Arc<Stored>) {
         let id = stored.object.id();
-        // Check before `get_mut` copies the path: an object that shares its name with many is rarely the first.
+        // Check before `get_mut` copies the path: an object that shares its name with many is rarely the one with the
+        // lowest id, which `first` holds.
         let may_be_first = self.shared.get(&key).is_none_or(|ids| ids.first() == Some(&id));
         if may_be_first
             && let Some(first) = self.first.get_mut(key.0)

@@ -34,7 +34,8 @@ pub(super) fn ahead<'a>(objects: impl Iterator<Item = &'a Arc<Stored>>) -> impl 
     })
 }
 
-/// Takes two passes, because a resource's payload pointer is in the object.
+/// Prefetches the objects, then their payloads. That takes two passes, because the pointer to a resource's payload is
+/// in the object.
 fn fetch(objects: &[&Arc<Stored>]) {
     for stored in objects {
         black_box(stored.bytes);

@@ -10,14 +10,14 @@
 //!    object and its digest are written together and never change. Each slice takes a fresh clone, resumes at the next
 //!    id, and drops the clone, so the writer copies only a few tree nodes per slice. Objects written during the pass
 //!    may be missed or seen twice. That is harmless, because they were just hashed.
-//! 2. *Remembered changes*. Records have only a common sum, so this part needs a frozen ring. It clones the ring
-//!    without the tables, which bounds the writer's copying by the ring's size (4 MiB). A lookup by id must also find
-//!    each record.
+//! 2. *Remembered changes* (the deduplication ring). Only the sum of the records' digests is stored, so this part needs
+//!    a frozen ring. It clones the ring without the tables, which bounds the writer's copying by the ring's size (4
+//!    MiB). A lookup by id must also find each record.
 //! 3. *The sum*. The digests in the tables must add up to the incremental sum. Only this part detects an object lost
 //!    from a tree, or a corrupt sum. It walks one clone without encoding, at about 50 ns per object.
 //!
 //! Counters, members and the tables' indexes have no redundancy in memory and are not checked here. Members and
-//! counters are rehashed at each mark, so the comparison between replicas covers them.
+//! counters are rehashed at each `Mark` entry, so the comparison between replicas covers them.
 
 mod run;
 
@@ -49,7 +49,7 @@ pub enum Corruption {
         /// The id of the object stored under that key.
         found: ObjectId,
     },
-    /// The digests of the remembered changes do not add up.
+    /// The digests of the deduplication records do not add up to their stored sum.
     #[error("the checksum of the remembered changes in memory is {found:032x}, expected {expected:032x}")]
     Changes {
         /// The incremental sum.
@@ -114,8 +114,8 @@ impl std::fmt::Debug for Next {
 const OVERHEAD_BYTES: u64 = 256;
 
 impl Scrubber {
-    /// Checks about `budget_bytes` of `state`, which may differ between calls. The final walk of a pass is not charged
-    /// to the budget.
+    /// Checks about `budget_bytes` of `state`, which may differ between calls. The check of the digests' sum, which
+    /// ends a pass, is not charged to the budget.
     pub fn step(&mut self, state: &State, budget_bytes: u64) -> Result<Progress, Corruption> {
         let mut left = budget_bytes;
         loop {
@@ -134,7 +134,7 @@ impl Scrubber {
         }
     }
 
-    /// The number of objects and remembered changes checked so far.
+    /// The number of objects and deduplication records checked so far.
     pub const fn checked(&self) -> u64 {
         self.checked
     }

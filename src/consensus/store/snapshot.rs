@@ -91,7 +91,7 @@ const END: u8 = 4;
 
 /// Bytes before a record's body.
 const RECORD_HEADER_BYTES: usize = 5;
-/// Remembered changes in one record.
+/// The most entries of the deduplication ring in one record of the stream.
 const RECORDS_PER_BATCH: u64 = 1024;
 
 /// Encodes a state chunk by chunk. It buffers at most two chunks and one object.
@@ -108,7 +108,7 @@ pub struct SnapshotEncoder {
 #[derive(Clone, Copy, Debug)]
 enum Next {
     Header,
-    /// The remembered changes from this position on.
+    /// The entries of the deduplication ring from this position on.
     Remembered(u64),
     /// The objects of this kind from this id on.
     Objects(Kind, ObjectId),
@@ -150,8 +150,8 @@ impl SnapshotEncoder {
             horizons: self.state.ring.horizons(),
         };
         let body = self.record(HEADER, |body| envelope::encode_into(&header, body));
-        // Members and revocations have no hard limit. A snapshot that the decoder would reject must not replace the
-        // log.
+        // Check the header's size, because its members and revocations have no hard limit. A snapshot that the decoder
+        // would reject must not replace the log.
         let (length, limit) = ((self.buffer.len() - body) as u64, MAX_FRAME_BYTES as u64);
         if length > limit {
             return Err(DecodeError::TooLong { length, limit }.into());

@@ -75,8 +75,8 @@ pub enum ResolveError {
     Ambiguous(Vec<ObjectId>),
 }
 
-/// Everything that is replicated: objects, members, counters, remembered changes. A persistent value: a clone copies
-/// nothing, and neither side sees what is written to the other.
+/// Everything that is replicated: objects, members, counters, and the outcomes of recent changes. A persistent value: a
+/// clone copies nothing, and neither side sees what is written to the other.
 #[derive(Clone)]
 pub struct State {
     pub(super) lineage: Lineage,
@@ -276,24 +276,25 @@ impl State {
         self.membership.is_removed(raft_id)
     }
 
-    /// The log index that each member is known from marks to have had on disk. A member that returns with a shorter log
-    /// was rolled back.
+    /// The log index that each member is known from `Mark` entries to have had on disk. A member that returns with a
+    /// shorter log was rolled back.
     pub fn floors(&self) -> &BTreeMap<RaftId, Index> {
         &self.membership.floors
     }
 
-    /// The outcome of a change, if the ring still remembers it.
+    /// The outcome of a change, if the deduplication ring still remembers it.
     pub fn remembered(&self, change: ChangeId) -> Option<Outcome> {
         self.ring.get(change)
     }
 
-    /// The newest revision that the ring of remembered changes does not cover. An unknown change whose `after` is at
-    /// most this revision gets [`Outcome::Forgotten`]. `None` if the ring covers all revisions.
+    /// The newest revision for which the deduplication ring may have evicted outcomes. An unknown change whose `after`
+    /// is at most this revision gets [`Outcome::Forgotten`]. `None` if the ring covers all revisions.
     pub fn horizon(&self) -> Option<Revision> {
         self.ring.horizon(self.revision)
     }
 
-    /// Whether a change made after `after` and not remembered was certainly never applied.
+    /// Whether the deduplication ring reaches back to revision `after`. If so, a later change that is not in the ring
+    /// was certainly never applied.
     pub fn covers(&self, after: Revision) -> bool {
         self.ring.covers(after, self.revision)
     }
@@ -377,7 +378,7 @@ impl State {
                 meets_old |= matches!(step, Step::AsGiven(_));
             }
         }
-        // In a replay, the new objects were prepared on another core.
+        // Prefetch the new objects too: in a replay, another core built them, so they are not in this core's cache.
         touch(&created);
         paths.prefetch();
         if meets_old {
@@ -443,8 +444,8 @@ impl State {
         Ok(())
     }
 
-    /// Stops hashing remembered changes during a replay, which evicts most of them anyway. [`Self::hash`] must not be
-    /// called until [`Self::settle`].
+    /// Stops hashing deduplication records during a replay, which evicts most of them anyway. [`Self::hash`] must not
+    /// be called until [`Self::settle`].
     pub fn defer(&mut self) {
         self.ring.defer();
     }
@@ -492,8 +493,8 @@ impl State {
         Arc::make_mut(&mut self.membership).set_address(raft_id, node_id, addr)
     }
 
-    /// Applies a mark, which must be the current entry: records the voters' log positions and returns the state hash.
-    /// Returns `None` in a replay, where no hash is compared.
+    /// Applies a `Mark` command, which must be the current entry: records the voters' log positions and returns the
+    /// state hash. Returns `None` in a replay, where no hash is compared.
     pub fn mark(&mut self, floors: &[(RaftId, Index)]) -> Option<StateHash> {
         Arc::make_mut(&mut self.membership).raise_floors(floors);
         let hash = || StateHash { index: self.applied.index, revision: self.revision, sum: self.hash() };

@@ -66,7 +66,7 @@ impl Table {
         self.objects.get(id.0)
     }
 
-    /// Adds an object's paths in the id and name indexes to a prefetch.
+    /// Adds an object's id and name to `paths`, which prefetches the index nodes that their lookups will read.
     pub fn add_paths<'a>(&'a self, id: ObjectId, name: Option<NameKey>, paths: &mut Paths<'a, Arc<Stored>>) {
         paths.add(&self.objects, id.0);
         if let Some(key) = name {
@@ -116,7 +116,7 @@ impl Table {
         if let Some(key) = name
             && let Err(stored) = self.names.claim(key, stored.clone())
         {
-            // The key may belong to a different name.
+            // The index key is taken, but different names can share a key, so compare the names.
             if let Some(holder) = self.holder(&stored.object).filter(|_| unique) {
                 self.objects.remove(id.0);
                 return Err(Conflict::Name(holder));

@@ -43,7 +43,7 @@ impl State {
         self.find(Kind::Task, &[selector]).into_iter().filter_map(|stored| task(&stored.object))
     }
 
-    /// The level of the formats that the swarm may write; 0 before it has its settings.
+    /// The swarm's feature level, which determines the formats that it may write; 0 until the cluster object exists.
     pub(crate) fn feature_level(&self) -> u32 {
         self.cluster().map_or(0, |cluster| cluster.feature_level)
     }

@@ -92,7 +92,7 @@ impl Catalog {
         self.snapshot
     }
 
-    /// The oldest segment's sequence.
+    /// The oldest segment's sequence number.
     pub(super) fn oldest(&self) -> u64 {
         self.segments.front().map_or(0, |listed| listed.segment.header.sequence)
     }
@@ -164,13 +164,13 @@ impl Catalog {
     }
 
     /// Drops the segments that are no longer needed and that the newest snapshot covers. If any were dropped, returns
-    /// the sequence of the oldest remaining segment.
+    /// the sequence number of the oldest remaining segment.
     pub(super) fn drop_unneeded(&mut self) -> Option<u64> {
         let before = self.oldest();
         Some(self.compact(self.needed.min(self.snapshot.index.next()))).filter(|kept| before < *kept)
     }
 
-    /// Drops the segments whose entries all come before `keep_from`; returns the sequence of the first one kept.
+    /// Drops the segments whose entries all come before `keep_from`; returns the sequence number of the first one kept.
     pub(super) fn compact(&mut self, keep_from: Index) -> u64 {
         self.first = self.first.max(keep_from);
         while self.segments.len() > 1 {
@@ -236,7 +236,7 @@ impl IndexedSegment {
         u64::from(self.marks[mark].sector) * SECTOR
     }
 
-    /// The mark whose batch holds `index`. `index` must not precede the first mark.
+    /// The place in `marks` of the batch that holds entry `index`. `index` must not precede the first batch.
     fn mark_of(&self, index: u64) -> usize {
         self.marks.partition_point(|mark| self.base + u64::from(mark.first) <= index) - 1
     }

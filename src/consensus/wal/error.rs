@@ -39,7 +39,7 @@ pub enum WalError {
     Newer {
         /// The file's name.
         file: String,
-        /// The format it was written in.
+        /// The file's format version.
         version: u16,
         /// The oldest reader that understands it.
         min_reader: u16,
@@ -107,8 +107,8 @@ impl WalError {
     }
 
     /// Classifies a failed read of `file`. `EIO` is damage, like a wrong checksum. Other errors, such as a missing
-    /// permission or lack of memory, say nothing about the stored data and must not lead to a cut. The same holds for
-    /// errors of a corrupt file system, which its own tools must repair first.
+    /// permission or lack of memory, say nothing about the stored data and must not make a repair truncate the log. The
+    /// same holds for errors of a corrupt file system, which its own tools must repair first.
     pub(super) fn of_read(file: &str, path: &Path, offset: u64, source: io::Error) -> Self {
         if Errno::from_io_error(&source) == Some(Errno::IO) {
             return Self::damaged(file, offset, format!("the disk cannot read that part: {source}"));

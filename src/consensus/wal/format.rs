@@ -21,7 +21,8 @@ pub(super) const SECTOR: u64 = 512;
 pub(super) const SECTOR_BYTES: usize = 512;
 /// The length of a batch header.
 pub(super) const BATCH_HEADER: usize = 64;
-/// The length of the header prefix that is the seal's associated data. The two checksums follow it.
+/// The length of the header prefix that is authenticated as associated data when the batch is encrypted. The two
+/// checksums follow it.
 pub(super) const BATCH_AAD: usize = 56;
 /// Fills a batch up to the next sector.
 pub(super) const FILLER: u8 = 0xA5;
@@ -162,9 +163,9 @@ pub(super) fn check_versions(file: &str, magic: [u8; 8], ours: u16, cursor: &mut
 pub struct BatchHeader {
     /// Length of the sealed records and their tag.
     pub length: u32,
-    /// The epoch of the batch's segment.
+    /// The random number that identifies the batch's segment ([`SegmentHeader::epoch`]).
     pub epoch: u64,
-    /// The batch's number, counted across all segments. Also the seal's nonce.
+    /// The batch's number, counted across all segments. Also the nonce for its encryption.
     pub number: u64,
     /// Index of the first entry; zero when there is none.
     pub first: u64,

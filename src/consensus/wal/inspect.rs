@@ -1,7 +1,8 @@
 //! Describes the files of a log, damaged or not, without changing them.
 //!
 //! Any damage that would fail an open is reported as a [`Found::Problem`] at the same offset. Without the key, the
-//! records of a batch are unknown. So is a snapshot that was recorded only in the newest segment.
+//! records of a batch are unknown. The log's latest snapshot is then unknown too, if only a record in the newest
+//! segment names it.
 //!
 //! Segments are read, not mapped, so an unreadable sector is reported as a problem instead of raising SIGBUS.
 
@@ -77,7 +78,8 @@ pub enum Found {
 /// has the file's key. After damage, iteration continues at the next valid batch. Files that are removed meanwhile are
 /// skipped.
 pub fn inspect<'a>(disk: &'a dyn Disk, dir: &Path, keys: Option<&'a Keyring>) -> Result<Inspect<'a>, WalError> {
-    // Read `newest` before listing the segments: a running log may start another segment in between.
+    // Read the `newest` file, which names the last segment, before listing the segments: a running log may start
+    // another segment in between.
     let newest = newest::read(disk, dir);
     let sequences: VecDeque<u64> = segment::sequences(&disk.list(dir).doing("list", dir)?).into();
     let snapshots: VecDeque<Index> = snapshot::list_snapshots(disk, dir)?.into();
@@ -120,17 +122,18 @@ pub struct Inspect<'a> {
     keys: Option<&'a Keyring>,
     sequences: VecDeque<u64>,
     snapshots: VecDeque<Index>,
-    /// The first and the last segment's sequence.
+    /// The first and the last segment's sequence number.
     first: u64,
     last: u64,
     newest_snapshot: Index,
-    /// The oldest segment's sequence and the last index before that segment. Cleared at the first batch with entries.
+    /// The oldest segment's sequence number and the last index before that segment. Cleared at the first batch with
+    /// entries.
     begins_after: Option<(u64, Index)>,
     /// The newest snapshot that the log is known to have recorded.
     base_snapshot: Index,
     /// The current segment and the offset in it.
     current: Option<(Segment, u64)>,
-    /// The sequence of the last segment visited, and the `number` and `previous` expected of the next batch.
+    /// The sequence number of the last segment visited, and the `number` and `previous` expected of the next batch.
     expected: Option<(u64, u64, u32)>,
     /// Whether all segments have been visited and missing files have been reported.
     at_end: bool,

@@ -40,7 +40,8 @@ pub fn named_keys(disk: &dyn Disk, dir: &Path) -> Result<NamedKeys, WalError> {
             Err(error) => return Err(error).doing("open", &path),
         };
         let key = if is_spare {
-            // The spare is all zeros, except that it gets a header just before it is renamed.
+            // The spare (the preallocated next segment) is all zeros, except that it gets a header just before it is
+            // renamed.
             let mut magic = [0; SEGMENT_MAGIC.len()];
             let read = file.read_at(0, &mut magic);
             if read.is_err() || magic != SEGMENT_MAGIC {

@@ -98,7 +98,7 @@ impl Slot {
         Some(slot)
     }
 
-    /// Returns the segment sequence and the offset that `address` maps to.
+    /// Returns the segment sequence number and the offset that `address` maps to.
     fn find(address: usize) -> Option<(u64, u64)> {
         SLOTS.iter().find_map(|slot| {
             let base = slot.base.load(Ordering::Acquire);
@@ -108,8 +108,8 @@ impl Slot {
     }
 }
 
-/// Installs a SIGBUS handler. A media error in a mapped segment then prints the segment and offset, and exits with code
-/// 5. Any other SIGBUS has the default action. Meant for the daemon's `main`; an embedder keeps its own handlers.
+/// Installs a SIGBUS handler. A media error in a mapped segment then exits with code 5, after printing the segment and
+/// offset. Any other SIGBUS has the default action. Meant for the daemon's `main`; an embedder keeps its own handlers.
 pub fn report_media_errors() -> io::Result<()> {
     // SAFETY: the action calls only what is allowed in a signal handler: it reads atomics, formats into an array on the
     // stack, and makes the system calls write and _exit. `si_addr` is set by the kernel for every SIGBUS that a memory

@@ -18,8 +18,8 @@
 //! and an existing file opens as long as the keyring has its key. After a key is added, the next write or compaction
 //! starts a segment with it. [`named_keys`] lists the keys that the files of a directory still need.
 //!
-//! A full disk is not fatal. The log waits for space, and keeps a reserve for the snapshot that frees some. [`Reserve`]
-//! warns early enough that changes can be refused before the disk is full.
+//! A full disk is not fatal. The log waits for space, and reserves enough in advance for a snapshot, after which old
+//! segments can be removed. [`Reserve`] warns early enough that changes can be refused before the disk is full.
 //!
 //! Not here: what an entry means, which entries are committed, and when a snapshot is due (`raft`, `apply`). This
 //! folder caches nothing; `raft` keeps the newest entries in memory.
@@ -213,9 +213,9 @@ pub struct Wal {
     previous: u32,
     /// The state as of the last synced batch.
     durable: State,
-    /// The state including the open batch.
+    /// The state including the batch being built.
     state: State,
-    /// The open batch: room for its header, then its records in the clear.
+    /// The batch being built: room for its header, then its records, not yet encrypted.
     buffer: Vec<u8>,
     effect: Effect,
     entries: u32,
@@ -303,7 +303,8 @@ impl Wal {
         let (segment, appender) = begin.segment(disk.as_ref(), dir, &key, &options, &mut entropy, &mut preallocator)?;
         let newest = Newest::create(disk.as_ref(), dir, sequence)?;
         found.catalog.push(segment.clone());
-        // Computed after the push, so that the previous segment counts in full.
+        // Compute this after adding the new segment to the catalog: the previous segment is then closed, and counts
+        // with its full size.
         recovered.bytes_since_snapshot = found.catalog.bytes_since_snapshot();
         preallocator.order();
         let wal = Self {
@@ -394,8 +395,8 @@ impl Wal {
         self.reader.clone()
     }
 
-    /// Sets the callback for when the disk is full and the reserve is used up. The write is retried for as long as
-    /// `ask` returns true, and nothing is lost. Without a callback, [`Self::write`] fails on a full disk.
+    /// Sets the callback for when the disk is full and the reserved space is used up. The write is retried for as long
+    /// as `ask` returns true, and nothing is lost. Without a callback, [`Self::write`] fails on a full disk.
     pub fn when_full(&mut self, ask: impl FnMut() -> bool + Send + 'static) {
         self.preallocator.when_full(Box::new(ask));
     }
@@ -474,7 +475,8 @@ impl Wal {
         let records = self.buffer.len() - BATCH_HEADER + OTHER_RECORDS;
         let longer = records + format::entry_bytes(entry);
         let rest = self.segment.header.bytes - self.appender.end();
-        // A batch that does not fit here moves to the next segment and may fill it.
+        // A batch that already exceeds the rest of this segment will go to the next one, so it may grow to a whole
+        // segment.
         let room = if format::batch_bytes(records) > rest { self.options.segment_bytes - SECTOR } else { rest };
         if self.entries > 0 && (longer > BATCH_BYTES || format::batch_bytes(longer) > room) {
             self.flush(written)?;
@@ -500,7 +502,8 @@ impl Wal {
     /// Writes the open batch and syncs it.
     fn flush(&mut self, written: &mut Written) -> Result<(), WalError> {
         let mut now = self.state;
-        // Where a batch ends within a Ready, the Ready's commit index may be ahead of the entries written so far.
+        // A large Ready is split into several batches, so its commit index may be past the entries written so far. Cap
+        // it.
         if !planted(Fault::CommitBeyondEntries) {
             now.hard_state.commit = now.hard_state.commit.min(now.last.index);
         }
@@ -580,7 +583,7 @@ struct NewSegment {
 }
 
 impl NewSegment {
-    /// Writes the header to the spare file and renames the file into place, so the segment appears atomically.
+    /// Writes the header to the preallocated file and renames the file into place, so the segment appears atomically.
     fn segment(
         self,
         disk: &dyn Disk,

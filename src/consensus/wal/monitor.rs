@@ -24,7 +24,7 @@ pub(crate) enum Loss {
 #[derive(Debug)]
 pub(crate) struct FileMonitor {
     log: LogReader,
-    /// The open segment's sequence and end at the last successful check.
+    /// The open segment's sequence number and end at the last successful check.
     verified: (u64, u64),
 }
 
@@ -41,13 +41,15 @@ impl FileMonitor {
         };
         let (open, end) = segments.pop()?;
         let sequence = open.header.sequence;
-        // Writes may have continued after an older copy was written over the file. The gap is then at the earlier end.
+        // Also check where the segment ended at the last check. If the file was overwritten with an older copy and the
+        // log then wrote on, the current end is intact but that earlier end reads as zeros.
         let earlier_end = if self.verified.0 == sequence { self.verified.1 } else { SECTOR };
         if is_unlinked(&open) || is_erased(&open, earlier_end) || is_erased(&open, end) {
             return Some(Loss::OpenSegment(open.path.clone()));
         }
         self.verified = (sequence, end);
-        // Compaction removes files at any time, but it updates the catalog first.
+        // A missing file is a loss only if the catalog still lists it. Compaction removes files at any time, but
+        // updates the catalog first.
         let is_needed = |segment: &Arc<Segment>| segment.header.sequence >= self.log.lock().oldest();
         if let Some((lost, _)) = segments.iter().find(|(segment, _)| is_unlinked(segment) && is_needed(segment)) {
             return Some(Loss::Replaceable(lost.path.clone()));

@@ -1,4 +1,4 @@
-//! Records the newest segment's sequence in a separate file, so that the loss of the last segments is detected.
+//! Records the newest segment's sequence number in a separate file, so that the loss of the last segments is detected.
 //!
 //! The checksum chain detects a gap between segments, but not a missing last segment. The remaining segments would look
 //! like a complete log, and the manager would start without entries that it has acknowledged. The file is one sector.
@@ -48,7 +48,7 @@ impl Newest {
     }
 }
 
-/// The sequence of the newest segment that was started; `None` if the file does not exist.
+/// The sequence number of the newest segment that was started; `None` if the file does not exist.
 pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, WalError> {
     let path = dir.join(NEWEST);
     let file = match disk.open(&path) {

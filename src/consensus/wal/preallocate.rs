@@ -2,7 +2,8 @@
 //!
 //! A segment is allocated, zeroed and synced before it is used. A write then changes only existing blocks, so its sync
 //! does not wait for the file system's journal. A full disk shows here, one segment early. Preallocation is tried once
-//! and may fail. When the segment is needed, a second attempt uses the reserve and then waits for space.
+//! and may fail. When the segment is needed, a second attempt uses the space reserved for a full disk and then waits
+//! for space.
 //!
 //! Zeroing writes as many bytes as the log itself, and delays the log's syncs. So it is paced, and speeds up only as
 //! needed to finish before the current segment is full.
@@ -27,7 +28,7 @@ use crate::base::sys::thread::{self, Thread};
 
 /// The name of a segment that is not in use yet.
 pub(super) const SPARE: &str = "spare";
-/// The name of a spare that is still being zeroed.
+/// The name of a preallocated segment that is still being zeroed.
 pub(super) const UNFINISHED: &str = "spare.part";
 
 /// Bytes zeroed between two syncs.
@@ -41,14 +42,15 @@ const PAUSE: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(super) struct Preallocator {
     files: SegmentFiles,
-    /// The spare of an earlier run.
+    /// An unused preallocated segment that an earlier run left.
     left: Option<Arc<dyn File>>,
     /// `None` in simulations, which have one thread. Segments are then created on demand.
     worker: Option<Worker>,
     when_full: WhenFull,
 }
 
-/// Called when the disk is full and the reserve is used up. The callback does the waiting, and returns true to retry.
+/// Called when the disk is full and the reserved space is used up. The callback does the waiting, and returns true to
+/// retry.
 struct WhenFull(Option<Box<dyn FnMut() -> bool + Send>>);
 
 impl std::fmt::Debug for WhenFull {
@@ -109,7 +111,7 @@ impl Preallocator {
         self.when_full = WhenFull(Some(ask));
     }
 
-    /// Requests preallocation of the next segment. The previous spare must have been taken and renamed.
+    /// Requests preallocation of the next segment. The previous preallocated file must have been taken and renamed.
     pub(super) fn order(&mut self) {
         if let Some(worker) = &mut self.worker {
             self.files.due.store(0, Relaxed);
@@ -122,7 +124,7 @@ impl Preallocator {
         self.files.due.store(bytes + bytes / 4, Relaxed);
     }
 
-    /// Returns the zeroed and synced file [`SPARE`], waiting until it is ready. Uses the reserve on a full disk,
+    /// Returns the zeroed and synced file [`SPARE`], waiting until it is ready. Uses the reserved space on a full disk,
     /// because log writes cannot be refused.
     pub(super) fn take(&mut self) -> Result<Arc<dyn File>, WalError> {
         self.used(self.files.bytes);
@@ -148,8 +150,8 @@ impl Preallocator {
         self.with_room_for(files.bytes, || files.make()).doing("make", &files.spare())
     }
 
-    /// Runs `act`. On a full disk, retries with the reserve and then waits for space. Waiting is safe because the write
-    /// has not been reported durable.
+    /// Runs `act`. On a full disk, retries after freeing the reserved space, and then waits for space. Waiting is safe
+    /// because the write has not been reported durable.
     pub(super) fn with_room<T>(&mut self, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.with_room_for(0, act)
     }
@@ -190,7 +192,7 @@ impl Drop for Preallocator {
             worker.jobs = None;
             self.files.stop.store(true, Relaxed);
             if let Some(thread) = worker.thread.take() {
-                // The helper must have stopped writing the spare before the log is reopened.
+                // The helper thread must have stopped writing the preallocated segment before the log is reopened.
                 thread.join(Duration::from_secs(10));
             }
         }
@@ -233,7 +235,7 @@ impl SegmentFiles {
         self.dir.join(UNFINISHED)
     }
 
-    /// Returns the existing spare if it is intact. Its zeros were synced before it was renamed.
+    /// Returns the existing preallocated segment if it is intact. Its zeros were synced before it was renamed.
     fn existing_spare(&self) -> io::Result<Option<Arc<dyn File>>> {
         self.remove_if_there(&self.unfinished())?;
         let file = match self.disk.open(&self.spare()) {
@@ -248,7 +250,7 @@ impl SegmentFiles {
         }) {
             return Ok(Some(file));
         }
-        // The spare has the wrong size, has a header already, or is unreadable. It holds no entries.
+        // The preallocated segment has the wrong size, has a header already, or is unreadable. It holds no entries.
         self.remove_if_there(&self.spare())?;
         Ok(None)
     }

@@ -44,7 +44,7 @@ pub(super) struct State {
     pub(super) catalog: Catalog,
     /// The position before the first entry, followed by the first position of each later term.
     pub(super) terms: Vec<Position>,
-    /// The newest segment's sequence; zero for none.
+    /// The newest segment's sequence number; zero for none.
     pub(super) sequence: u64,
     /// The newest segment holds no batch and is to be replaced.
     pub(super) is_empty: bool,
@@ -164,8 +164,8 @@ impl State {
         }
         segment.release();
         if !is_last {
-            // Evict the segment, which is rarely read again. Reusing its pages for the next segment is cheaper than
-            // allocating new ones.
+            // Evict the segment from the page cache, because it is rarely read again. Reusing its pages for the next
+            // segment is cheaper than allocating new ones.
             segment.file.write_back(0, segment.header.bytes);
         }
         Ok(())

@@ -137,7 +137,8 @@ pub fn plan(
                     // A damaged snapshot matters only if the remaining log depends on it, which is checked below.
                     continue;
                 }
-                // A segment that is missing is noticed at the header of a later one.
+                // A missing segment is noticed only at the header of a later one. That later segment is cut off too, so
+                // return to the state before it.
                 if offset < SECTOR && before.0 >= file {
                     (last, base_snapshot) = (before.1, before.2);
                 }
@@ -151,8 +152,8 @@ pub fn plan(
                     snapshot: base_snapshot,
                     sequence: 0,
                 });
-                // A missing last segment and a damaged `newest` are reported first. In those cases, keep looking for
-                // earlier damage.
+                // A missing last segment and a damaged `newest` file are reported first. In those cases, keep looking
+                // for earlier damage.
                 if sequence.is_some_and(|sequence| sequences.last().is_some_and(|newest| sequence <= *newest)) {
                     break;
                 }
@@ -311,7 +312,7 @@ fn plan_prefix_cut(
                 (plan.last, plan.snapshot) = (left.last.index, snapshot);
                 return Ok(Some(plan));
             }
-            // The caller reports a damaged snapshot when it plans to cut off the end.
+            // The snapshot is damaged. The caller next tries cutting off the log's end, and reports the snapshot then.
             Err(RepairError::Hopeless { .. }) => {}
             Err(error) => return Err(error),
         }

@@ -6,8 +6,8 @@
 //! needs, because other programs would take the rest. [`Reserve::check`] refills the reserve when there is room.
 //!
 //! The reserve is not for client changes: a leader refuses those below the thresholds of [`Reserve::check`]. At that
-//! point the segment, the spare and the reserve still have room for the writes that a manager cannot refuse: votes,
-//! entries that Raft has already accepted, and a snapshot.
+//! point the current segment, the preallocated next one and the reserve still have room for the writes that a manager
+//! cannot refuse: votes, entries that Raft has already accepted, and a snapshot.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -163,7 +163,7 @@ pub(super) fn reclaim(disk: &dyn Disk, dir: &Path, segment_bytes: u64) {
     }
 }
 
-/// Removes the reserve and the spare of the log in `dir`. For a log that will not be written again.
+/// Removes the reserve file and the preallocated segment of the log in `dir`. For a log that will not be written again.
 pub fn abandon_reserve(disk: &dyn Disk, dir: &Path) {
     let removed = [RESERVE, SPARE, UNFINISHED].map(|name| disk.remove(&dir.join(name)).is_ok());
     if removed.contains(&true) {

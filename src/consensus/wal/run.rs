@@ -49,7 +49,8 @@ pub use Progress as Pulse;
 
 #[derive(Debug, Default)]
 struct ProgressState {
-    /// Nanoseconds of the monotonic clock, plus one; zero while nothing is being written.
+    /// When the current write began, in nanoseconds of the monotonic clock plus one; zero while nothing is being
+    /// written.
     busy_since: AtomicU64,
     turns: AtomicU64,
     given_up: AtomicBool,

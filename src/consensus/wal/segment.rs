@@ -292,9 +292,9 @@ pub(super) fn read_header(name: &str, path: &Path, file: &dyn File) -> Result<Se
     Ok(header)
 }
 
-/// The `first_number` and `previous` of a segment's header; `None` if the segment is missing or its header is
-/// unreadable. If the preceding segment's batches lead up to these values, that segment is complete, even if its tail
-/// is unreadable.
+/// The number of a segment's first batch and the checksum of the batch before it, from the segment's header; `None` if
+/// the segment is missing or its header is unreadable. If the preceding segment's batches lead up to these values, that
+/// segment is complete, even if its tail is unreadable.
 pub(super) fn begins(disk: &dyn Disk, dir: &Path, sequence: u64) -> Option<(u64, u32)> {
     let name = name(sequence);
     let path = dir.join(&name);

@@ -167,9 +167,9 @@ struct Head {
     kind: u8,
     /// The payload's length in bytes.
     len: u32,
-    /// Counts chunks from 0; the seal's nonce.
+    /// The chunk's number, counted from 0. Also the nonce for its encryption.
     number: u64,
-    /// Plain bytes before this record.
+    /// The number of plaintext bytes of the state before this record.
     offset: u64,
     payload_crc: u32,
 }

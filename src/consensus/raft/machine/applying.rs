@@ -12,8 +12,8 @@ impl Machine {
             let must_be_durable =
                 entry.entry_type == EntryType::EntryConfChange && !planted(Fault::MembershipBeforeCommitSynced);
             if must_be_durable && index > self.durable.hard_state.commit {
-                // A crash between applying a membership change and writing its commit would bring back a
-                // configuration that no longer counts.
+                // Sync the commit index before applying a membership change. Otherwise a crash could bring back the
+                // previous configuration after the new one was in use.
                 if index > self.commit_asked {
                     self.persist(now, None, Vec::new(), None, Vec::new());
                 }
@@ -27,11 +27,12 @@ impl Machine {
             let token = self.take_token(index, Term(entry.term));
             if entry.entry_type == EntryType::EntryConfChange {
                 let mut change = ConfChange::default();
-                // Apply stops the node on an entry it cannot read; an empty change alters nothing here.
+                // Ignore a decoding error: the apply thread stops the node on such an entry, and the empty `change` has
+                // no effect here.
                 let _ = change.merge_from_bytes(&entry.data);
                 self.deciding = Some((index, change));
             } else if entry.data.is_empty() {
-                // The first entry of a term, or a membership change that raft-rs replaced.
+                // An empty entry either begins a term, or stands in for a membership change that raft-rs refused.
                 if self.orders.proposed.as_ref().is_some_and(|proposed| proposed.index == index) {
                     self.membership_decided(index, None);
                 }
@@ -62,7 +63,8 @@ impl Machine {
 
     pub(super) fn on_applied(&mut self, applied: Applied) {
         let index = applied.position.index;
-        // raft-rs panics when more is applied than persisted. Nothing else is handed to apply until then.
+        // Hold back the report of an installed snapshot until the log has persisted the snapshot: raft-rs panics if the
+        // applied index exceeds the persisted one. The apply thread gets no entries meanwhile.
         if self.installing.is_some_and(|(_, installing)| index >= installing) {
             self.installed_early = Some(applied);
             return;

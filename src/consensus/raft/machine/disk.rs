@@ -16,8 +16,8 @@ impl Machine {
         self.low_disk_tail = self.low_disk_tail.filter(|_| space.level != DiskLevel::Ok);
         self.disk = space;
         let position = self.node.store().snapshot_mark().position;
-        // Drop the entries kept for lagging followers now; `check_snapshot_due` decides on a new snapshot. If the log
-        // is lost, do not compact: the files that replaced it are not this manager's.
+        // Drop the entries kept for lagging followers now; `check_snapshot_due` decides on a new snapshot. Do not
+        // compact if the log's files were removed or replaced: the files now in the directory are not this manager's.
         if self.disk.level != DiskLevel::Ok && position.index.0 > 0 && !self.disk.is_log_lost() {
             self.compact(position);
         }
@@ -43,8 +43,8 @@ impl Machine {
         Some(Status::new(Code::ResourceExhausted, message).with_hint(hint))
     }
 
-    /// Whether a member is reachable and accepts entries. A member with a low disk still does, and frees space by
-    /// snapshots.
+    /// Whether a member is reachable and accepts entries. A member that is low on disk space still accepts them, and
+    /// frees space by snapshots.
     pub(super) fn has_room(&self, member: &Member) -> bool {
         let level = match member.raft_id == self.raft_id {
             true => Some(self.disk.level),
@@ -75,9 +75,10 @@ impl Machine {
         self.disk.level == DiskLevel::Full && message.entries.iter().any(|entry| !entry.data.is_empty())
     }
 
-    /// Whether the disk is low and a snapshot would free old log segments. Even nearly empty segments count: each takes
-    /// its full size, and every start creates one. Segments that survived the last such snapshot cannot be freed yet.
-    /// The next snapshot therefore waits for a new segment, or until the entries that the last one missed are applied.
+    /// Whether disk space is low and a snapshot would free old log segments. Even nearly empty segments count: each
+    /// takes its full size, and every start creates one. Segments that survived the last such snapshot cannot be freed
+    /// yet. The next snapshot therefore waits for a new segment, or until the entries that the last one missed are
+    /// applied.
     pub(super) fn would_make_room(&self, now: Instant) -> bool {
         let is_due = self.disk.segments > self.low_disk_floor.unwrap_or(1)
             && self.low_disk_snapshot.is_none_or(|at| now.since(at) >= LOW_DISK_PAUSE);
@@ -102,7 +103,8 @@ impl Machine {
         if self.disk.level == DiskLevel::Full && with_room <= self.voters().count() / 2 {
             return;
         }
-        // A voter with a low disk still accepts removals, so it is better than a leader with a full disk.
+        // A voter that is low on disk space still accepts changes that remove objects, so it is better than a leader
+        // with a full disk.
         let level = self.disk.level;
         if self.transfer_to_healthy() || self.transfer_to_best(|peer, lag| peer.disk < level && lag <= MAX_LAG_ENTRIES)
         {
@@ -396,7 +398,8 @@ mod tests {
         let report = alone.machine.report(alone.now);
         let position = Position { term: report.term, index: report.applied };
         let configuration = alone.machine.configuration();
-        // As on a follower, which does not know what others have.
+        // Report a new snapshot. A follower would keep the entries before it, not knowing whether other members need
+        // them.
         let mark = SnapshotMark { position, configuration, bytes: 10 };
         alone.machine.step(alone.now, Event::SnapshotCreated { mark });
         alone.settle();

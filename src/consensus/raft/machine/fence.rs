@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// How long a fenced leader waits for another member to take over.
+/// How long a leader whose state is wrong waits for another member to take over before it stops.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A leader's pending stop, delayed for a leadership transfer.
@@ -12,7 +12,7 @@ pub(super) struct Fencing {
     until: Instant,
 }
 
-/// The result of comparing the voters' hashes at one mark.
+/// The result of comparing the voters' state hashes at one log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum HashVerdict {
     /// All reported hashes match the local one.
@@ -49,7 +49,8 @@ impl Machine {
         self.transfer_to_healthy() || self.transfer_to_best(|_, _| true)
     }
 
-    /// Starts any fencing that this batch decided on. Stops a fenced leader once its transfer ends or times out.
+    /// Calls [`Self::fence`] if this batch of events showed that the replica is wrong. Stops such a leader once its
+    /// leadership transfer ends or times out.
     pub(super) fn watch_fence(&mut self, now: Instant) {
         if let Some(stop) = self.fence_due.take() {
             self.fence(now, stop);
@@ -70,8 +71,8 @@ impl Machine {
         self.fencing.as_ref().map(|fencing| fencing.until)
     }
 
-    /// Compares the local hash at each mark with the voters' reports. The newest mark with reports determines the
-    /// alarm, so the alarm clears once a rebuilt replica agrees again.
+    /// Compares the local state hash at each recent `Mark` entry with the hashes that the voters reported. The newest
+    /// entry with reports determines the alarm, so the alarm clears once a rebuilt replica agrees again.
     pub(super) fn compare_hashes(&mut self) {
         let mut alarm = None;
         for own in &self.marks {
@@ -98,7 +99,7 @@ impl Machine {
         }
     }
 
-    /// Compares the hashes at one mark; `None` if no other voter has reported one.
+    /// Compares the voters' state hashes at the log index of `own`; `None` if no other voter has reported one.
     fn compare_at_mark(&self, own: &StateHash) -> Option<HashVerdict> {
         let voters = self.voters().count();
         let majority = voters / 2 + 1;

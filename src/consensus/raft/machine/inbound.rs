@@ -73,8 +73,8 @@ impl Machine {
                 warn!("not voting for node {from}: it counts this member as a voter, but this member has no log");
                 return;
             }
-            // Keep the request: the sender may have noticed the leader's death first, and will not ask again for a
-            // turn.
+            // Keep the request, to answer it if the leader turns out to be dead. The sender may have noticed the death
+            // first, and will not ask again soon.
             MessageType::MsgRequestPreVote if self.node.raft.leader_id != 0 && !self.is_leader() => {
                 self.early_request = Some((now, message.clone()));
             }
@@ -156,7 +156,8 @@ impl Machine {
     pub(super) fn on_snapshot_offer(&mut self, now: Instant, from: NodeId, message: Message) {
         let position = snapshot_position(&message);
         if message.term < self.node.raft.term || position.index <= self.applied {
-            // raft-rs answers a stale offer with the local commit index, which lets the sender continue.
+            // raft-rs answers the offer of an outdated snapshot with the local commit index, which lets the sender
+            // continue.
             self.step_raft(message);
             return;
         }
@@ -172,7 +173,8 @@ impl Machine {
             }
             return;
         }
-        // The leader repeats an offer that makes no progress. That also restarts a fetch that died silently.
+        // The leader offers a snapshot again if its transfer makes no progress. So a repeated offer also restarts a
+        // fetch that died silently.
         let state = message.get_snapshot().get_metadata().get_conf_state();
         let configuration = Configuration {
             voters: state.voters.iter().map(|id| RaftId(*id)).collect(),

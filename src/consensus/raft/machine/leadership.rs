@@ -1,4 +1,5 @@
-//! Announces leadership changes, cleans up after a step-down, and proposes marks.
+//! Announces leadership changes, cleans up after a step-down, and proposes the `Mark` entries at which replicas compare
+//! state hashes.
 
 use super::*;
 
@@ -64,8 +65,8 @@ impl Machine {
         }
     }
 
-    /// Answers a transfer's caller once an entry of the new term is applied locally. The new leader serves only after
-    /// applying that entry, and the caller must find it serving.
+    /// Answers the caller of a leadership transfer once an entry of the new term is applied locally. The new leader
+    /// serves only after applying that entry, and the caller must find it serving.
     pub(super) fn settle_transfer(&mut self, leader: u64, term: Term) {
         let serves = self.node.raft.raft_log.term(self.applied.0) == Ok(term.0);
         let settled = self.orders.transfer.take_if(|transfer| transfer.term != term && leader != 0 && serves);
@@ -85,8 +86,8 @@ impl Machine {
         self.effects.replies.push(Reply::Order(token, result));
     }
 
-    /// Times out a transfer that still waits for the next leader to serve. The election may fail, or a full disk may
-    /// keep this manager from following the new leader.
+    /// Times out a leadership transfer that still waits for the next leader to serve. The election may fail, or a full
+    /// disk may keep this manager from following the new leader.
     pub(super) fn watch_ended_transfer(&mut self, now: Instant) {
         let timeout = self.tick_interval() * self.timing.election_ticks as u32 * TRANSFER_ELECTION_TIMEOUTS;
         let given_up = |transfer: &mut Transfer| transfer.ended.is_some_and(|ended| now.since(ended) > timeout);
@@ -127,7 +128,8 @@ impl Machine {
             })
             .collect();
         self.mark_proposed = self.propose_command(&Command::Mark { floors }).map(|(index, _)| index);
-        // Changes that count towards the next mark are committed after this proposal.
+        // Restart the timer for the next `Mark` entry: the changes that it will cover are committed after this
+        // proposal.
         self.unmarked_since = now;
     }
 }

@@ -78,7 +78,8 @@ impl Machine {
             let to = transfer.to;
             if let Some(token) = self.orders.transfer.take().and_then(|transfer| transfer.token) {
                 let message = format!("member {to} did not take over; this manager is still the leader");
-                // Not `Unavailable`, which clients retry: every transfer blocks proposals.
+                // Use `Aborted`, because clients would retry `Unavailable`, and every attempt to transfer leadership
+                // blocks proposals.
                 let status = Status::new(Code::Aborted, message).with_hint("`skep members` shows who is reachable");
                 self.effects.replies.push(Reply::Order(token, OrderResult::Refused(status)));
             }
@@ -99,7 +100,7 @@ impl Machine {
             let since = *peer.snapshot.get_or_insert(now);
             if now.since(since) > SNAPSHOT_FETCH_TIMEOUT || !peer.up {
                 peer.snapshot = None;
-                // raft-rs never offers a snapshot again by itself.
+                // Report the snapshot as failed, or raft-rs would never offer it to the follower again.
                 if !planted(Fault::SnapshotFailureUntold) {
                     self.node.report_snapshot(id, SnapshotStatus::Failure);
                 }
@@ -132,7 +133,8 @@ impl Machine {
         if refused && raft.state == StateRole::Follower && raft.leader_id == id.0 && raft.promotable() {
             let term = raft.term;
             if self.failover.leader_died(now, term, id.0, self.rank_without(id), self.turn()) {
-                // `become_follower` would also zero the election clock; only the lease has to go.
+                // Clear only the leader's id, so that raft-rs answers vote requests again. `become_follower` would also
+                // restart the election timer.
                 self.node.raft.leader_id = 0;
                 if let Some((_, request)) = self.early_request.take().filter(|(at, _)| now.since(*at) < self.turn()) {
                     self.step_raft(request);
@@ -141,7 +143,8 @@ impl Machine {
         }
     }
 
-    /// [`failover::turn`] for the reachable voters. A dead leader's latencies do not count, because it will not vote.
+    /// The delay between the campaigns of successive voters ([`failover::turn`]), from the latencies of the reachable
+    /// voters. A dead leader's latencies do not count, because it will not vote.
     pub(super) fn turn(&self) -> Duration {
         let others = || self.voters().filter_map(|member| self.peers.get(&member.node_id)).filter(|peer| peer.up);
         let rtt = others().map(|peer| peer.rtt_us).max().unwrap_or(0);

@@ -1,4 +1,5 @@
-//! Handles orders (transfer, join, leave, address change) and proposes the resulting membership changes.
+//! Handles administrative requests (leadership transfer, join, leave, address change) and proposes the resulting
+//! membership changes.
 
 use super::disk::is_healthy;
 use super::*;
@@ -148,7 +149,7 @@ impl Machine {
                 let status = Status::new(Code::Unavailable, "no other voter is reachable to take over leadership");
                 return Some(OrderResult::Refused(status.with_hint("see who is reachable with `skep members`")));
             }
-            // Answered when leadership has moved.
+            // Keep the request queued. When this member steps down, the caller is told to retry at the new leader.
             self.orders.waiting.push_back(wanted);
             return None;
         }
@@ -228,7 +229,7 @@ impl Machine {
             return;
         }
         let Some(wanted) = self.orders.waiting.pop_front() else { return };
-        // Check quorum again: voters may have left or failed while the order was queued.
+        // Check quorum again: voters may have left or failed while the change was queued.
         let goes = matches!(wanted.kind, QueuedChangeKind::Remove | QueuedChangeKind::Leave) && !wanted.force;
         if let Some(status) = self.would_lose_quorum(wanted.node_id).filter(|_| goes) {
             if let Some(token) = wanted.token {
@@ -282,8 +283,9 @@ impl Machine {
         self.orders.proposed = Some(Proposed { token: wanted.token, index, term, change, node_id: wanted.node_id });
     }
 
-    /// Whether `next` removes the other of two voters before that voter knows that the two-voter configuration is
-    /// committed. It could then still be elected with the vote of a former member. See [`Self::conclude_removal`].
+    /// Whether `next` must wait because it removes the only other voter, which does not know yet that the two-voter
+    /// configuration is committed. Under its older configuration, that voter could still be elected with the vote of a
+    /// former member. See [`Self::conclude_removal`].
     fn removal_must_wait(&self, next: &QueuedChange) -> bool {
         let removes = matches!(next.kind, QueuedChangeKind::Remove | QueuedChangeKind::Leave);
         let other = self.voters().find(|member| member.node_id == next.node_id && member.raft_id != self.raft_id);
@@ -292,15 +294,15 @@ impl Machine {
         known < self.node.raft.pending_conf_index
     }
 
-    /// At startup, commits the removal of the other of two voters if that entry is in the local log.
+    /// At startup in a group of two voters, commits the removal of the other voter if that entry is in the local log.
     ///
     /// The removed voter may exit as soon as the removal commits, before this member has persisted the commit index.
     /// After a crash at that point, this member would wait for ever for the removed voter's vote.
     ///
-    /// This is safe because, with two voters, every election and commit needs both. So no other entry was committed at
-    /// that index, and this member rejects any candidate that lacks the entry. The other voter knew the two-voter
-    /// configuration before the entry was written ([`Self::removal_must_wait`]). A leader never removes itself, so no
-    /// entry can have removed this member meanwhile.
+    /// Committing the removal alone is safe because, with two voters, every election and commit needs both. So no other
+    /// entry was committed at that index, and this member rejects any candidate that lacks the entry. The other voter
+    /// knew the two-voter configuration before the entry was written ([`Self::removal_must_wait`]). A leader never
+    /// removes itself, so no entry can have removed this member meanwhile.
     pub(super) fn conclude_removal(&mut self) {
         let voters: Vec<u64> = self.voters().map(|member| member.raft_id.0).collect();
         if voters.len() != 2 || !voters.contains(&self.raft_id.0) {
@@ -320,8 +322,8 @@ impl Machine {
         }
     }
 
-    /// Answers the caller of the membership change at `index`. `verdict` is whether apply accepted it, or `None` if
-    /// raft-rs replaced it with an empty entry.
+    /// Answers the caller of the membership change at `index`. `verdict` is whether the apply thread accepted it, or
+    /// `None` if raft-rs replaced it with an empty entry.
     pub(super) fn membership_decided(&mut self, index: Index, verdict: Option<bool>) {
         let Some(proposed) = self.orders.proposed.take_if(|proposed| proposed.index <= index) else { return };
         let decided = proposed.index == index && verdict.is_some();
@@ -334,7 +336,8 @@ impl Machine {
             MemberChange::Promote { .. } | MemberChange::Remove { .. } | MemberChange::Leave { .. } if certain => {
                 OrderResult::Done(Answer::Done)
             }
-            // The Raft id is new and the node is not a member, so apply can only have refused it as revoked.
+            // The Raft id is new and the node is not a member, so the store can only have refused the change because
+            // the node is revoked.
             MemberChange::AddLearner { .. } if decided => {
                 let message = format!("node {} was removed from this swarm", proposed.node_id);
                 let hint = "join it again with an empty data directory, as a new node";
@@ -359,7 +362,8 @@ impl Machine {
                 && self.peers.get(&member.node_id).is_none_or(|peer| peer.disk != DiskLevel::Full)
                 && !self.orders.concerns(member.node_id)
                 && progress.is_some_and(|progress| {
-                    // After a snapshot raft-rs goes on probing until there is an entry to send.
+                    // A learner with the whole log counts too: after a snapshot, raft-rs keeps it in the probe state
+                    // until there is an entry to send.
                     let is_following = progress.state == ProgressState::Replicate || progress.matched == last;
                     is_following
                         && progress.recent_active

@@ -3,8 +3,8 @@
 //! Even a small batch costs each manager a message, a sync and several wake-ups. Under light load each change is sent
 //! at once. A [busy](Pace::busy_entries) leader uses two techniques:
 //!
-//! - *Group commit.* A small batch of proposals waits while many earlier entries are uncommitted. Read rounds are sent
-//!   with the batch.
+//! - *Group commit.* A small batch of proposals waits while many earlier entries are uncommitted. ReadIndex rounds are
+//!   sent with the batch.
 //! - *Thrifty replication* (Moraru et al., "There Is More Consensus in Egalitarian Parliaments", SOSP 2013). The
 //!   fastest followers, enough for a majority, get every batch. The others are *spared*: they get many batches in one
 //!   message. After each such message the fastest are chosen again. A stalled follower therefore delays commits only
@@ -30,7 +30,7 @@ pub struct Pace {
     pub batch: usize,
     /// The maximum delay of a smaller batch, and of reads.
     pub linger: Duration,
-    /// The maximum delay of entries for a spared follower.
+    /// The maximum delay of entries for a follower outside the fastest majority.
     pub lag: Duration,
 }
 
@@ -46,19 +46,21 @@ impl Default for Pace {
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     pace: Pace,
-    /// The limit on in-flight appends to a follower that is not spared.
+    /// The normal limit on in-flight appends to a follower. It is restored when the follower's entries are no longer
+    /// delayed.
     max_inflight: usize,
     /// The time and last log index from which growth is measured.
     counted: (Instant, u64),
     busy_until: Instant,
-    /// When the lingering proposals and reads must be sent.
+    /// When the proposals and reads that wait for a larger batch must be sent.
     batch_due: Option<Instant>,
     /// When the followers in `spared` must be sent their entries.
     spared_due: Option<Instant>,
     spared: Vec<u64>,
     /// The index of an entry sent to all followers. The first majority to acknowledge this entry counts as the fastest.
     race: u64,
-    /// No follower is spared before this time, because reads on a follower wait for the entries.
+    /// Until this time, no follower's entries are delayed, because a follower is serving reads that wait for those
+    /// entries.
     readers_until: Instant,
 }
 
@@ -91,12 +93,13 @@ impl Pacing {
         now >= self.busy_until + CALM
     }
 
-    /// A follower has asked for a round of reads.
+    /// Records that a follower has sent a ReadIndex request.
     pub(super) fn follower_reads(&mut self, now: Instant) {
         self.readers_until = now + self.pace.window;
     }
 
-    /// Whether to drop `message`: a read round needs only a majority, so spared followers do not get its heartbeat.
+    /// Whether to drop `message` because it is a ReadIndex heartbeat to a follower outside the fastest majority. A
+    /// majority is enough to confirm the read.
     pub(super) fn spares(&self, message: &Message) -> bool {
         message.msg_type == MessageType::MsgHeartbeat
             && !message.context.is_empty()
@@ -119,7 +122,8 @@ impl Machine {
         self.pacing.has_batch()
     }
 
-    /// Spares the voters outside the fastest majority, once the `race` entry is committed.
+    /// Starts delaying entries for the voters outside the fastest majority. That majority is known once the entry at
+    /// index `race` is committed.
     pub(super) fn begin_sparing(&mut self, now: Instant) {
         let raft = &self.node.raft;
         if !self.may_spare(now) {
@@ -132,7 +136,7 @@ impl Machine {
         let others = self.voters().map(|member| member.raft_id.0).filter(|id| *id != self.raft_id.0);
         let mut others: Vec<_> = others.filter_map(|id| Some((id, raft.prs().get(id)?))).collect();
         others.sort_by_key(|(_, progress)| std::cmp::Reverse(progress.matched));
-        // Never spare a follower that is catching up.
+        // Never delay entries for a follower that is catching up.
         let spared = others.iter().skip(self.voters().count() / 2).filter(|(_, progress)| {
             progress.state == ProgressState::Replicate && progress.next_idx > raft.raft_log.last_index()
         });
@@ -143,7 +147,7 @@ impl Machine {
         }
     }
 
-    /// Sends the spared followers what they lack, if it is time.
+    /// Sends the delayed entries to the followers outside the fastest majority, once they are due.
     pub(super) fn end_sparing(&mut self, now: Instant) {
         if self.pacing.spared_due.is_none_or(|due| now < due && self.may_spare(now)) {
             return;

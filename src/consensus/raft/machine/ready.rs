@@ -158,8 +158,8 @@ impl Machine {
         self.effects.persist.push((Persist { number, entries, hard_state, snapshot, must_sync: true }, releases));
     }
 
-    /// Queues a Ready with nothing to sync, so that its messages stay behind the sync in flight. A Ready without
-    /// messages is merged into that sync: a log that waits for space must not accumulate Readys.
+    /// Queues a Ready with nothing to sync, so that its messages are sent only after the sync in flight. A Ready
+    /// without messages is merged into that sync: a log that waits for space must not accumulate Readys.
     pub(super) fn persist_nothing(&mut self, now: Instant, ready: u64, releases: Vec<Outgoing>) {
         if let Some(last) = self.in_flight.back_mut().filter(|_| releases.is_empty()) {
             last.ready = Some(ready);

@@ -32,7 +32,8 @@ impl Machine {
                     self.pending.push_back((Index(first.0 + offset as u64), term, token));
                 }
             }
-            // If a transfer began after the proposals were collected, they belong to the next leader.
+            // raft-rs refused the proposals. If a leadership transfer has begun, answer `NotLeader`, so that the
+            // callers retry at the next leader.
             None if self.is_leader() && self.node.raft.lead_transferee.is_none() => {
                 self.effects.replies.extend(tokens.into_iter().map(Reply::Overloaded))
             }
@@ -66,8 +67,8 @@ impl Machine {
     }
 
     /// Sends the commit index to the followers if no append has carried it in time. By default raft-rs broadcasts every
-    /// commit, which doubles the messages for a single write. Later appends, heartbeats and read rounds carry the index
-    /// anyway.
+    /// commit, which doubles the messages for a single write. Later appends, heartbeats and ReadIndex rounds carry the
+    /// index anyway.
     pub(super) fn broadcast_commit(&mut self, now: Instant) {
         let committed = Index(self.node.raft.raft_log.committed);
         if !self.is_leader() {
@@ -88,7 +89,7 @@ impl Machine {
         if self.can_read() && !self.reads.is_empty() {
             let (term, leader) = (self.node.raft.term, self.node.raft.leader_id);
             let before = std::mem::replace(&mut self.reads_sent_to, (term, leader));
-            // A leader drops pending rounds when its term ends, so retry them at once.
+            // A leader drops pending ReadIndex rounds when its term ends, so retry them at once.
             let retry_after = if before == (term, leader) { READ_RETRY } else { Duration::ZERO };
             for context in self.reads.begin(now, retry_after) {
                 self.node.read_index(context);

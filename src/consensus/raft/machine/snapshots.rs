@@ -53,7 +53,8 @@ impl Machine {
         true
     }
 
-    /// Advances a retirement: takes a snapshot once `upto` is applied, then compacts the log as followers allow.
+    /// Advances a request to replace the log ([`Retiring`]): takes a snapshot once `upto` is applied, then compacts the
+    /// log as followers allow.
     fn retire(&mut self) {
         let Some(retiring) = self.retiring else { return };
         if !retiring.written {
@@ -90,11 +91,12 @@ impl Machine {
         let settings = self.replicated.settings;
         let mut size = settings.snapshot_bytes.max(2 * self.node.store().snapshot_mark().bytes);
         if !self.pacing.is_calm(now) {
-            // While the state grows, the log is hardly larger than a snapshot and as fast to read. One snapshot after
-            // the burst is enough.
+            // During a burst of writes, wait until the log is twice the size of the state. A log that mostly creates
+            // objects is hardly larger than a snapshot and as fast to read, so one snapshot after the burst is enough.
             size = size.max(2 * self.state_bytes);
         }
-        // Stagger by rank, so that the managers do not all write snapshots at once.
+        // Raise the threshold by this member's rank among the voters, so that the managers do not all write snapshots
+        // at once.
         let due = size + size / 8 * u64::from(self.rank_without(RaftId(0)));
         let wanted = self.node.mut_store().take_snapshot_wanted();
         if self.snapshot_backoff.is_some_and(|(until, _)| now < until) {
@@ -106,7 +108,8 @@ impl Machine {
         if self.log_bytes > due && is_newer {
             self.create_snapshot();
         } else if self.would_make_room(now) {
-            // Take only one follow-up snapshot for the unapplied tail, or a growing log would trigger them endlessly.
+            // A snapshot taken to free disk space misses the unapplied entries. Allow only one more snapshot for those,
+            // or a growing log would trigger snapshots endlessly.
             let last = self.node.store().last().index;
             self.low_disk_tail = (!self.has_applied_tail() && last > self.applied).then_some(last);
             self.low_disk_snapshot = Some(now);
@@ -142,7 +145,8 @@ impl Machine {
         }
         let retires = self.retires_log(position);
         if position <= self.node.store().snapshot_mark().position {
-            // A snapshot at the same index may have replaced the file, sealed with the new key.
+            // This snapshot is no newer than the last. It may still have replaced that file with one sealed with the
+            // new key, so the log can now drop its old key too.
             if retires {
                 self.effects.compact = Some(self.node.store().first());
             }
@@ -163,12 +167,13 @@ impl Machine {
         }
     }
 
-    /// Drops the entries that the snapshot at `position` covers, except those that followers may still need. On a low
-    /// disk or during a retirement, lagging followers get the snapshot instead.
+    /// Drops the entries that the snapshot at `position` covers, except those that followers may still need. If disk
+    /// space is low or the log is being replaced ([`Retiring`]), lagging followers get the snapshot instead.
     pub(super) fn compact(&mut self, position: Position) {
         let keep_bytes = if self.disk.level == DiskLevel::Ok { self.replicated.settings.keep_bytes } else { 0 };
         let mut keep_from = match self.retiring {
-            // Sizes are only sampled, but a retirement must drop every entry.
+            // The log is being replaced, so drop every entry that the snapshot covers. `index_bytes_before` is
+            // approximate and could keep some.
             Some(_) => position.index.next(),
             None => self.index_bytes_before(position.index, keep_bytes),
         };
@@ -179,8 +184,8 @@ impl Machine {
             // All followers are up, so drop the entries that all of them have.
             keep_from = keep_from.max(Index(slowest.unwrap_or(u64::MAX).saturating_add(1)).min(position.index.next()));
         }
-        // A follower that is fetching an older snapshot needs the log after it, however long the fetch takes. On a low
-        // disk, compact anyway: the follower then gets another snapshot.
+        // A follower that is fetching an older snapshot needs the log after it, however long the fetch takes. If disk
+        // space is low, compact anyway: the follower then gets another snapshot.
         let spares = self.disk.level == DiskLevel::Ok;
         let prs = self.node.raft.prs().iter();
         let sending = prs.filter(|(_, progress)| spares && progress.state == ProgressState::Snapshot);

@@ -38,7 +38,8 @@ pub(super) fn open(
     let snapshot = state.applied();
     let mut applier = Applier::new(Arc::new(Store::new(state, ring_bytes)));
     let (mut decoder, mut committed) = (applier.decoder(), Committed::after(snapshot));
-    // Three pipeline stages, each under half of the total time, keep two cores busy whichever stage is slowest.
+    // Read, decode and apply on three threads. Each takes under half of the total time, so two cores stay busy
+    // whichever is slowest.
     let mut read = |mut give: &mut dyn FnMut(&mut Vec<Entry>) -> bool| {
         let opened = Wal::open_reading(disk.clone(), dir, keys, options, |it| committed.take(it, &mut give));
         committed.hand_over(&mut give);

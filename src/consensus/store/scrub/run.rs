@@ -14,7 +14,7 @@ use crate::consensus::store::Store;
 /// The scrubber's rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// Bytes of objects in one slice.
+    /// The bytes of objects that are checked between two pauses (one slice).
     pub slice_bytes: u64,
     /// The minimum pause between slices.
     pub pause: Duration,
@@ -70,7 +70,7 @@ struct Runner {
     inbox: Receiver<Pass>,
     scrubber: Scrubber,
     passes: Counter,
-    /// Objects and remembered changes looked at.
+    /// The number of objects and deduplication records checked.
     checked: Counter,
     /// How long the last pass took, milliseconds.
     last_pass: Gauge,

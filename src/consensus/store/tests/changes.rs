@@ -163,7 +163,8 @@ fn a_change_of_another_term_is_refused() {
     assert_eq!(log.apply(&change).0, Outcome::Committed(Revision(1)));
 }
 
-/// Applies scripts of commits (`c`) and refusals (`r`) to a ring of three records, then asks for the horizon.
+/// Applies scripts of commits (`c`) and refusals (`r`) to a ring of three records, then checks the newest revision that
+/// is too old for deduplication.
 fn check_horizon(script: &str, expected: Option<u64>) -> Log {
     let mut log = Log::with_ring(3);
     for (number, letter) in script.chars().enumerate() {
@@ -187,7 +188,7 @@ fn the_horizon_is_where_the_last_forgotten_record_was_made() {
     // Refusals made at the present revision would get the same answer again.
     check_horizon("rrrr", None);
     check_horizon("crrrr", Some(0));
-    // The third record is a refusal at revision 2, which is not the present one any more.
+    // The third record is a refusal at revision 2, which is not the current revision any more.
     check_horizon("ccrccc", Some(2));
     check_horizon("ccrrrr", Some(1));
 }

@@ -48,7 +48,7 @@ impl Rig {
         self.run(vec![Operation::Remove { kind: Kind::Config, id: ObjectId(a), version: None }]);
     }
 
-    /// The items that a watch filtered by `wants` sends for the batches after the cursor, followed by a mark.
+    /// The items that a watch filtered by `wants` sends for the batches after the cursor, followed by a bookmark.
     fn stream(&self, cursor: &mut Cursor, wants: &dyn Fn(&Object) -> bool, old: bool, max: usize) -> Vec<WatchItem> {
         let mut items = Vec::new();
         loop {

@@ -9,7 +9,7 @@
 //! 3. *atomic*: a change arrives whole, with its events in operation order.
 //! 4. *reliable*: no change is missing.
 //! 5. *resumable*: a stream and its resumption form one valid stream.
-//! 6. *bookmarked*: a mark arrives only after all changes up to its revision.
+//! 6. *bookmarked*: a bookmark (a progress notice) arrives only after all changes up to its revision.
 //! 7. *old value*: an update carries the previous object, if requested.
 //! 8. *told apart*: a create concerns a new object, and an update or removal an existing one.
 //! 9. *filtered*: only requested events arrive.
@@ -267,7 +267,7 @@ pub fn resumable(history: &History, first: &Watched<'_>, second: &Watched<'_>) -
     all(history, &whole).map_err(|broken| Violation { promise: "resumable", ..broken })
 }
 
-/// All changes up to a mark's revision arrive before the mark, and none after it.
+/// All changes up to a bookmark's revision arrive before the bookmark, and none after it.
 pub fn bookmarked(history: &History, watched: &Watched<'_>) -> Result<(), Violation> {
     let Some(start) = watched.start() else { return Ok(()) };
     let mut marked = start;

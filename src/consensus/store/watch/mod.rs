@@ -215,13 +215,14 @@ impl<'a> Unseen<'a> {
 /// Why a watch cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
-    /// Events after the position are no longer in the ring. Take a new snapshot.
+    /// The events that the watcher needs next were evicted. The watcher must start again from the current state.
     #[error("events before revision {oldest} are no longer kept here")]
     TooOld {
         /// The oldest revision that can be resumed from.
         oldest: Revision,
     },
-    /// The position belongs to another history. Take a new snapshot.
+    /// The watcher's revision belongs to another lineage, as after a recovery or restore. The watcher must start again
+    /// from the current state.
     #[error("the position belongs to another lineage of the swarm")]
     OtherLineage,
 }

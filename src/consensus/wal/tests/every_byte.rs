@@ -28,7 +28,7 @@ fn written() -> Pair {
     }
     pair.wal = None;
     assert_eq!(pair.segments().len(), 4);
-    // Without its helper thread the log preallocates no spare, so create one.
+    // Without its helper thread the log preallocates no next segment (`spare`), so create one.
     let spare = pair.disk.create(&dir().join("spare")).unwrap();
     spare.write_at(0, &[0; SEGMENT]).unwrap();
     spare.sync_data().unwrap();
@@ -144,6 +144,6 @@ fn a_file_cut_to_any_length_is_refused_with_that_length() {
             assert_eq!(result, Err((name.clone(), len as u64)));
         }
     }
-    // A spare that is too short is no loss.
+    // A truncated `spare` file loses nothing: it is only the preallocated next segment.
     assert_eq!(check(&pair, &dir().join("spare"), |bytes| bytes.truncate(700)), Ok(()));
 }

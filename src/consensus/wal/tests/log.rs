@@ -345,7 +345,7 @@ fn a_spare_segment_is_taken_over_only_if_it_is_whole() {
         let mut pair = Pair::new(8192);
         pair.append(1, 1..2, 100);
         pair.wal = None;
-        // Create a spare, as the helper thread would.
+        // Preallocate the next segment, as the helper thread would.
         let disk = pair.disk.clone();
         let file = crate::base::sys::files::Disk::create(&disk, &spare).unwrap();
         file.write_at(0, &[0; 8192]).unwrap();

@@ -21,7 +21,7 @@ struct Filled {
 impl Filled {
     fn new(segments: u64) -> Self {
         let pair = Pair::new(SEGMENT);
-        // Create a spare, as the helper thread would.
+        // Preallocate the next segment, as the helper thread would.
         pair.disk.create(&dir().join("spare")).unwrap().allocate(SEGMENT).unwrap();
         pair.disk.create(Path::new("others")).unwrap();
         pair.disk.set_capacity(segments * SEGMENT);
@@ -220,7 +220,8 @@ fn a_log_that_waits_for_room_lets_go_of_what_nobody_needs() {
     wal.when_full(move || {
         relieve();
         asked += 1;
-        // A compaction request cannot reach a waiting log, but `needs_from` can.
+        // A log that waits for disk space handles no compaction request, but it does remove the segments that
+        // `needs_from` releases.
         reader.needs_from(Index(6));
         asked < 3
     });
@@ -261,7 +262,7 @@ fn however_full_the_disk_votes_and_snapshots_are_written_and_changes_resume() {
                 filled.leave(random.below(3 * SEGMENT));
             }
             filled.space = filled.reserve.check(filled.space.level, filled.state).unwrap();
-            // Create a spare without using the reserve, as the helper thread would.
+            // Preallocate the next segment without using the reserve, as the helper thread would.
             if filled.pair.disk.open(&spare).is_err() && filled.pair.disk.free_bytes(dir()).unwrap() >= SEGMENT {
                 filled.pair.disk.create(&spare).unwrap().allocate(SEGMENT).unwrap();
             }
