@@ -20,7 +20,7 @@ pub struct AssignmentStream {
     stream: u32,
     /// The bytes of an incomplete record.
     received: Vec<u8>,
-    /// Bytes consumed since credit was last granted.
+    /// Bytes consumed since the manager was last granted flow-control credit.
     ungranted: u32,
     /// The streams of unanswered reports.
     reports: BTreeSet<u32>,
@@ -28,7 +28,7 @@ pub struct AssignmentStream {
     heard: Instant,
     /// The manager supports [`NodeCall::Confirm`].
     can_confirm: bool,
-    /// The newest request for a lease: its stream, and the caller's number for it.
+    /// The newest request for a lease to start tasks: its stream, and the caller's number for it.
     lease_request: Option<(u32, u64)>,
     /// The caller's number of the answered lease request, and whether the lease was granted.
     lease_answer: Option<(u64, bool)>,
@@ -105,8 +105,8 @@ impl AssignmentStream {
         self.lease_answer.take()
     }
 
-    /// Asks for [`Assignment::Confirmed`]. An older manager confirms only new streams, so this fails to force a
-    /// reconnect.
+    /// Asks the manager to confirm that the assignments are current ([`Assignment::Confirmed`]). An older manager
+    /// confirms only new streams. With such a manager this returns an error, which makes the caller reconnect.
     pub fn confirm(&mut self, request: u64) -> Result<(), ClientError> {
         if !self.can_confirm {
             return Err(ClientError::Lost(Status::new(Code::Unavailable, "this manager confirms only a new stream")));

@@ -18,7 +18,7 @@ pub struct Backup {
     info: BackupInfo,
     /// The idle timeout.
     idle_timeout: Duration,
-    /// Bytes consumed since credit was last granted.
+    /// Bytes consumed since the manager was last granted flow-control credit.
     ungranted: u32,
     done: bool,
 }

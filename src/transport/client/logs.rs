@@ -75,7 +75,7 @@ pub struct Logs {
     notices: VecDeque<LogEvent>,
     /// Nodes that did not answer, and when to ask them again.
     unavailable: BTreeMap<NodeId, Instant>,
-    /// When the next round begins; `None` during a round.
+    /// When the tasks are next polled for new lines; `None` while a poll is running.
     next_round: Option<Instant>,
     /// The bytes of the lines that are being joined, or were joined and are not yielded yet.
     joined_bytes: usize,
@@ -103,11 +103,12 @@ struct Source {
     is_exhausted: bool,
 }
 
-/// The end of a task's log when the round's first page was read. The round ends there, however fast the task writes.
+/// Where one round of reads stops in a task's log: at the log's end when the round read its first page. The round
+/// therefore ends however fast the task writes.
 #[derive(Clone, Copy, Debug)]
 enum RoundEnd {
     Position(u64),
-    /// A time on the node's clock, for an executor that reports no position.
+    /// A time on the node's clock, for an executor that reports no offset in the log.
     Time(u64),
 }
 
@@ -226,13 +227,13 @@ impl Logs {
         Ok(self.next_round.map(|_| LogEvent::CaughtUp))
     }
 
-    /// Whether a task that is followed by its id may still produce lines.
+    /// Whether the task whose logs are followed, if selected by id, may still produce lines.
     fn awaits_start(&mut self) -> bool {
         let ended = self.client.tasks_as(&self.filter, true, self.timeout, |it| it.task.status.state.is_terminal());
         ended.is_ok_and(|ended| ended.contains(&false))
     }
 
-    /// Whether a service has the labels that are followed.
+    /// Whether any service matches the filter's labels.
     fn has_services(&mut self) -> bool {
         let filter = Filter { labels: self.filter.labels.clone(), ..Filter::default() };
         !self.client.services(&filter, true, self.timeout).is_ok_and(|services| services.is_empty())

@@ -18,7 +18,7 @@ use crate::base::types::{Code, Status};
 pub struct Session {
     client: Client,
     stream: u32,
-    /// Bytes consumed since credit was last granted.
+    /// Bytes consumed since the manager was last granted flow-control credit.
     ungranted: u32,
     /// When the last frame arrived from the manager.
     heard: Instant,

@@ -246,7 +246,7 @@ fn a_write_that_was_lost_stays_in_doubt_until_a_definite_answer() {
     // The manager was demoted between the attempts, and knows nothing about the write.
     let worker = Status::new(Code::FailedPrecondition, "this node is a worker");
     check_by(None, worker.clone(), &|error| matches!(error, ClientError::OutcomeUnknown { .. }));
-    // `write_again` is in doubt from its first attempt.
+    // `write_again` assumes from the start that an earlier attempt may have been applied.
     for (raft_id, status) in [(None, worker), (Some(RaftId(1)), unavailable(true))] {
         let (_dir, path, server) = serve(vec![Box::new(move |mut served| {
             served.send(FrameKind::Hello, 0, 0, &envelope::encode(&Hello { raft_id, ..hello() }));

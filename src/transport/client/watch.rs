@@ -23,15 +23,15 @@ pub struct Watch {
     reconnect_timeout: Duration,
     /// The stream on the present connection; `None` when there is none.
     stream: Option<u32>,
-    /// All events up to this position have been returned.
+    /// All events up to this lineage and revision have been returned.
     position: Option<(Lineage, Revision)>,
-    /// The snapshot has been returned only in part, so there is no position to resume from.
+    /// The initial list of objects has been returned only in part, so there is no revision to resume from.
     mid_snapshot: bool,
     /// Whether [`WatchItem::Begin`] has been returned.
     begun: bool,
     /// Set when the stream breaks, and cleared by the next item.
     outage: Option<Outage>,
-    /// Bytes consumed since credit was last granted.
+    /// Bytes consumed since the manager was last granted flow-control credit.
     ungranted: u32,
     ended: bool,
 }
@@ -68,7 +68,7 @@ impl Watch {
         Ok(watch)
     }
 
-    /// The current position, from which a later watch can resume.
+    /// The lineage and revision up to which events have been returned. A later watch can resume from there.
     pub const fn position(&self) -> Option<(Lineage, Revision)> {
         self.position
     }
@@ -111,7 +111,8 @@ impl Watch {
         }
     }
 
-    /// Advances the position past an item. Returns `None` for the repeated `Begin` after a reconnect.
+    /// Records an item's revision as the point to resume from. Returns `None` for the repeated `Begin` after a
+    /// reconnect.
     fn admit(&mut self, item: WatchItem) -> Option<WatchItem> {
         self.outage = None;
         match &item {
@@ -151,7 +152,8 @@ impl Watch {
                     self.ungranted += header.length;
                     if self.ungranted >= INITIAL_CREDIT / 2 {
                         let credit = self.ungranted.to_le_bytes();
-                        // If the grant fails, still return this item. The watch then resumes after it.
+                        // If sending flow-control credit fails, still return this item. The watch then resumes after
+                        // it.
                         match connection.send(
                             FrameKind::Credit,
                             header.stream,

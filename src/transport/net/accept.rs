@@ -93,8 +93,8 @@ impl Listeners {
 }
 
 impl<H: Handler> Net<H> {
-    /// Accepts a bounded number of connections from each listener. The local socket and HTTP come first: when nodes
-    /// have used up their descriptors, the next node pauses all accepting.
+    /// Accepts a bounded number of connections from each listener. The local socket and HTTP come first: once nodes
+    /// have used up their share of file descriptors, one more connection from a node pauses all listeners.
     pub(super) fn accept(&mut self) {
         for place in [1, 2, 0] {
             for _ in 0..self.settings.limits.accept_burst {
@@ -231,8 +231,8 @@ impl<H: Handler> Net<H> {
         self.close(id);
     }
 
-    /// Closes a worker's connection if it uses a reserved descriptor, and returns whether it did. A worker can try
-    /// another manager, whereas a manager that cannot connect may cost the quorum.
+    /// Closes a worker's connection if it uses one of the last file descriptors, which are reserved, and returns
+    /// whether it did. A worker can try another manager, whereas a manager that cannot connect may cost the quorum.
     pub(super) fn shed_worker(&mut self, id: ConnectionId) -> bool {
         let socket = self.connections.get(id).map(|connection| connection.link.socket());
         if !matches!(socket, Some(Socket::Tcp(socket)) if is_kept_back(socket)) {
@@ -392,7 +392,8 @@ impl<H: Handler> Net<H> {
     /// Logs a warning about a peer. Repeats within [`WARNING_INTERVAL`] are logged at debug level.
     pub(super) fn warn_of_peer(&mut self, peer: NodeId, message: &str, hint: &str) {
         let hint = if hint.is_empty() { String::new() } else { format!(" (hint: {hint})") };
-        // Deduplicate by hint, because a message may contain a time. Keep a list, because problems may alternate.
+        // Recognize a repeated warning by its hint, because its message may contain a time. Remember several warnings
+        // per peer, because problems may alternate.
         let kind = if hint.is_empty() { message } else { &hint };
         let warned = self.warned.entry(peer).or_default();
         warned.retain(|(when, _)| self.now.since(*when) < WARNING_INTERVAL);
@@ -421,7 +422,7 @@ pub(super) fn tune(socket: &TcpStream) {
     let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
 }
 
-/// This many local clients, and as many probes, may use reserved descriptors.
+/// This many local clients, and as many HTTP probes, may connect even when only reserved file descriptors are left.
 const RESERVED_CONNECTIONS: u64 = 16;
 
 /// Descriptors that connections from nodes may not use. A manager stops if it cannot open its next log segment.

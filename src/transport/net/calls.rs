@@ -185,7 +185,7 @@ impl<H: Handler> Net<H> {
             let Some(connection) = self.connections.get_mut(id) else { return true };
             let taken_back = connection.link.lanes.take_back(serial, stream);
             if !taken_back {
-                // Use the bulk lane, so that the cancellation cannot overtake its request.
+                // Do not queue the cancellation as urgent, or it could overtake its request.
                 connection.link.lanes.push(FrameKind::Cancel, 0, stream, Bytes::new());
                 self.mark_dirty(id);
             }
@@ -262,7 +262,8 @@ impl<H: Handler> Net<H> {
             connection.link.lanes.bulk_bytes() > bulk || connection.link.lanes.urgent_bytes() > urgent
         };
         if is_over(connection) {
-            // The excess may come from one busy turn, so flush and check again.
+            // The queue may be over its limit only because this iteration of the loop added many answers. Flush and
+            // check again.
             self.flush_one(id);
         }
         let Some(connection) = self.connections.get(id) else { return };

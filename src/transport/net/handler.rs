@@ -28,8 +28,8 @@ pub enum Demotion {
     /// The node was not demoted: its certificate expires later than any manager certificate that the store records for
     /// it.
     None,
-    /// The certificate is old, but the store does not know the Raft id. The node is refused as a peer, but is not told
-    /// that it was demoted.
+    /// The node may have been promoted again: its certificate predates the demotion, but the store does not know its
+    /// Raft id. The node is refused as a peer, but is not told that it was demoted.
     Perhaps,
     /// The node was demoted. It gives up its Raft membership when it is told.
     Certain,
@@ -148,7 +148,7 @@ pub trait Handler: Send {
     /// Handles a frame of Raft messages from a manager whose hello was accepted.
     fn raft(&mut self, from: NodeId, body: Bytes, out: &mut Outbox);
     /// Appends for a manager were dropped, because no connection was up or the send queue was full. Called once for
-    /// each frame, possibly thousands of times in a turn.
+    /// each frame, possibly thousands of times in one iteration of the loop.
     fn raft_dropped(&mut self, peer: NodeId);
     /// The first usable connection to a manager came up, whoever dialled.
     fn connected(&mut self, peer: NodeId, out: &mut Outbox);
@@ -165,21 +165,22 @@ pub trait Handler: Send {
     fn measured(&mut self, peer: NodeId, rtt_us: u64, clock_offset_ms: i64, ping: crate::base::codec::request::Ping);
     /// Returns this node's status for its pings and pongs. The loop fills in `sent_ns` and `wall_ms`.
     fn ping(&mut self) -> crate::base::codec::request::Ping;
-    /// Handles completions from other threads, in the order sent.
+    /// Handles messages from other threads, in the order sent.
     fn completed(&mut self, now: Instant, completions: Vec<Self::Completion>, out: &mut Outbox);
-    /// Called in every turn of the loop after all input has been delivered. Batched work belongs here.
+    /// Called in every iteration of the socket loop after all input has been delivered. Batched work belongs here.
     fn turn_ended(&mut self, now: Instant, out: &mut Outbox);
-    /// Called after the turn's output is written, just before the loop waits. The handler must now notify other threads
-    /// of any work queued for them since [`Handler::turn_ended`].
+    /// Called after an iteration's output is written, just before the loop waits. The handler must now notify other
+    /// threads of any work queued for them since [`Handler::turn_ended`].
     fn turn_written(&mut self) {}
     /// The latest time at which to call [`Handler::turn_ended`], even without input; `None` when nothing is pending.
     fn next_deadline(&self) -> Option<Instant>;
     /// Answers a GET on the `--http` listener with a status code, a content type and a body.
     fn http(&mut self, path: &str) -> (u16, &'static str, String);
-    /// Returns a node's current standing in the store. Called for every new connection and every request. After a
-    /// removal or demotion, [`Command::Judge`] makes the loop recheck open connections.
+    /// Returns whether the store lists a node as a manager, as a worker, as removed, or not at all. Called for every
+    /// new connection and every request. After a removal or demotion, [`Command::Judge`] makes the loop recheck open
+    /// connections.
     fn standing(&self, node: NodeId) -> Standing;
-    /// Classifies a node that connects as a manager although the store lists it as a worker.
+    /// Decides whether a node was demoted, if it connects as a manager although the store lists it as a worker.
     fn demotion(&self, node: NodeId, shown: ManagerClaim) -> Demotion {
         let _ = (node, shown);
         Demotion::Certain
@@ -205,7 +206,7 @@ pub enum Command {
         end: bool,
     },
     /// Send each body as a [`Command::Answer`] without `end`. Batched, because a thousand watchers may each get several
-    /// changes in one turn.
+    /// changes in one iteration of the loop.
     Parts {
         /// The stream of the request.
         stream: StreamId,
@@ -386,7 +387,7 @@ mod tests {
             Command::Raft { to: NodeId(1), body: body.to_vec(), urgent: false },
         ];
         let reply = Reply::Answer { body, end: true };
-        // Bytes in a vector are printed as numbers.
+        // `Debug` prints a byte vector as numbers, so look for the secret in that form too.
         let numbers = format!("{:?}", MARKER.as_bytes());
         for shown in [format!("{incoming:?}"), format!("{:?}", Outbox { commands }), format!("{reply:?}")] {
             assert!(!shown.contains(MARKER) && !shown.contains(&numbers[1..20]), "{shown}");

@@ -57,7 +57,7 @@ pub(super) struct Received {
 pub(super) struct Sent {
     /// Bytes written to the socket.
     pub raw: usize,
-    /// Frames taken from the lanes.
+    /// Frames taken from the send queues.
     pub frames: u64,
     /// The number of system calls made.
     pub calls: u64,
@@ -86,7 +86,8 @@ impl Link {
         Self {
             socket,
             tls: tls.map(|mut tls| {
-                // `flush` bounds the buffer instead: it adds no data while TLS has unsent output.
+                // Lift rustls's buffer limit. `flush` bounds the buffer instead: it adds no data while TLS has unsent
+                // output.
                 tls.set_buffer_limit(None);
                 Box::new(tls)
             }),

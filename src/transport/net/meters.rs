@@ -55,7 +55,7 @@ pub(super) struct Meters {
     pub evicted: Counter,
     /// Stream parts that exceeded their credit, which is a bug in the handler or on the other side.
     pub over_credit: Counter,
-    /// Requests that did not pass the route table or a limit.
+    /// Requests refused because the caller may not make the call, or because they exceed a limit.
     pub refused_requests: Counter,
 }
 

@@ -5,7 +5,7 @@
 //! [`NetHandle`], through which they send completions to the handler and Raft messages directly to a peer. [`channel`]
 //! creates the handle before the loop runs, so threads that need each other can be wired in any order.
 //!
-//! # A turn
+//! # A turn: one iteration of the loop
 //!
 //! The loop waits for sockets. Then it accepts connections, reads what is readable and dispatches every frame, takes
 //! what other threads sent, runs due timers, calls `turn_ended` once, and writes once to each connection with new
@@ -30,7 +30,7 @@
 //! The store decides what a caller may do. [`handler::Handler::standing`] is consulted for every connection and every
 //! request, both for the caller and for a node on whose behalf a manager calls. A demoted node's manager certificate
 //! counts as a worker's: it is valid for calls, but not for a link. On [`handler::Command::Judge`], a removed or
-//! demoted node loses what it has open, whichever side dialled.
+//! demoted node loses its open connections, whichever side dialled.
 //!
 //! A connection ends when its certificate expires or its root is no longer trusted. When this node gets new roots
 //! ([`Credentials::replace`]), it closes the connections that would now fail a handshake. There is one exception.
@@ -66,11 +66,11 @@
 //! | time to authenticate, and idle time of callers that do not | the connection is closed |
 //! | handshakes in a turn | the rest wait for the next turn; authenticated connections do not wait |
 //!
-//! Each connection has two lanes. Votes, heartbeats and their responses, pings, pongs and credit overtake appends and
-//! answers, but only between frames. The kernel may buffer at most 128 KiB of unsent data, because nothing can overtake
-//! what it has buffered. While one connection to a manager is full, votes and heartbeats use the other. Otherwise a
-//! frame of a megabyte, which takes seconds on a slow line, would depose the leader that sends it. A manager that is
-//! still receiving such a frame does not count as silent, although it cannot answer yet.
+//! Each connection has two send queues (lanes). Votes, heartbeats and their responses, pings, pongs and credit overtake
+//! appends and answers, but only between frames. The kernel may buffer at most 128 KiB of unsent data, because nothing
+//! can overtake what it has buffered. While one connection to a manager is full, votes and heartbeats use the other.
+//! Otherwise a frame of a megabyte, which takes seconds on a slow line, would depose the leader that sends it. A
+//! manager that is still receiving such a frame does not count as silent, although it cannot answer yet.
 //!
 //! # Not here
 //!

@@ -18,8 +18,8 @@ use crate::base::types::NodeId;
 
 /// How long the redial after a loss may take before the loss is reported.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
-/// The retry delay for a probe that failed without being refused. A dying process closes its sockets one by one, so the
-/// probe may have entered the backlog of a listener that was about to close.
+/// The retry delay for a probe (the redial after a lost connection) that failed without being refused. A dying process
+/// closes its sockets one by one, so the probe may have entered the backlog of a listener that was about to close.
 const PROBE_RETRY: Duration = Duration::from_millis(5);
 /// The pause after the first failed dial; doubles up to [`MAX_PAUSE`].
 const MIN_PAUSE: Duration = Duration::from_millis(50);
@@ -90,7 +90,8 @@ struct Peer {
     inbound: Option<(ConnectionId, Instant)>,
     /// The handler was told that this peer is connected.
     reported: bool,
-    /// The deadline for reporting the loss of the last connection. Set while a probe runs.
+    /// The deadline for reporting the loss of the last connection. Set while a redial checks whether the peer's process
+    /// is gone.
     probe: Option<Instant>,
     last_probe: Option<Instant>,
     pause: Duration,
@@ -241,8 +242,8 @@ impl Peers {
             peer.pause = MIN_PAUSE;
         }
         if peer.outbound.is_none() && peer.inbound.is_none() && peer.reported {
-            // Do not repeat a recent probe, unless the peer was really up since: a process may be killed twice in a
-            // second.
+            // Skip the immediate redial if there was one recently, unless the peer has had a healthy connection since:
+            // a process may be killed twice in a second.
             let again =
                 lived < MIN_HEALTHY_LIFETIME && peer.last_probe.is_some_and(|last| now.since(last) < STABLE_LIFETIME);
             if peer.addr.is_some() && !again {
@@ -260,7 +261,8 @@ impl Peers {
                 && was_inbound
                 && now < until
             {
-                // A hello may be read after its sender has died. It does not answer the probe, so the probe continues.
+                // The connection that just closed may have come from a hello that was read after its sender died. It
+                // did not prove the peer alive, so keep redialling to learn whether the process is gone.
                 peer.probe = Some(until);
                 if let Dialling::Paused { until } = &mut peer.dialling {
                     *until = (now + PROBE_RETRY).min(*until);

@@ -11,14 +11,14 @@
 //! * Once a change may have been proposed anywhere, its caller gets a definite outcome or `Unknown`. Before that, the
 //!   caller never gets `Unknown`.
 //! * A linearizable read, or a refusal based on the store, is sent only after a ReadIndex round that began after the
-//!   request arrived. Requests of one turn of the loop share a round; later requests use a later round.
+//!   request arrived. Requests of one iteration of the socket loop share a round; later requests use a later round.
 //! * A forwarded call is never forwarded again.
 //! * Callers' updates of one object are proposed one at a time, in order of arrival. An update that names no version is
 //!   therefore not refused because of concurrent callers.
-//! * Lists take milliseconds, so at most two are served in each turn of the loop.
+//! * Lists take milliseconds, so at most two are served in each iteration of the socket loop.
 //! * Under heavy write load, connections that only read are delayed by up to 50 ms before their ReadIndex round.
-//! * A stream never exceeds its receiver's credit. It keeps only its position in the store's ring and a bounded buffer.
-//!   When 100 or more streams have changes to send, they may wait 30 to 60 ms to batch further changes.
+//! * A stream never exceeds its receiver's credit. It keeps only its position in the store's buffer of events and a
+//!   bounded buffer. When 100 or more streams have changes to send, they may wait 30 to 60 ms to batch further changes.
 //!
 //! Not here: what a request means ([`Responder`]), who may make it ([`super::routes`]), bytes on sockets.
 //!
@@ -84,7 +84,7 @@ pub(super) const REPLY_MARGIN: Duration = Duration::from_millis(100);
 /// How long a joiner may take to answer on the address it gave.
 const BACK_DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most slow requests served in one turn of the loop.
+/// The most slow requests served in one iteration of the socket loop.
 const LONG_PER_TURN: usize = 2;
 
 /// A request's sequence number, in order of arrival.
@@ -94,11 +94,11 @@ type Key = u64;
 struct Pending {
     incoming: Incoming,
     phase: Phase,
-    /// Rebuilds of the write so far.
+    /// How many times the write's change was rebuilt after a conflict.
     attempt: u32,
     /// A ReadIndex round that began after the request arrived has been applied.
     confirmed: bool,
-    /// An earlier pass may have taken effect.
+    /// An earlier attempt to serve or forward the request may have taken effect.
     in_doubt: bool,
 }
 
@@ -110,7 +110,8 @@ enum Phase {
     Long,
     /// Waits for a leader, and at least until the given time.
     Held(Instant),
-    /// Waits for the ReadIndex round that starts at the end of this turn, or of a later turn if throttled.
+    /// Waits for the ReadIndex round that starts at the end of this iteration of the socket loop, or of a later one if
+    /// reads are throttled.
     Gathered,
     /// Waits for its ReadIndex round to complete.
     Reading(#[cfg_attr(not(debug_assertions), allow(dead_code, reason = "for the invariants of debug builds"))] Token),
@@ -217,7 +218,7 @@ impl<S: Responder> Requests<S> {
         self.len() > self.streams.sessions()
     }
 
-    /// Marks a session as having output, so that it is pulled at the end of the turn.
+    /// Marks a session as having output, so that the output is sent at the end of this iteration of the socket loop.
     pub(crate) fn wake(&mut self, stream: StreamId) {
         self.streams.wake(stream);
     }
@@ -230,7 +231,8 @@ impl<S: Responder> Requests<S> {
     /// The latest time at which to send [`Event::TurnEnded`], even without other events.
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.gathered.is_empty() || !self.long.is_empty() {
-            // Work is left: it was queued after the turn ended (by a Raft result, say), or exceeded the turn's quota.
+            // Ask to run again at once. Work was queued after `TurnEnded` (by a Raft result, say), or exceeded the
+            // quota of one iteration.
             return Some(Instant::default());
         }
         let timer = self.timers.first().map(|(at, _)| *at);

@@ -1,8 +1,8 @@
 //! The route table: for each call, who may make it, where it is served, how large it may be and how long it may take.
 //!
 //! The socket loop calls [`check`] or [`check_forwarded`] before it dispatches a request, and [`deadline`] for the
-//! timeout. The requests machine calls [`route`] to learn where to serve it. The caller's role comes from the store
-//! ([`Caller::acting`]) as well as from its certificate. Calls are authorized nowhere else.
+//! timeout. The `Requests` state machine calls [`route`] to learn where to serve it. The caller's role comes from the
+//! store ([`Caller::acting`]) as well as from its certificate. Calls are authorized nowhere else.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The event loop of the `net` thread. One turn runs from polling the sockets to the last write.
+//! The event loop of the `net` thread. One iteration (a *turn*) runs from polling the sockets to the last write.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
@@ -70,7 +70,8 @@ impl Credentials {
         Self(Arc::new(Shared { settings: RwLock::new(settings), changes: AtomicU64::new(0) }))
     }
 
-    /// Replaces the settings. Over its next turns, the loop closes every connection that would now fail a handshake.
+    /// Replaces the settings. Over its next iterations, the loop closes every connection that would now fail a
+    /// handshake.
     ///
     /// Links between managers must survive a root rotation. So when the certificate's issuer changes, the loop redials
     /// every peer, and closes each old link only after the new one is up.
@@ -104,7 +105,7 @@ pub struct Limits {
     pub local: usize,
     /// HTTP exchanges at a time; the oldest is closed when more come.
     pub http: usize,
-    /// Connections accepted in one turn of the loop from one listener.
+    /// Connections accepted in one iteration of the socket loop from one listener.
     pub accept_burst: usize,
     /// Requests of one connection that are open at a time; more are refused.
     pub streams: usize,
@@ -153,13 +154,14 @@ impl Default for Limits {
 const RAFT_QUEUE: usize = 4096;
 /// The most bytes of appends queued for the loop.
 const RAFT_QUEUE_BYTES: usize = 32 << 20;
-/// The most incoming handshakes advanced in one turn. Each costs about 0.25 ms.
+/// The most incoming handshakes advanced in one iteration of the loop. Each costs about 0.25 ms.
 const HANDSHAKES_PER_TURN: usize = 8;
-/// The most anonymous connections read in one turn. Each gets a single read.
+/// The most anonymous connections read in one iteration of the loop. Each gets a single read.
 const ANONYMOUS_READS_PER_TURN: usize = 8;
-/// The time budget for reads in one turn: a quarter of the heartbeat interval, and enough for hundreds of busy clients.
+/// The time budget for socket reads in one iteration of the loop: a quarter of the heartbeat interval, and enough for
+/// hundreds of busy clients.
 const READ_BUDGET: Duration = Duration::from_millis(50);
-/// The most completions handled in one turn.
+/// The most messages from other threads that are handled in one iteration of the loop.
 const COMPLETIONS: usize = 8192;
 /// The command buffer is reused if its capacity is at most this.
 const COMMANDS_KEPT: usize = 256;
@@ -336,7 +338,7 @@ pub(super) struct Net<H: Handler> {
     pub handler: H,
     pub out: Outbox,
     pub inbox: NetInbox<H::Completion>,
-    /// The time at which this turn began.
+    /// The time at which this iteration of the loop began.
     pub now: Instant,
     pub connections: Connections,
     pub listeners: Listeners,
@@ -349,15 +351,16 @@ pub(super) struct Net<H: Handler> {
     pub attempts: HashMap<u64, Option<ConnectionId>>,
     pub resolver: Resolver,
     pub calls: HashMap<u64, OutgoingCall>,
-    /// Replies to calls that failed immediately. They are delivered once per turn, so that a handler that retries at
-    /// once cannot starve the loop.
+    /// Replies to calls that failed immediately. They are delivered once per iteration, so that a handler that retries
+    /// at once cannot starve the loop.
     pub deferred: VecDeque<(u64, Reply)>,
     pub timers: BTreeSet<(Instant, Timer)>,
     /// When the next pings are due; `None` without links.
     pub pings_due: Option<Instant>,
     /// Connections with input to read.
     pub ready: Vec<ConnectionId>,
-    /// The last turn used up its read budget, so the next turn reads managers first.
+    /// The loop's last iteration ran out of time for reading sockets, so the next one reads managers' connections
+    /// first.
     pub read_cut_short: bool,
     pub dirty: Vec<ConnectionId>,
     pub raw: Vec<u8>,
@@ -447,7 +450,7 @@ impl<H: Handler> Net<H> {
         self.end();
     }
 
-    /// Runs one turn of the loop, after polling.
+    /// Runs one iteration of the socket loop, after polling.
     fn turn(&mut self) {
         self.apply_credentials();
         self.accept();
@@ -462,7 +465,8 @@ impl<H: Handler> Net<H> {
         self.handler.turn_ended(self.now, &mut self.out);
         self.settle();
         if self.has_inbox() {
-            // Other stages have already replied, possibly inline on this thread.
+            // Raft or the store's writer has already replied, possibly by running on this thread. Handle the replies
+            // before flushing.
             self.take_inbox();
             self.settle();
         }
@@ -482,9 +486,9 @@ impl<H: Handler> Net<H> {
 
     /// Reads the ready connections.
     ///
-    /// Handshakes are expensive and unauthenticated, so only a few advance in each turn. Those that need one more step
-    /// come first, then the newest: the oldest are evicted next, which would waste the work. Anonymous connections are
-    /// read last, also a few in each turn.
+    /// Handshakes are expensive and anyone can start one, so only a few advance in each iteration of the loop. Those
+    /// that need one more step come first, then the newest: the oldest are evicted next, which would waste the work.
+    /// Anonymous connections are read last, also a few at a time.
     fn read_ready(&mut self) {
         let (mut handshakes, mut strangers) = (Vec::new(), Vec::new());
         let mut ready = std::mem::take(&mut self.ready);
@@ -504,12 +508,12 @@ impl<H: Handler> Net<H> {
                 self.read(id);
             }
             if self.has_read_long() {
-                // Never favour managers in two consecutive turns, or other connections could starve.
+                // Never favour managers in two consecutive iterations, or other connections could starve.
                 self.read_cut_short = !managers_first;
                 break;
             }
         }
-        // In the next turn, unread connections go before those that were read and have more input.
+        // In the next iteration, unread connections go before those that were read and have more input.
         self.ready.splice(0..0, ready);
         // The handshakes with the highest priority sort last.
         handshakes.sort_unstable();
@@ -523,7 +527,8 @@ impl<H: Handler> Net<H> {
         strangers.into_iter().for_each(|id| self.read(id));
     }
 
-    /// Whether this turn has used up its read budget. Reading longer would delay heartbeats.
+    /// Whether this iteration of the loop has used up its time for reading sockets. Reading longer would delay
+    /// heartbeats.
     pub(super) fn has_read_long(&self) -> bool {
         monotonic().since(self.now) > READ_BUDGET
     }
@@ -650,7 +655,7 @@ impl<H: Handler> Net<H> {
         }
     }
 
-    /// Schedules a connection to be flushed at the end of the turn.
+    /// Schedules a connection to be flushed at the end of this iteration of the loop.
     pub(super) fn mark_dirty(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id)
             && !connection.dirty

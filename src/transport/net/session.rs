@@ -32,7 +32,7 @@ mod trust;
 
 use handshake::{demoted, removed, unknown};
 
-/// The most reads of one connection in one turn, so that an endless sender cannot starve the others.
+/// The most reads of one connection in one iteration of the loop, so that an endless sender cannot starve the others.
 const READS: usize = 16;
 
 impl<H: Handler> Net<H> {

@@ -91,7 +91,7 @@ pub(super) struct Lanes {
     urgent_bytes: usize,
     bulk: VecDeque<Frame>,
     bulk_bytes: usize,
-    /// The number of bulk frames ever queued. `handed_on` counts those passed to the socket.
+    /// The number of bulk (non-urgent) frames ever queued. `handed_on` counts those passed to the socket.
     queued: u64,
     handed_on: u64,
 }

@@ -21,7 +21,8 @@ impl<S: Responder> Requests<S> {
         let changes = routes::route(pending.incoming.call).changes;
         let waits_for_leader = matches!(pending.phase, Phase::Held(_) | Phase::Gathered | Phase::Reading(_));
         let known_cause = self.leadership.no_majority.as_ref().filter(|_| waits_for_leader);
-        // The forwarded call may have timed out just before the request itself.
+        // Count a request that may have reached the leader as still under way: its forwarded call may have timed out
+        // just before the request itself.
         let was_passed_on = pending.in_doubt && self.leadership.leader.is_some();
         let under_way =
             was_passed_on || matches!(pending.phase, Phase::Proposed { .. } | Phase::Ordered(_) | Phase::Forwarded(..));
@@ -78,10 +79,10 @@ impl<S: Responder> Requests<S> {
         }
     }
 
-    /// Refuses with a definite status, which holds regardless of earlier passes.
+    /// Refuses with a definite status, which holds whatever earlier attempts at the request did.
     pub(super) fn finish_refused(&mut self, key: Key, mut status: Status, effects: &mut Vec<Effect>) {
         if let Some(pending) = self.remove(key) {
-            // An earlier pass may have taken effect. On a plain `FORGOTTEN`, the client would consider its change id
+            // An earlier attempt may have taken effect. On a plain `FORGOTTEN`, the client would consider its change id
             // unused and repeat the write under a new id.
             if pending.in_doubt && status.message == FORGOTTEN {
                 status.message = format!("an answer was lost, and {FORGOTTEN}");
@@ -90,13 +91,14 @@ impl<S: Responder> Requests<S> {
         }
     }
 
-    /// Refuses with a status that describes only the last pass. If an earlier pass may have taken effect, the caller
-    /// gets `Unknown` instead.
+    /// Refuses with a status that describes only the last attempt. If an earlier attempt may have taken effect, the
+    /// caller gets `Unknown` instead.
     pub(super) fn refuse(&mut self, key: Key, status: Status, effects: &mut Vec<Effect>) {
         let Some(pending) = self.requests.get(&key) else { return };
         let says_nothing_was_done = match status.code {
             Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted => true,
-            // Every pass dials the joiner again. A failed dial does not undo an earlier pass.
+            // Every attempt at a join first dials the joining node. If that dial fails, an earlier attempt may still
+            // have added the node.
             Code::FailedPrecondition => pending.incoming.call == Call::Join,
             _ => false,
         };

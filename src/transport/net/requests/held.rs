@@ -63,8 +63,8 @@ impl<S: Responder> Requests<S> {
         }
     }
 
-    /// Reroutes the idempotent requests that were forwarded to a former leader. That manager may be partitioned, and
-    /// the requests would then time out.
+    /// Reroutes the idempotent requests that were forwarded to a former leader. The former leader may be partitioned,
+    /// and the requests would then time out.
     fn leave_old_leader(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let leader = self.leadership.leader;
         if leader.is_none() {
@@ -117,7 +117,7 @@ impl<S: Responder> Requests<S> {
         self.leadership.serving && self.leadership.leader == Some(self.node_id)
     }
 
-    /// Whether a leader is known. This manager counts only once it is serving.
+    /// Whether a leader is known. This manager counts as leader only once it has applied its term's first entry.
     pub(super) fn knows_leader(&self) -> bool {
         self.leadership.leader.is_some_and(|leader| leader != self.node_id || self.leadership.serving)
     }

@@ -1,4 +1,4 @@
-//! The events and effects of the requests machine, and the trait through which it serves requests.
+//! The events and effects of the `Requests` state machine, and the trait through which it serves requests.
 
 use bytes::Bytes;
 
@@ -25,7 +25,8 @@ pub trait Responder: Send {
     /// ReadIndex round that began after the request arrived has been applied here.
     fn decide(&mut self, request: &Incoming, attempt: u32, confirmed: bool) -> Step<Self::Stream>;
 
-    /// Whether [`Self::decide`] would take milliseconds. Only a few such requests are served in each turn of the loop.
+    /// Whether [`Self::decide`] would take milliseconds. Only a few such requests are served in each iteration of the
+    /// socket loop.
     fn takes_long(&self, request: &Incoming, confirmed: bool) -> bool {
         let _ = (request, confirmed);
         false
@@ -48,7 +49,8 @@ pub trait Responder: Send {
     /// the store has room to keep them.
     fn news(&mut self, may_wait: bool) -> Option<Self::News>;
 
-    /// Whether these changes require pulling the stream. Called with every batch for every stream except sessions.
+    /// Whether these changes may give the stream something to send. Called with every batch for every stream except
+    /// sessions.
     fn has_news(&self, news: &Self::News, stream: &mut Self::Stream) -> bool;
 
     /// Whether the stream has buffered the changes that it needs, so that a later pull loses nothing.
@@ -80,11 +82,11 @@ pub enum Step<W> {
     Propose(Change),
     /// Build the change again, as the next attempt.
     Rebuild,
-    /// Pass this order to Raft.
+    /// Pass this administrative request to Raft.
     Raft(Order),
     /// Open a stream of answers, which is pulled as the receiver's credit allows.
     Stream(W),
-    /// The node answers this call itself, and this machine forgets it.
+    /// The node's handler answers this call, and the `Requests` state machine stops tracking it.
     Elsewhere,
 }
 
@@ -95,7 +97,8 @@ pub enum Pull {
     Part(Bytes),
     /// The next part is larger than the available credit.
     Full,
-    /// The search used up its time slice without a result. Pull again in the next turn.
+    /// The search for matching objects used up its time slice without a result. Pull again in the socket loop's next
+    /// iteration.
     Searching,
     /// There is nothing to send until the store changes, or until the given time.
     Idle(Option<Instant>),
@@ -105,10 +108,10 @@ pub enum Pull {
     End(Status),
 }
 
-/// An input of the requests machine.
+/// An input of the `Requests` state machine.
 #[derive(Debug)]
 pub enum Event {
-    /// A request arrived and passed the route table.
+    /// A request arrived, and its caller is authorized to make it.
     Request(Incoming),
     /// The caller cancelled the request, or disconnected.
     Cancelled(StreamId),
@@ -138,10 +141,10 @@ pub enum Event {
         /// The token of the round.
         token: Token,
     },
-    /// Raft executed or refused an order. After `Unavailable` the order had no effect; after `Unknown` it may have had
-    /// one.
+    /// Raft executed or refused an administrative request. After `Unavailable` the request had no effect; after
+    /// `Unknown` it may have had one.
     RaftResult {
-        /// The token of the order.
+        /// The token from [`Effect::Raft`].
         token: Token,
         /// The answer's envelope, or the reason for the refusal.
         result: Result<Bytes, Status>,
@@ -152,7 +155,8 @@ pub enum Event {
     StoreMoved,
     /// This many changes were applied here while the leader is another manager on the same host.
     WrittenNearby(usize),
-    /// All input of this turn of the loop has been delivered, or [`super::Requests::next_deadline`] has passed.
+    /// All input of this iteration of the socket loop has been delivered, or [`super::Requests::next_deadline`] has
+    /// passed.
     TurnEnded,
 }
 
@@ -191,8 +195,8 @@ pub enum NotProposed {
     Overloaded,
 }
 
-/// An output of the requests machine. Its `Debug` form shows only the lengths of bodies and commands, which may be
-/// secret.
+/// An output of the `Requests` state machine. Its `Debug` form shows only the lengths of bodies and commands, which may
+/// be secret.
 #[derive(Clone)]
 pub enum Effect {
     /// Send a single answer, or the last part of a stream.
@@ -228,11 +232,11 @@ pub enum Effect {
         /// Comes back with the result.
         token: Token,
     },
-    /// Pass an order to Raft; ends in [`Event::RaftResult`].
+    /// Pass an administrative request to Raft; ends in [`Event::RaftResult`].
     Raft {
         /// Comes back with the result.
         token: Token,
-        /// The order to execute.
+        /// The request, such as a join or a leadership transfer.
         order: Order,
     },
     /// Forward a call to the leader; ends in [`Event::Replied`].
@@ -265,7 +269,7 @@ pub enum Effect {
         /// The joiner's advertised `host:port`.
         addr: String,
     },
-    /// The node answers this request itself.
+    /// Pass the request to the node's handler, which answers it.
     Elsewhere(Incoming),
 }
 
@@ -320,7 +324,7 @@ pub struct Limits {
     pub strangers: usize,
     /// Open streams, not counting node sessions.
     pub streams: usize,
-    /// Nodes' sessions. A node that runs tasks has two.
+    /// Open session streams of nodes. A node that runs tasks has two: its session and its assignments.
     pub sessions: usize,
 }
 

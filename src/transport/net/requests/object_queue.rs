@@ -1,8 +1,8 @@
 //! Updates of one object, one at a time.
 //!
-//! An update is built from the current object, and apply accepts it only if the object is unchanged. Of many concurrent
-//! updates only the first would succeed, and the others would be rebuilt and conflict again. So the update in flight
-//! holds a lock on its object, and other requests are decided only after its outcome.
+//! An update is built from the current object, and the store accepts it only if the object is unchanged. Of many
+//! concurrent updates only the first would succeed, and the others would be rebuilt and conflict again. So the update
+//! in flight holds a lock on its object, and other requests are decided only after its outcome.
 
 use super::*;
 
@@ -55,7 +55,8 @@ impl<S: Responder> Requests<S> {
         let Some((object, mut waiting)) = lock else { return };
         while let Some(key) = waiting.pop_first() {
             if let Some(behind) = self.locks.get_mut(&object) {
-                // The lock was only just taken and its queue is empty, so `append` merely moves the tree.
+                // A resumed request has taken the lock, so queue the rest behind it. Its queue is still empty, so
+                // `append` is cheap.
                 waiting.insert(key);
                 behind.append(&mut waiting);
                 return;

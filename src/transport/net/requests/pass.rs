@@ -1,10 +1,11 @@
-//! One pass of a request: routes it, asks the [`Responder`], and starts the resulting step.
+//! One attempt (pass) at a request: routes the request, asks the [`Responder`], and starts the resulting step.
 //!
 //! A retry begins a new pass. The request remembers whether an earlier pass may have taken effect.
 
 use super::*;
 
-/// Allows for stale sessions: a session whose connection broke silently stays open until the loss is detected.
+/// The most open sessions of one node. The limit allows for stale ones: a session whose connection broke silently stays
+/// open until the loss is detected.
 const SESSIONS_PER_NODE: usize = 8;
 
 impl<S: Responder> Requests<S> {
@@ -37,7 +38,7 @@ impl<S: Responder> Requests<S> {
         self.place(now, key, effects);
     }
 
-    /// Begins a pass: serves the request locally or forwards it to the leader.
+    /// Begins an attempt: serves the request locally or forwards it to the leader.
     pub(super) fn place(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         let leads = self.serves_as_leader();
         let Some(pending) = self.requests.get_mut(&key) else { return };
@@ -143,7 +144,8 @@ impl<S: Responder> Requests<S> {
         }
     }
 
-    /// Adds the request to the ReadIndex round that starts at the end of the turn, unless it is throttled.
+    /// Adds the request to the ReadIndex round that starts at the end of this iteration of the socket loop, unless the
+    /// request is throttled.
     fn gather(&mut self, now: Instant, key: Key, effects: &mut Vec<Effect>) {
         if !self.knows_leader() {
             return self.hold(now, key, now, effects);
@@ -160,8 +162,8 @@ impl<S: Responder> Requests<S> {
 
     fn propose(&mut self, key: Key, change: Change, effects: &mut Vec<Effect>) {
         let object = change.written();
-        // Only `Write` calls lock. A node's request changes its own object, which is uncontended, and deciding it twice
-        // would count twice against the node's rate limit.
+        // Only `Write` calls take the object's update lock. A node's request changes its own object, which is
+        // uncontended, and deciding it twice would count twice against the node's rate limit.
         let is_write = self.requests.get(&key).is_some_and(|pending| pending.incoming.call == Call::Write);
         let lock = object_queue::changed(&change).filter(|_| is_write);
         let bytes = self.commands.encode(&Command::Change(change));
@@ -209,8 +211,8 @@ impl<S: Responder> Requests<S> {
     }
 }
 
-/// Builds the call that forwards an order to the leader. A leave must name the leaving manager, or the leader would
-/// remove itself.
+/// Builds the call that forwards an administrative request to the leader. A leave must name the leaving manager, or the
+/// leader would remove itself.
 fn call_for(order: &Order, request: &Incoming) -> (Call, Bytes) {
     match *order {
         Order::Leave { node_id, force, .. } => (Call::Leave, envelope::encode(&LeaveRequest { node_id, force }).into()),

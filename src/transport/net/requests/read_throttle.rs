@@ -28,7 +28,8 @@ use crate::transport::net::handler::ConnectionId;
 pub(super) struct ReadThrottle {
     /// For each connection, the time of its last read and the number of consecutive reads.
     streaks: FxHashMap<ConnectionId, (Instant, u32)>,
-    /// The start of the current window, and the writes in it that queued or came from a leader on this host.
+    /// The start of the current measuring window, and a count of its writes that signal load: those that queued behind
+    /// others, or came from a leader on this host.
     write_window: (Instant, usize),
     throttled_until: Instant,
     /// Writes that have arrived since reads were last released.
@@ -48,7 +49,7 @@ impl ReadThrottle {
     pub fn write(&mut self, now: Instant, connection: ConnectionId, under_way: usize) {
         self.streaks.remove(&connection);
         self.writes = self.writes.saturating_add(1);
-        // A write forwarded to a leader on this host is counted later, in `written_nearby`.
+        // Skip a write that goes to a leader on this host: it is counted once applied, in `written_nearby`.
         if now >= self.nearby_until {
             self.count_queued_writes(now, usize::from(under_way >= QUEUE));
         }
@@ -111,15 +112,18 @@ impl ReadThrottle {
 
 /// A connection with more consecutive reads than this counts as flooding.
 const STREAK: u32 = 64;
-/// A longer gap between two reads ends a streak. It exceeds the time needed to delay and answer a read.
+/// A longer gap between two reads resets a connection's count of consecutive reads. It exceeds the time needed to delay
+/// and answer a read.
 const PAUSE: Duration = Duration::from_millis(200);
-/// All streaks are reset at this many tracked connections, including closed ones. Twice the local socket's limit.
+/// All counts of consecutive reads are reset at this many tracked connections, including closed ones. Twice the local
+/// socket's limit.
 const CONNECTIONS: usize = 8192;
 /// A write counts as queued if at least this many others are in flight.
 const QUEUE: usize = 16;
 /// This many queued writes within [`THROTTLE_WINDOW`] (5,000 a second) turn throttling on for the same duration.
 const BUSY_WRITES: usize = 250;
-/// A read costs a third to a half of a write's CPU time, so this ratio leaves reads under 5 % of the CPU.
+/// A delayed read waits for this many writes. A read costs a third to a half of a write's CPU time, so this ratio
+/// leaves reads under 5 % of the CPU.
 const WRITES_PER_READ: usize = 12;
 /// The longest that a read is delayed before its ReadIndex round.
 const THROTTLE_WINDOW: Duration = Duration::from_millis(50);

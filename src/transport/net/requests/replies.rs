@@ -1,5 +1,5 @@
-//! Handles the results that requests wait for: of forwarded calls, joiner checks, proposals, Raft orders and ReadIndex
-//! rounds.
+//! Handles the results that requests wait for: of forwarded calls, joiner checks, proposals, administrative Raft
+//! requests and ReadIndex rounds.
 
 use super::*;
 
@@ -56,7 +56,9 @@ impl<S: Responder> Requests<S> {
                 Code::Unavailable => self.hold(now, key, again, effects),
                 Code::Unknown if route.repeatable && !status.hopeless => {
                     pending.in_doubt = true;
-                    // A leader that timed out would append the same change again, so retry only if the leader changes.
+                    // Close to the deadline, `Unknown` means that the leader timed the request out. A retry would make
+                    // that leader append the same change again, so hold the request until the leader changes or the
+                    // deadline passes.
                     let end = pending.incoming.deadline;
                     let again = if end.since(now) <= REPLY_MARGIN { end + RETRY_PAUSE } else { again };
                     self.hold(now, key, again, effects);
@@ -108,7 +110,7 @@ impl<S: Responder> Requests<S> {
         match result {
             Ok(body) => self.finish_answered(key, body, effects),
             Err(status) if status.hopeless => self.refuse(key, status, effects),
-            // The order had no effect, so it can be retried at the current leader.
+            // The request had no effect, so it can be retried at the current leader.
             Err(status) if status.code == Code::Unavailable => self.hold(now, key, now + RETRY_PAUSE, effects),
             Err(status) if status.code == Code::Unknown && repeatable => {
                 pending.in_doubt = true;

@@ -23,15 +23,18 @@ use crate::base::types::NodeId;
 use crate::base::types::error::{Code, Status};
 use crate::transport::net::handler::StreamId;
 
-/// The most parts of one stream in one turn, so that a watcher that is catching up does not delay others.
+/// The most parts that one stream sends in one iteration of the socket loop, so that a watcher that is catching up does
+/// not delay others.
 const PARTS_PER_TURN: usize = 64;
-/// The most pulls in one turn, at 1 to 2 µs each. Thousands of sessions that are due together take several turns.
+/// The most calls of [`Responder::pull`] in one iteration of the socket loop, at 1 to 2 µs each. Thousands of sessions
+/// that are due together take several iterations.
 const PULLS_PER_TURN: usize = 1024;
-/// A soft limit on the bytes that all streams send in one turn.
+/// A soft limit on the bytes that all streams send in one iteration of the socket loop.
 const BYTES_PER_TURN: usize = 1 << 20;
-/// The most pulls in one turn from streams that scan an old state. Each takes up to a third of a millisecond.
+/// The most calls of [`Responder::pull`], per iteration of the socket loop, for streams that scan a snapshot of the
+/// store. Each takes up to a third of a millisecond.
 const SEARCHES_PER_TURN: usize = 16;
-/// A round of sends to at least this many streams is followed by a pause.
+/// After changes were sent to at least this many streams at once, sending pauses so that further changes are batched.
 const MIN_STREAMS_FOR_PAUSE: u32 = 100;
 /// The pause after a round of sends, per stream in the round: about twice the cost of a send.
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(30);
@@ -49,11 +52,11 @@ pub(super) struct Streams<W> {
     by_node: BTreeMap<NodeId, usize>,
     /// The streams to pull, because they got credit, have changes to send, or their timer fired.
     ready: BTreeSet<StreamId>,
-    /// The stream at which the last turn ran out of budget. The next turn starts there.
+    /// The stream at which the last call of `pull` ran out of budget. The next call starts there.
     first: Option<StreamId>,
     /// The store has changed since changes were last distributed.
     moved: bool,
-    /// Distributing some changes was deferred until the pause ends.
+    /// Some store changes have not been offered to the streams yet, and wait until the pause between sends ends.
     changes_deferred: bool,
     /// The streams with buffered changes, to be pulled when the pause ends.
     collecting: BTreeSet<StreamId>,
@@ -168,7 +171,7 @@ impl<W> Streams<W> {
     }
 
     /// Offers the store's changes to the streams. Most watchers match few changes, so a stream with a timer and no
-    /// match is not pulled. Otherwise a thousand watchers would fill a turn with bookkeeping.
+    /// match is not pulled. Otherwise a thousand watchers would keep the socket loop busy with bookkeeping.
     fn distribute_changes<S: Responder<Stream = W>>(&mut self, service: &mut S, is_paused: bool) {
         self.changes_deferred = false;
         if self.open.is_empty() {
@@ -179,7 +182,8 @@ impl<W> Streams<W> {
             return;
         };
         for (stream, streaming) in &mut self.open {
-            // Call this for blocked streams too: a source may rely on it instead of reading the store.
+            // Call `has_news` even for a stream without credit: its source may take the changes from this call instead
+            // of reading the store.
             let has_news = service.has_news(&news, &mut streaming.source);
             if !streaming.is_full && (has_news || streaming.wake.is_none()) {
                 let set = if service.can_wait(&streaming.source) { &mut self.collecting } else { &mut self.ready };
@@ -198,7 +202,8 @@ impl<W> Streams<W> {
         if stream_count >= MIN_STREAMS_FOR_PAUSE {
             let pause = (PAUSE_PER_STREAM * stream_count).min(MAX_PAUSE);
             self.round = self.collecting.last().map(|last| (*last, pause));
-            // Set an upper bound now, because the round's last stream may close before it is pulled.
+            // The pause normally starts when the round's last stream is pulled. That stream may close first, so set a
+            // latest end now.
             self.paused_until = now + 2 * pause;
         }
         self.ready.append(&mut self.collecting);
@@ -212,7 +217,7 @@ impl<W> Streams<W> {
         pause.into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
-    /// Pulls the ready streams, within the budgets of one turn.
+    /// Pulls the ready streams, within the budgets of one iteration of the socket loop.
     pub fn pull<S: Responder<Stream = W>>(&mut self, now: Instant, service: &mut S, effects: &mut Vec<Effect>) {
         while let Some(&(at, stream)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.remove(&(at, stream));
@@ -232,8 +237,8 @@ impl<W> Streams<W> {
             let Some(streaming) = streaming else { continue };
             let is_over = bytes_left == 0 || pulls_left == 0;
             if is_over || searches_left == 0 && service.holds(&streaming.source) {
-                // Prefer to resume where the overall budget ran out, rather than where the search budget did. The
-                // rotation reaches the skipped searches again anyway.
+                // Record where the next call starts. Prefer the stream at which bytes or pulls ran out to one that was
+                // skipped for lack of searches: round-robin order reaches the skipped streams again anyway.
                 if is_over && !std::mem::replace(&mut all_wait, is_over) || self.first.is_none() {
                     self.first = Some(stream);
                 }

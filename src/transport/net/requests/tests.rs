@@ -320,7 +320,7 @@ fn a_refusal_drawn_from_the_store_needs_a_round() {
         .turn("read t1")
         .check(Event::ReadReady { token: 1 }, "refuse s1 NotFound")
         .idle();
-    // The decision after the round may differ from the decision before it.
+    // A request is decided again after its ReadIndex round, and the result may differ.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "written after a round"), "")
         .turn("read t1")
@@ -334,7 +334,7 @@ fn reads_of_one_turn_share_a_round_and_later_ones_take_a_later_round() {
         .check(ask(2, Call::Query, "read"), "")
         .turn("read t1")
         .check(ask(3, Call::Query, "read"), "")
-        // The round of the first two began before the third arrived.
+        // The ReadIndex round of the first two reads began before the third arrived, so it cannot answer the third.
         .check(Event::ReadReady { token: 1 }, "answer s1 read; answer s2 read")
         .turn("read t2")
         .check(Event::ReadReady { token: 2 }, "answer s3 read")
@@ -513,7 +513,7 @@ fn an_order_that_may_not_be_repeated_is_not() {
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "transfer"), "forward t1 to 2 Admin 10000 ms")
         .check(refused(1, Code::Unknown), "refuse s1 Unknown");
-    // `Unavailable` from the leader means that the order had no effect, so it is retried.
+    // `Unavailable` from the leader means that the request had no effect, so it is retried.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "transfer"), "forward t1 to 2 Admin 10000 ms")
         .check(refused(1, Code::Unavailable), "")
@@ -523,12 +523,12 @@ fn an_order_that_may_not_be_repeated_is_not() {
     run.check(ask(1, Call::Admin, "leave"), "forward t1 to 2 Leave 10000 ms")
         .check(leads(3), "")
         .check(replied(1, "gone"), "answer s1 gone");
-    // An order that was never sent is retried.
+    // An administrative request that was never sent is retried.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Admin, "leave"), "forward t1 to 2 Leave 10000 ms")
         .check(lost(1, false), "")
         .check(leads(3), "forward t2 to 3 Leave 10000 ms");
-    // `Unavailable` from Raft means that the order had no effect, so it is retried.
+    // `Unavailable` from Raft means that the request had no effect, so it is retried.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Admin, "leave"), "raft t1 leave")
         .check(leads(2), "")
@@ -543,7 +543,7 @@ fn an_order_that_may_not_be_repeated_is_not() {
 
 #[test]
 fn a_manager_can_leave_by_force_when_there_is_nobody_to_ask() {
-    // The leave waits until the majority is lost, because a leader may be elected soon.
+    // A forced leave waits for a leader, which may be elected soon, unless no majority is reachable.
     Run::new(Limits::default()).check(ask(1, Call::Admin, "leave!"), "").check(no_majority(), "raft t1 leave");
     Run::new(Limits::default()).check(ask(1, Call::Admin, "leave"), "");
     Run::under(2).check(ask(1, Call::Admin, "leave!"), "forward t1 to 2 Leave 10000 ms");

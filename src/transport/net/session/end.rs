@@ -227,7 +227,7 @@ impl<H: Handler> Net<H> {
                 }
                 let status = match self.handler.standing(node) {
                     Standing::Removed => removed(node),
-                    // A listed node used to be in the store, so if it is unknown now it was removed.
+                    // A node in `nodes` used to be in the store, so if it is unknown now it was removed.
                     Standing::Unknown if nodes.is_some() => removed(node),
                     Standing::Unknown if connection.class == Class::Worker => unknown(node),
                     Standing::Worker if connection.class == Class::Manager => {

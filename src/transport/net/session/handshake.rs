@@ -81,7 +81,8 @@ impl<H: Handler> Net<H> {
             }
             (pki::Class::Valid(identity), None) => {
                 if self.handler.standing(identity.node_id) == Standing::Removed {
-                    // Our hello tells the node our lineage. The node may still be a member of another lineage.
+                    // Send our hello even though the node is refused. It tells the node our lineage: if the node is a
+                    // member of another lineage, its removal from ours does not apply.
                     self.send_hello(id);
                     return self.refuse(id, &removed(identity.node_id));
                 }
@@ -206,7 +207,8 @@ impl<H: Handler> Net<H> {
             }
         });
         if let Err(status) = accepted {
-            // Send no hello to a Raft member: it would conclude that this manager knows it.
+            // A removed node gets our hello before the refusal, unless it claims a Raft id: a member would take the
+            // hello to mean that it was accepted.
             if for_a_call && standing == Standing::Removed && hello.raft_id.is_none() {
                 self.send_hello(id);
             }

@@ -86,7 +86,7 @@ impl<H: Handler> Net<H> {
         self.handler.request(self.now, incoming, &mut self.out);
     }
 
-    /// Adjusts the caller's role to its current standing in the store.
+    /// Adjusts the role from the caller's certificate to the role that the store now allows, such as after a demotion.
     fn acting(&self, caller: Caller) -> Caller {
         match caller.node_id() {
             Some(node) => caller.acting(self.handler.standing(node)),
@@ -101,7 +101,7 @@ impl<H: Handler> Net<H> {
 
     pub(super) fn reply(&mut self, id: ConnectionId, header: Header, body: Bytes) {
         let Some(connection) = self.connections.get(id) else { return };
-        // An unknown stream was abandoned, and its answer crossed our cancellation.
+        // Ignore an answer on an unknown stream: we cancelled the call while the answer was in flight.
         let Some(token) = connection.outgoing.get(&header.stream).copied() else { return };
         if header.kind == FrameKind::Answer {
             return self.answered(token, body, header.flags & END != 0);

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// The most certificates verified again in one turn, at about 60 µs each. Thousands of sessions must not delay
-/// heartbeats.
+/// The most certificates verified again in one iteration of the loop, at about 60 µs each. Thousands of sessions must
+/// not delay heartbeats.
 const CHECKS: usize = 32;
 
 impl<H: Handler> Net<H> {

@@ -85,7 +85,7 @@ pub fn hello(cluster: ClusterId, node: NodeId) -> Hello {
     }
 }
 
-/// The standing of each node. A test may change it while the loop runs.
+/// Whether each node is a manager, a worker or removed. A test may change it while the loop runs.
 pub type Standings = Arc<Mutex<BTreeMap<NodeId, Standing>>>;
 
 /// A recorded call from the loop to its handler.
@@ -240,7 +240,7 @@ impl Handler for Recorder {
     }
 }
 
-/// Builds the standings of the given nodes. All other nodes are unknown.
+/// Lists the given nodes as managers, workers or removed. All other nodes are unknown.
 pub fn standings(of: &[(u128, Standing)]) -> Standings {
     Arc::new(Mutex::new(of.iter().map(|(node, standing)| (NodeId(*node), *standing)).collect()))
 }

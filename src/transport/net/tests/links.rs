@@ -420,7 +420,7 @@ fn a_link_is_made_anew_when_the_manager_at_its_other_end_moves_to_another_root()
     let both = [swarm.root.certificate_pem(), next.root.certificate_pem()].concat();
     for (net, of) in [(&one, &swarm), (&two, &next)] {
         net.credentials.replace(LinkSettings::new(&of.identity(net.id, Role::Manager), &both).unwrap());
-        // Force a turn, so that the loop sees the new credentials.
+        // Wake the loop with a request, so that it sees the new credentials.
         Client::local(net).echo(1, b"turn");
     }
     // Node 1 must redial too: its outbound link has node 2's old certificate, and would close with the old root.

@@ -179,7 +179,8 @@ fn nobody_is_judged_before_its_hello_has_said_who_it_is() {
     told.lock().unwrap().insert(NodeId(2), Standing::Removed);
     net.send(Command::Judge(Some(vec![NodeId(2)])));
     turn(3);
-    // The hello may reveal another swarm or lineage, to which this store's removal does not apply.
+    // A removed manager is refused only after its hello. The hello may reveal another swarm or lineage, to which this
+    // store's removal does not apply.
     silent.send(FrameKind::Hello, 0, 0, &envelope::encode(&hello(ClusterId(5), NodeId(2))));
     let status = silent.receive_error(0);
     assert!(status.message.contains("of another swarm"), "{status}");

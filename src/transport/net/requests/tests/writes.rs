@@ -151,7 +151,7 @@ fn an_unknown_outcome_at_the_leader_is_asked_about_again() {
         .check(refused(1, Code::Unknown), "")
         .at(20)
         .turn("forward t2 to 2 Write 9980 ms")
-        // The write is now in doubt, so a refusal of this attempt alone becomes `Unknown`.
+        // The earlier attempt may have been applied, so a refusal of this attempt alone becomes `Unknown`.
         .check(refused(2, Code::ResourceExhausted), "refuse s1 Unknown");
     // An `Unknown` that is marked hopeless is not retried.
     let mut run = Run::under(1);
@@ -194,7 +194,7 @@ fn a_deadline_before_anything_was_sent_says_so() {
     // The request arrives after its deadline.
     let mut run = Run::under(1);
     run.at(10_000).check(ask(1, Call::Write, "x"), "refuse s1 DeadlineExceeded").idle();
-    // A write is not in doubt if another entry replaced it, or if it was never sent.
+    // A write has certainly failed if another entry replaced it, or if it was never sent.
     let mut run = Run::under(1);
     run.check(ask(1, Call::Write, "x"), "propose t1 attempt 0")
         .check(no_leader(), "")
@@ -207,7 +207,7 @@ fn a_deadline_before_anything_was_sent_says_so() {
         .check(no_leader(), "")
         .at(10_000)
         .turn("refuse s1 DeadlineExceeded");
-    // A forwarded read is never in doubt.
+    // A forwarded read changes nothing, so it never ends with `Unknown`.
     let mut run = Run::under(2);
     run.check(ask(1, Call::GetRoot, ""), "forward t1 to 2 GetRoot 10000 ms")
         .at(10_000)
