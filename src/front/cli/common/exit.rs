@@ -215,7 +215,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// What [`write_id`] reads.
+/// Writes an id as [`super::parse::write_id`] reads it.
 pub fn show_write_id(id: WriteId) -> String {
     format!("{}@{}", id.change, id.after)
 }
