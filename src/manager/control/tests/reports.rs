@@ -168,7 +168,7 @@ fn a_lost_majority_is_explained() {
     assert_eq!(
         status.message,
         "the swarm has no leader: 1 of 3 managers can be reached from here, and 2 are needed; the last leader was m3 at \
-         10.0.0.3:4242, 12.3 s ago"
+         10.0.0.3:4242, 12s ago"
     );
     assert!(status.hint.starts_with("start m2 at 10.0.0.2:4242 and m3 at 10.0.0.3:4242 again"), "{}", status.hint);
     assert!(
@@ -181,7 +181,7 @@ fn a_lost_majority_is_explained() {
         told(|context| context.raft.last_leader = None)
             .unwrap()
             .message
-            .contains("no leader has been known for 12.3 s")
+            .contains("no leader has been known for 12s")
     );
     // There is hope.
     assert_eq!(told(|context| context.raft.reachable.push(NodeId(2))), None);

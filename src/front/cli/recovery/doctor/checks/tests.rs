@@ -255,7 +255,7 @@ fn a_lost_quorum_names_who_is_gone_and_the_next_commands() {
             "`skep recover --data-dir /d`",
         ],
     );
-    assert!(findings.iter().any(|finding| finding.check == "state" && finding.text.contains("no leader for 2m")));
+    assert!(findings.iter().any(|finding| finding.check == "state" && finding.text.contains("no leader for 90s")));
     assert_eq!(exit(&findings) as u8, 4);
 }
 
@@ -338,7 +338,7 @@ fn what_is_wrong_with_the_disk() {
         |facts| manager_mut(facts).diagnosis.raft.unsynced_ms = 7000,
         "disk-stall",
         Fail,
-        &["7.0 s", "`skep raft transfer`"],
+        &["for 7s", "`skep raft transfer`"],
     );
     check(|facts| manager_mut(facts).diagnosis.raft.log_bytes = 1 << 30, "log-size", Warn, &["1.0 GiB of log since"]);
     let grown = |facts: &mut Facts| {
@@ -412,7 +412,7 @@ fn certificates_end() {
         }
     };
     check(ends(5 * DAY_MS as i64), "certificate", Severity::Warn, &["another 5d"]);
-    check(ends(-(3 * HOUR_MS as i64)), "certificate", Severity::Fail, &["expired 3 h ago", "`date -u`"]);
+    check(ends(-(3 * HOUR_MS as i64)), "certificate", Severity::Fail, &["expired 3h ago", "`date -u`"]);
     let early = |facts: &mut Facts| facts.now_ms = NOW - 2 * DAY_MS;
     check(early, "certificate", Severity::Fail, &["not valid yet"]);
 }
