@@ -120,7 +120,7 @@ a_group_gets_both_sockets() {
     says app_web sudo -iu op skep service ls
     says app_web sudo -iu op docker -H unix:///run/skep/docker.sock service ls
     skep doctor
-    # The socket that a running container has mounted.
+    # The Docker socket that is mounted into containers must still answer.
     says app_web curl -s --unix-socket /var/lib/skep/shim/docker.sock localhost/services
     systemctl restart skep skep-shutdown
     [ "$(pids)" = "$before" ]

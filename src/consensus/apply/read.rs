@@ -50,7 +50,7 @@ impl Decoder {
 #[derive(Debug, Default)]
 pub struct Decoded {
     pub(super) commands: Commands,
-    /// The [`Decoder`]'s `counted` after these entries.
+    /// The [`Decoder`]'s estimate of the revision after these entries, if every change commits.
     counted: u64,
     excess: Arc<AtomicU64>,
 }
@@ -92,8 +92,8 @@ impl Head {
 pub(super) struct Commands {
     /// Each entry's head and its number of operations.
     pub(super) heads: VecDeque<(Head, usize)>,
-    /// The operations of all entries. A list per change would fragment the heap: glibc allocates new objects from the
-    /// freed lists and leaves unusable remainders, 40 bytes per resource.
+    /// The operations of all entries, in one queue. A `Vec` per change would fragment the heap: glibc splits the freed
+    /// buffers for new objects, which wastes 40 bytes per resource.
     pub(super) operations: VecDeque<Prepared>,
 }
 

@@ -103,8 +103,8 @@ impl Segment {
         self.copy(offset, &mut bytes).map(|()| bytes)
     }
 
-    /// The map, made on demand. `None` means that the file is read instead: after the replay, on a simulated disk, or
-    /// if mapping fails.
+    /// The segment's memory mapping, created on first use. `None` means that the file is read instead: after the
+    /// replay, on a simulated disk, or if mapping fails.
     fn map(&self) -> Option<Arc<Map>> {
         let file = self.file.os_file().filter(|_| !self.is_replayed.load(Relaxed))?;
         let mut map = self.lock_map();

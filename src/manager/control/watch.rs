@@ -162,8 +162,8 @@ impl Watch {
         self.snapshot.is_some()
     }
 
-    /// The store has moved by `news`: whether a pull may find something. What the watcher does not want is passed here, and a
-    /// mark tells of it when it is due. Whoever calls this shows it all news, at the latest when a rest ends.
+    /// Whether a pull may find something after the store's changes `news`. Changes that the watcher does not want are
+    /// skipped here, and the next progress mark covers them. The caller must pass all changes, also those during a pause.
     pub fn has_news(&mut self, news: &RecentChanges) -> bool {
         let has_room = std::mem::take(&mut self.awaits_news) || self.taken.is_empty();
         let filter = &self.request.filter;

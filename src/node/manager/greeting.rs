@@ -421,7 +421,7 @@ mod tests {
         // A restart: the old process answered a moment ago, and then falls silent.
         assert_eq!(judge(2, 5, 8, true), Err(None));
         assert_eq!(judge(4, 5, 8, false), Ok(()));
-        // A copied directory: the old process keeps answering.
+        // A second process starts from a copy of the data directory while the original still answers.
         assert_eq!(judge(10, 6, 9, true), Err(None));
         assert_eq!(judge(14, 6, 9, true), Err(None));
         let stopped = judge(15, 6, 9, true);

@@ -188,7 +188,8 @@ pub struct NodeHandler {
     /// The time and message of each manager's last rejection of this node.
     refusals: BTreeMap<Option<NodeId>, (Instant, String)>,
     logs: LogBroker<StreamId>,
-    /// Requests for task logs that were relayed to other managers: the id of the log read, by the call's token.
+    /// Requests for task logs that were relayed to other managers. Maps each call's token to the id of the read that it
+    /// serves.
     relaying: BTreeMap<u64, u64>,
     samples: samples::Samples,
 }

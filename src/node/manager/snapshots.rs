@@ -93,7 +93,8 @@ pub fn spawn_writer(
     let (sender, inbox) = bounded(4, metrics.queue("snapshot"));
     let seconds = metrics.histogram("skep_snapshot_seconds");
     let thread = thread::spawn_background("snapshot", move || {
-        // When to remove the previous snapshot if the disk is low. By then the log has recorded the new one.
+        // When to delete the previous snapshot if disk space is low. The delay lets the log record the new snapshot
+        // first.
         let mut tidy_at = None;
         loop {
             let job = match tidy_at {

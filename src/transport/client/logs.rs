@@ -103,8 +103,8 @@ struct Source {
     is_exhausted: bool,
 }
 
-/// Where one round of reads stops in a task's log: at the log's end when the round read its first page. The round
-/// therefore ends however fast the task writes.
+/// The end of the task's log when the first page was fetched. A round of reads stops there, so it terminates even if
+/// the task keeps writing.
 #[derive(Clone, Copy, Debug)]
 enum RoundEnd {
     Position(u64),

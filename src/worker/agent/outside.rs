@@ -38,7 +38,8 @@ const LINEAGE_SEEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// If a new session delivers no item for this long, the worker tries another manager.
 const FIRST_ITEM_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// After this long without a session in its own lineage, the node trusts another lineage, even about its removal.
+/// After this long without a session with a manager of its own lineage, the node accepts managers of another lineage,
+/// including their claim that it was removed.
 const LINEAGE_SERVED_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The placeholder id of a manager that stays in the list although a sole manager no longer names it.
@@ -246,8 +247,9 @@ impl RemoteSwarm {
 
     /// Handles a manager that refused this node or was unreachable. `lineage` is the manager's lineage, if known.
     fn refused(&mut self, now: Instant, addr: &str, status: Status, lineage: Option<Lineage>) -> SwarmEvent {
-        // Another lineage may have removed a node that still belongs to this one. A manager of an older version refuses
-        // a node before its hello, so its lineage is unknown.
+        // Decides whether to trust a reply that the node was removed. A manager of another lineage (a history forked by
+        // a recovery or a restore) may have removed the node while its own lineage has not. An older manager refuses
+        // before its hello, so its lineage is unknown.
         let counts = match lineage {
             Some(lineage) => !self.is_foreign(lineage) || now.since(self.lineage_served.0) >= LINEAGE_SERVED_TIMEOUT,
             None => self.remotes.is_disowned() || !self.is_lineage_alive(now) || self.lineage_served.1 == addr,
@@ -604,7 +606,8 @@ mod tests {
         // soon elect a leader.
         assert!(!check(&mut fixture.swarm, 2, 2));
         assert!(check(&mut fixture.swarm, 61, 2));
-        // The worker waits ten minutes for managers that answer but never serve.
+        // If managers of its own lineage answer but never grant a session, the worker accepts another lineage only
+        // after ten minutes.
         assert!(check(&mut fixture.swarm, 580, 1) && !check(&mut fixture.swarm, 590, 2));
         assert!(check(&mut fixture.swarm, 610, 2));
     }

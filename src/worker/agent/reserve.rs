@@ -32,5 +32,5 @@ pub fn use_if_needed<E>(disk: &dyn Disk, pki: &Path, write: impl Fn() -> Result<
 }
 
 const FILE: &str = "reserve";
-/// A chain, a key and the roots take a block each.
+/// Ample for the certificate chain, the key and the roots, which need one file system block each.
 const BYTES: u64 = 64 << 10;

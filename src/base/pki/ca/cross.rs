@@ -14,7 +14,7 @@ pub struct RootFacts {
     pub subject: String,
     /// Valid from, milliseconds since 1970.
     pub not_before_ms: u64,
-    /// Valid through this second, milliseconds since 1970.
+    /// The certificate's `notAfter`, in milliseconds since 1970. It is valid until the end of that second.
     pub not_after_ms: u64,
     /// The digest of its public key: see [`RootCa::issuer`].
     pub issuer: String,

@@ -170,8 +170,8 @@ impl<W> Streams<W> {
         self.moved = true;
     }
 
-    /// Offers the store's changes to the streams. Most watchers match few changes, so a stream with a timer and no
-    /// match is not pulled. Otherwise a thousand watchers would keep the socket loop busy with bookkeeping.
+    /// Marks for polling the streams that the store's changes may affect. Skips a stream that has a wake-up timer and
+    /// that no change matches, so that many idle watchers do not load the socket loop.
     fn distribute_changes<S: Responder<Stream = W>>(&mut self, service: &mut S, is_paused: bool) {
         self.changes_deferred = false;
         if self.open.is_empty() {
@@ -182,8 +182,8 @@ impl<W> Streams<W> {
             return;
         };
         for (stream, streaming) in &mut self.open {
-            // Call `has_news` even for a stream without credit: its source may take the changes from this call instead
-            // of reading the store.
+            // Call `has_news` even without flow-control credit: the stream's source may consume the changes here
+            // instead of reading them from the store later.
             let has_news = service.has_news(&news, &mut streaming.source);
             if !streaming.is_full && (has_news || streaming.wake.is_none()) {
                 let set = if service.can_wait(&streaming.source) { &mut self.collecting } else { &mut self.ready };

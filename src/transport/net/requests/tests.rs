@@ -608,7 +608,7 @@ fn a_joiner_out_of_reach_whose_earlier_join_is_in_doubt_hears_that_it_is_unknown
         .turn("forward t2 to 2 Join 9980 ms")
         .check(refused(2, Code::FailedPrecondition), "refuse s1 Unknown")
         .idle();
-    // A definite refusal stays definite.
+    // A refusal of the retry is returned as it is, not as `Unknown`, although the reply to the first attempt was lost.
     let mut run = Run::under(2);
     run.check(ask(1, Call::Join, "join"), "forward t1 to 2 Join 10000 ms")
         .check(lost(1, true), "")
