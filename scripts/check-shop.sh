@@ -53,18 +53,6 @@ start_node() {
         --engine-socket "$dir/h$1/engine.sock" "${join[@]}"
 }
 
-# import_image NAME HOSTS PATH...: makes an image of busybox, the given local files and their libraries, on each of HOSTS.
-import_image() {
-    local tree=$dir/images/$1 host
-    mkdir -p "$tree/etc" && cp -a "$dir/image/." "$tree/" && chmod 1777 "$tree/tmp"
-    printf 'root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/tmp:/bin/sh\n' >"$tree/etc/passwd"
-    printf 'root:x:0:\nnogroup:x:65534:\n' >"$tree/etc/group"
-    { printf '%s\n' "${@:3}"; find -L "${@:3}" -type f -executable -exec ldd {} + 2>/dev/null | grep -oP '(?<=\s)/\S+' || true; } |
-        sort -u | xargs cp -rL --parents -t "$tree"
-    for host in $2; do tar -C "$tree" -c . | engine "$host" import -c "ENV PATH=$postgres_bin:/usr/sbin:/usr/bin:/bin" - "$1" >/dev/null; done
-    rm -r "$tree"
-}
-
 import_images() {
     local programs=(/usr/lib/postgresql/*/bin/postgres)
     postgres_bin=${programs[-1]%/*}
@@ -73,8 +61,8 @@ import_images() {
     import_image traefik 1 "$traefik" /usr/bin/true
     import_image nginx "1 2 3" /usr/sbin/nginx
     import_image redis "1 2 3" /usr/bin/redis-{server,cli}
-    import_image postgres "1 2 3" "$postgres_bin"/{postgres,initdb,psql,pg_isready} "$postgres_bin"/../lib/{plpgsql,dict_snowball}.so \
-        /usr/share/postgresql /usr/share/zoneinfo/UTC
+    IMAGE_CHANGES="ENV PATH=$postgres_bin:/usr/bin:/bin" import_image postgres "1 2 3" "$postgres_bin"/{postgres,initdb,psql,pg_isready} \
+        "$postgres_bin"/../lib/{plpgsql,dict_snowball}.so /usr/share/postgresql /usr/share/zoneinfo/UTC
 }
 
 # nginx_config LOCATION
