@@ -100,8 +100,11 @@
 //! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
 //! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks |
 //! | `worker/network` | the data path: the proxy of published ports, overlays, DNS |
+//! | `worker/image` | references, the registry client, and the store of unpacked images |
+//! | `worker/oci` | builds a container from an image, and starts it with crun or runc |
 //! | `worker/shim` | the parent process of tasks, which outlives the daemon |
 //! | `worker/process` | the executor for the image `host` |
+//! | `worker/container` | the built-in executor for containers |
 //! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
@@ -119,8 +122,8 @@
 //! | `manager/logbroker` | passes reads of task logs to the node that has them |
 //! | `node` | wires all of it: start, leader term, shutdown order |
 //! | `front/syntax` | Docker's syntax for sizes, durations, ports and mounts, in flags, filters and stack files |
-//! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `front/stack` | Compose files: reading, merging and checking them, and deploying them through `client` |
+//! | `front/docker_api` | the Docker Engine API, over `client`; passes the rest to the node's engine |
 //! | `front/web` | the status page: Raft and the swarm, live in a browser |
 //! | `front/cli` | what a person types and reads |
 //! | `simulation` | tests only: services and tasks on a virtual clock, with a checker for each promise |

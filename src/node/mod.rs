@@ -47,6 +47,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::lifecycle::{ActiveRole, Shared};
+
+use crate::base::sys::metrics::Metrics;
+use crate::base::sys::thread::Thread;
+use crate::base::sys::time::monotonic;
+use crate::base::types::{NodeId, RaftId};
+use crate::transport::client::{Client, ClientError};
+
 pub(crate) use common::exposure::{PortNotes, TaskPortClients};
 pub(crate) use common::links::{LinkAddress, link_addresses};
 pub(crate) use common::sockets::{SocketName, bind_private_socket};
@@ -55,19 +63,13 @@ pub use common::{Config, Options, StartError, StartFailure};
 pub(crate) use datadir::open::{forget_failed_start, has_raft_log};
 pub(crate) use datadir::purge::purge;
 pub use datadir::{NodeFile, Phase, first_advertised, is_member, is_worker, retired_logs};
-pub(crate) use datadir::{lock_data_dir, phase};
+pub(crate) use datadir::{has_current_defaults, lock_data_dir, phase};
 pub use lifecycle::is_locked;
 pub use manager::greeting;
 pub use recovery::{rebuild, recover, repair, restore};
 
-use self::lifecycle::{ActiveRole, Shared};
-use crate::base::sys::metrics::Metrics;
-use crate::base::sys::thread::Thread;
-use crate::base::sys::time::monotonic;
 #[cfg(debug_assertions)]
 use crate::base::types::Change;
-use crate::base::types::{NodeId, RaftId};
-use crate::transport::client::{Client, ClientError};
 
 /// A running node. The crate documentation shows how to embed one.
 ///

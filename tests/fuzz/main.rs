@@ -212,6 +212,7 @@ tests! {
     issue
     backup
     docker_http docker_spec
+    image_text image_json image_tar
 }
 
 /// Nothing here builds the program for cargo-fuzz, which needs another compiler.

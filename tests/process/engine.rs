@@ -204,7 +204,7 @@ impl Host {
         std::thread::scope(|scope| scope.spawn(run).join().unwrap())
     }
 
-    fn docker_command(&self) -> Command {
+    pub fn docker_command(&self) -> Command {
         let mut command = self.command("docker");
         command.env_remove("DOCKER_CONTEXT").env("DOCKER_CONFIG", self.path()).env("DOCKER_BUILDKIT", "0");
         command.env("DOCKER_HOST", format!("unix://{}", self.socket().display()));
@@ -227,7 +227,8 @@ impl Host {
         command
     }
 
-    fn wrapper(&self) -> Vec<String> {
+    /// The words that run a command in the host.
+    pub fn wrapper(&self) -> Vec<String> {
         ["nsenter", "--target", &self.pid().to_string(), "--net", "--mount"].map(str::to_owned).to_vec()
     }
 

@@ -12,6 +12,7 @@
 mod autolock;
 mod backup;
 mod bounds;
+mod builtin;
 mod chaos;
 mod client;
 mod containers;

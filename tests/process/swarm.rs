@@ -151,8 +151,8 @@ fn binary_in(wrapper: &[String], path: &str) -> Command {
     for name in ["SKEP_SOCKET", "SKEP_DATA_DIR", "SKEP_TOKEN", "SKEP_LOG", "NOTIFY_SOCKET", "WATCHDOG_USEC"] {
         command.env_remove(name);
     }
-    // A test reaches only an engine that it has started.
-    command.env("SKEP_ENGINE_SOCKET", "none");
+    // A test reaches only an engine and a registry that it has started.
+    command.env("SKEP_ENGINE_SOCKET", "none").env("SKEP_RESOLVE_IMAGE", "never");
     command
 }
 

@@ -200,6 +200,7 @@ impl TimeProvider for Clock {
 
 /// Selects ring explicitly, because the process-wide default provider belongs to the embedding program.
 fn provider() -> Arc<CryptoProvider> {
+    #[allow(deprecated, reason = "the provider with post-quantum key exchange needs more than a C compiler to build")]
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

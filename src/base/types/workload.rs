@@ -16,6 +16,7 @@ pub(crate) mod addresses;
 pub(crate) mod capabilities;
 pub(crate) mod change;
 pub(crate) mod docker_socket;
+pub(crate) mod image;
 pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;

@@ -11,3 +11,4 @@ pub use crate::front::docker_api::fuzz as docker_api;
 pub fn command_line(words: &[&str]) -> bool {
     super::grammar::Cli::try_parse_from(words).is_ok()
 }
+pub use crate::worker::image::fuzz as image;

@@ -45,6 +45,7 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 
 use crate::base::types::Kind;
+use crate::worker::oci;
 
 mod bench;
 mod common;
@@ -69,11 +70,15 @@ use workload::service::CommandError;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
 pub fn main() -> ExitCode {
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    // Before the grammar is built, which would add milliseconds to the start of each container.
+    if arguments.get(1).is_some_and(|word| word == oci::bundle::HELPER_ARGUMENT) {
+        return oci::helper::main(&arguments[2..]);
+    }
     // `run` reads its log through a map.
     if let Err(error) = crate::consensus::wal::report_media_errors() {
         output::tell(&format!("skep: cannot install the handler for disk read errors: {error}"));
     }
-    let arguments: Vec<OsString> = std::env::args_os().collect();
     let cli = match Cli::read(&arguments) {
         Ok(cli) => cli,
         Err(error) => return not_parsed(&error, &arguments).into(),

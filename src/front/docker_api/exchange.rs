@@ -18,6 +18,7 @@ use crate::base::http::{ChunkedWriter, Headers, Query};
 use crate::base::types::api::{Answer, Filter, QueryKind, StatusReport};
 use crate::base::types::{Kind, Object, Revision};
 use crate::transport::client::Client;
+use crate::worker::container::ContainerView;
 use crate::worker::docker::ExecutorView;
 
 /// How long a call to the managers may take. Docker waits as long.
@@ -76,6 +77,11 @@ impl Call<'_> {
     /// What runs the node's tasks on its engine.
     pub fn executor(&self) -> Option<ExecutorView> {
         self.options.engine.as_ref()?.executor()
+    }
+
+    /// What runs the node's containers, if it needs no engine.
+    pub fn builtin(&self) -> Option<ContainerView> {
+        self.options.builtin.as_ref()?.view()
     }
 
     /// What this node says of itself. It needs no leader.
@@ -150,10 +156,13 @@ pub enum Reply {
         content_type: &'static str,
         write: StreamWriter,
     },
+    /// After the head, the function has the connection, and the bytes that the client has sent already.
+    Hijack(Hijacker),
     /// The request is the engine's after all.
     PassThrough,
 }
 
+pub type Hijacker = Box<dyn FnOnce(&UnixStream, Vec<u8>) -> io::Result<()>>;
 pub type StreamWriter = Box<dyn FnOnce(&Sink<'_>) -> io::Result<()>>;
 
 impl Reply {

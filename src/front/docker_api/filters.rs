@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use regex_lite::RegexBuilder;
 use serde_json::Value;
 
 use super::error::{ApiError, Result};
@@ -66,6 +67,13 @@ impl Filters {
         self.allows(key, |value| value == actual)
     }
 
+    /// For networks, containers and volumes, whose filter `name` takes regular expressions. As in Docker, an invalid one
+    /// matches only itself.
+    pub fn allows_name(&self, name: &str) -> bool {
+        let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(MAX_PATTERN_BYTES).build();
+        self.allows("name", |pattern| pattern == name || compile(pattern).is_ok_and(|it| it.is_match(name)))
+    }
+
     pub fn allows_labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         self.values(key).iter().all(|wanted| match wanted.split_once('=') {
             Some((name, value)) => labels.get(name).is_some_and(|own| own == value),
@@ -107,6 +115,8 @@ impl FromJson for Values {
     }
 }
 
+const MAX_PATTERN_BYTES: usize = 64 << 10;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +135,14 @@ mod tests {
             assert!(filters.allows_labels("label", &labels) && filters.allows_exactly("name", "any"));
             assert_eq!(filters.labels(), [("a".into(), Some("b=c".into())), ("d".into(), None)].into());
         }
+        Ok(())
+    }
+
+    #[test]
+    fn a_name_is_matched_by_a_regular_expression() -> Result<()> {
+        let filters = parse(r#"{"name":["^web\\.", "db|cache", "("]}"#)?;
+        let allowed = ["web.1", "web2.1", "my-cache", "(", "other"].map(|name| filters.allows_name(name));
+        assert_eq!(allowed, [true, false, true, true, false]);
         Ok(())
     }
 

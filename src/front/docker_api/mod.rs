@@ -1,7 +1,8 @@
 //! The Docker Engine API on a unix socket, so that the `docker` CLI and other Swarm clients work unchanged.
 //!
 //! The swarm's endpoints are translated to calls of [`crate::transport::client`] on the node's control socket. Every other request is
-//! passed to the node's container engine, if it has one. Events, networks and `/info` are merged from both.
+//! passed to the node's container engine, if it has one. Events, networks and `/info` are merged from both. On a node
+//! with built-in containers, `routes::builtin` answers in the engine's place.
 //!
 //! - `server` accepts connections, runs a thread for each, and enforces the limits.
 //! - `routes` has the table of endpoints and a file for each resource.
@@ -9,7 +10,8 @@
 //! - `engine` passes requests through.
 //! - `read_only` limits the connections of a task with the label `skep.docker-socket`.
 //!
-//! Not here: validation of specs, which the leader does, and any state. Nothing is cached between requests.
+//! Not here: validation of specs, which the leader does, and state other than the execs of built-in containers.
+//! Nothing is cached between requests.
 //!
 //! Invariant: a value that the stored objects cannot hold is refused with the name of its field, unless it is a default.
 
@@ -26,7 +28,7 @@ mod server;
 mod version;
 
 pub(crate) use model::node::documents as node_documents;
-pub(crate) use server::{Options, serve};
+pub(crate) use server::{Containers, Options, serve};
 
 /// The socket's name in the data directory.
 pub(crate) const SOCKET_FILE: &str = "docker.sock";

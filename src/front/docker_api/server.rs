@@ -11,7 +11,8 @@ use zeroize::Zeroizing;
 
 use super::engine::{self, Engine};
 use super::error::{ApiError, Result};
-use super::exchange::{Call, Reply, Sink};
+use super::exchange::{Call, Hijacker, Reply, Sink};
+use super::routes::builtin::{self, Execs};
 use super::version::ApiVersion;
 use super::{read_only, routes};
 use crate::base::http::{self, Body, Framing, Request, Response};
@@ -20,6 +21,7 @@ use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::docker_socket::READ_ONLY_MARK;
 use crate::transport::client::Client;
+use crate::worker::container::ContainerHandle;
 use crate::worker::docker::Discovery;
 
 /// Each takes a thread, and up to two connections to the control socket.
@@ -45,17 +47,40 @@ pub(crate) struct Options {
     pub admits_group: bool,
     /// Where the node's container engine is looked for, if it may have one.
     pub engine: Option<Discovery>,
+    /// Set on a node that runs its containers without an engine.
+    pub builtin: Option<ContainerHandle>,
+    pub(super) execs: Execs,
     /// These are the options of a read-only connection.
     pub is_read_only: bool,
 }
 
+/// What answers for the node's containers.
+pub(crate) enum Containers {
+    None,
+    Engine(Discovery),
+    Builtin(ContainerHandle),
+}
+
 impl Options {
-    pub const fn new(control_socket: PathBuf, admits_group: bool, engine: Option<Discovery>) -> Self {
-        Self { control_socket, admits_group, engine, is_read_only: false }
+    pub fn new(control_socket: PathBuf, admits_group: bool, containers: Containers) -> Self {
+        let (engine, builtin) = match containers {
+            Containers::None => (None, None),
+            Containers::Engine(discovery) => (Some(discovery), None),
+            Containers::Builtin(handle) => (None, Some(handle)),
+        };
+        Self { control_socket, admits_group, engine, builtin, execs: Execs::default(), is_read_only: false }
+    }
+
+    /// The answer to a request for the engine on a node that has none.
+    fn missing(&self, method: &str, path: &str) -> ApiError {
+        match engine::missing(method, path) {
+            ApiError { status: 501, .. } if self.builtin.is_some() => builtin::needs_engine(method, path),
+            error => error,
+        }
     }
 
     fn read_only(&self) -> Self {
-        Self { is_read_only: true, ..Self::new(self.control_socket.clone(), self.admits_group, None) }
+        Self { is_read_only: true, ..Self::new(self.control_socket.clone(), self.admits_group, Containers::None) }
     }
 }
 
@@ -105,6 +130,8 @@ struct Connection {
 enum Next {
     KeepAlive,
     Close,
+    /// The head of the reply has been sent.
+    Hijack(Hijacker),
     /// The engine takes the connection over. The bytes are the body, if it has been read already.
     PassThrough(Engine, Request, Zeroizing<Vec<u8>>),
 }
@@ -131,6 +158,13 @@ impl Connection {
             match self.exchange() {
                 Ok(Next::KeepAlive) => {}
                 Ok(Next::Close) => return Ok(()),
+                Ok(Next::Hijack(hijacker)) => {
+                    let (Timed { socket, .. }, buffered) = http::upgrade(self.reader);
+                    drop(self.client);
+                    // Neither fails on an open socket.
+                    let _ = (socket.set_read_timeout(None), socket.set_write_timeout(None));
+                    return hijacker(&socket, buffered);
+                }
                 Ok(Next::PassThrough(engine, request, body)) => {
                     let (Timed { socket, .. }, buffered) = http::upgrade(self.reader);
                     drop(self.client);
@@ -165,8 +199,9 @@ impl Connection {
         if self.options.is_read_only {
             read_only::check_route(&request.method, &path)?;
         }
-        let Some((handler, id)) = routes::find(&request.method, &path) else {
-            let engine = Engine::find(&self.options).ok_or_else(|| engine::missing(&request.method, &path))?;
+        let own = self.options.builtin.as_ref().and_then(|_| builtin::find(&request.method, &path));
+        let Some((handler, id)) = own.or_else(|| routes::find(&request.method, &path)) else {
+            let engine = Engine::find(&self.options).ok_or_else(|| self.options.missing(&request.method, &path))?;
             return Ok(Next::PassThrough(engine, request, Zeroizing::default()));
         };
         let body = self.read_body(&request, framing).map_err(|error| unreadable(&error, 413))?;
@@ -180,8 +215,17 @@ impl Connection {
                     request.headers.remove("Expect");
                     return Ok(Next::PassThrough(engine, request.with("Content-Length", body.len()), body));
                 }
-                None => engine::missing(&request.method, &path).into(),
+                None => options.missing(&request.method, &path).into(),
             },
+            Reply::Hijack(hijacker) => {
+                let head = match request.headers.get("Upgrade") {
+                    Some(_) => Response::new(101).with("Connection", "Upgrade").with("Upgrade", "tcp"),
+                    None => Response::new(200),
+                };
+                // If the client is gone, the hijacker notices, and ends what it has started.
+                let _ = head.with("Content-Type", "application/vnd.docker.raw-stream").write(&mut self.socket());
+                return Ok(Next::Hijack(hijacker));
+            }
             reply => reply,
         };
         let keep_alive = request.keep_alive() && !matches!(reply, Reply::Stream { .. });
@@ -251,7 +295,7 @@ fn send(mut socket: &UnixStream, reply: Reply, request: &Request, keep_alive: bo
             write(&sink)?;
             sink.finish()
         }
-        Reply::PassThrough => unreachable!("the connection has passed the request on"),
+        Reply::PassThrough | Reply::Hijack(_) => unreachable!("the connection has been handed on"),
     }
 }
 

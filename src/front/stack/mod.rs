@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 pub use deploy::{Swarm, stack_labels};
 pub use node::Warnings;
 use node::{Location, Node, Value};
-pub use plan::{Action, Plan, Step};
+pub use plan::{Action, Plan, Step, keep_digest};
 use variables::Variables;
 
 use crate::base::types::object::{Annotations, Driver, NetworkSpec, Sensitive, ServiceSpec};
@@ -42,7 +42,7 @@ use crate::base::types::{Code, Kind, Status};
 /// The label that names an object's stack.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 /// The label that holds a service's image as the file names it.
-const IMAGE_LABEL: &str = "com.docker.stack.image";
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 const MAX_SERVICES: usize = 1000;
 /// A stack file or `.env` file is smaller than this.
 pub const MAX_FILE_BYTES: usize = 1 << 20;

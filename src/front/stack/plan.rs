@@ -16,6 +16,7 @@ use super::{
     DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
 };
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
+use crate::base::types::workload::image;
 use crate::base::types::{Code, Kind, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::settings::TaskTemplate;
@@ -418,18 +419,31 @@ fn relabel(stored: &StoredData, labels: &BTreeMap<String, String>) -> Step {
     }
 }
 
-/// Keeps what a file cannot say and what would replace tasks if it were lost: the count of forced updates, and the digest
-/// to which Docker's client has pinned the same image. A digest that the old file named is not kept.
+/// Keeps what a file cannot say and what would replace tasks if it were lost.
 fn carry_over(old: &ServiceSpec, new: &mut ServiceSpec) {
     new.annotations.indices.clone_from(&old.annotations.indices);
     new.task.force_update = old.task.force_update;
-    if let (Some(old_container), Runtime::Container(container)) = (old.task.container(), &mut new.task.runtime)
-        && old.annotations.labels.get(IMAGE_LABEL) == new.annotations.labels.get(IMAGE_LABEL)
-        && old_container.image.split_once('@').is_some_and(|(tagged, _)| tagged == container.image)
-    {
+    keep_digest(old, new);
+}
+
+/// Keeps the digest to which an earlier deploy has pinned a stack's image, unless the tag has been resolved to another.
+/// The platforms that Docker's client stores with a digest stay too. A digest that the old file named is not kept.
+pub fn keep_digest(old: &ServiceSpec, new: &mut ServiceSpec) {
+    let (Some(old_container), Runtime::Container(container)) = (old.task.container(), &mut new.task.runtime) else {
+        return;
+    };
+    let Some(named) = new.annotations.labels.get(IMAGE_LABEL) else { return };
+    let stored = image::added_digest(named, &old_container.image);
+    let is_same = image::added_digest(&container.image, &old_container.image).is_some()
+        || image::added_digest(named, &container.image) == stored;
+    if old.annotations.labels.get(IMAGE_LABEL) == Some(named) && stored.is_some() && is_same {
         container.image.clone_from(&old_container.image);
-        let platforms = old.task.placement.as_ref().map(|placement| placement.platforms.clone());
-        new.task.placement.get_or_insert_default().platforms = platforms.unwrap_or_default();
+        if let Some(placement) = old.task.placement.as_ref().filter(|it| !it.platforms.is_empty()) {
+            let platforms = &mut new.task.placement.get_or_insert_default().platforms;
+            if platforms.is_empty() {
+                platforms.clone_from(&placement.platforms);
+            }
+        }
     }
 }
 

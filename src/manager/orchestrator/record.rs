@@ -111,7 +111,7 @@ impl Record {
 pub const MAX_ATTEMPTS_IN_WINDOW: u64 = 1000;
 
 const SEQUENCE: &str = "skep.sequence";
-const RESTARTS: &str = "skep.restarts";
+const RESTARTS: &str = crate::base::types::workload::image::RESTARTS_LABEL;
 const RESTART_TIMES: &str = "skep.restart-times";
 const QUICK_FAILURES: &str = "skep.quick-failures";
 const DELAY: &str = "skep.delay";

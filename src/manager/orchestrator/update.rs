@@ -11,9 +11,11 @@ use super::unplaced::{Excused, unplaced};
 use super::view::{Entry, Slot, View};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{
-    FailureAction, JobStatus, Service, ServiceMode, ServiceSpec, TaskState, UpdateOrder, UpdateState, UpdateStatus,
+    FailureAction, JobStatus, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState,
+    UpdateStatus,
 };
-use crate::base::types::{Code, Expect, Kind, Object, Operation, Status, Timestamp};
+use crate::base::types::workload::image;
+use crate::base::types::{Code, Expect, Kind, Object, Operation, Selector, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, networks};
 use crate::manager::settings::{self, TaskTemplate};
@@ -256,6 +258,8 @@ pub fn begin(
     resumes: bool,
     now_ms: u64,
 ) -> Result<(Service, Vec<Operation>), Status> {
+    let pinned = with_running_digest(state, old, &spec);
+    let old = pinned.as_ref().unwrap_or(old);
     let mut service = Service { spec, ..old.clone() };
     let mut demands = allocate_ports(state, &mut service)?;
     demands.extend(require_references(state, &service)?);
@@ -290,6 +294,28 @@ pub fn begin(
         *job = JobStatus { iteration: job.iteration + 1, last_execution: Some(Timestamp(now_ms)) };
     }
     Ok((service, demands))
+}
+
+/// The service as if it had always been pinned, if `spec` adds the digest that its tasks already run.
+///
+/// A task that has not said which image it runs is replaced, because it may be stale. A job is not run again on a doubt.
+fn with_running_digest(state: &State, old: &Service, spec: &ServiceSpec) -> Option<Service> {
+    let pinned = &spec.task.container()?.image;
+    let digest = image::added_digest(&old.spec.task.container()?.image, pinned)?;
+    let iteration = old.job_status.as_ref().map(|job| job.iteration);
+    let is_same = |task: &Task| match iteration {
+        Some(_) => task.job_iteration != iteration || image::runs(task, digest) != Some(false),
+        None => !task.is_wanted() || image::runs(task, digest) == Some(true),
+    };
+    let mut service = state.tasks(Selector::Service(old.id)).all(is_same).then(|| old.clone())?;
+    if let Runtime::Container(container) = &mut service.spec.task.runtime {
+        container.image.clone_from(pinned);
+    }
+    // Docker's client adds the image's platforms with its digest.
+    if let Some(placement) = spec.task.placement.as_ref().filter(|it| !it.platforms.is_empty()) {
+        service.spec.task.placement.get_or_insert_default().platforms.clone_from(&placement.platforms);
+    }
+    Some(service)
 }
 
 /// Whether new tasks need an update to pace and to judge them. Its end is a write, which would put the next one of a client

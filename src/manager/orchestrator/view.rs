@@ -243,6 +243,9 @@ impl<'a> View<'a> {
 
     /// Whether the task runs what the service's spec says, in effect.
     pub fn has_template(&self, task: &Task) -> bool {
+        if let Some(runs) = self.template.is_pinning_of(task) {
+            return runs || task.spec_version == self.service.spec_version;
+        }
         task.spec_version == self.service.spec_version
             || *self
                 .same_template

@@ -13,7 +13,7 @@ use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, Task, TaskSpec,
     UpdateConfig,
 };
-use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::{docker_socket, image};
 use crate::base::types::{Code, Status};
 
 use schedule::Schedule;
@@ -225,6 +225,17 @@ impl TaskTemplate {
     pub fn of_task(task: &Task) -> Self {
         let ports = task.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.spec.ports);
         Self::new(&task.spec, ports, &task.service_annotations.labels)
+    }
+
+    /// If this template pins the tag of a task's image: whether the task runs that digest, and the rest of the template.
+    pub fn is_pinning_of(&self, task: &Task) -> Option<bool> {
+        let pinned = &self.spec.container()?.image;
+        let digest = image::added_digest(&task.spec.container()?.image, pinned)?;
+        let mut own = Self::of_task(task);
+        if let Runtime::Container(container) = &mut own.spec.runtime {
+            container.image.clone_from(pinned);
+        }
+        Some(image::runs(task, digest) == Some(true) && own == *self)
     }
 }
 

@@ -31,22 +31,24 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use self::keys::{KEY_FILE, KeyStore};
+use self::replace::NEXT_LOG;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use self::keys::{KEY_FILE, KeyStore};
-use self::replace::NEXT_LOG;
+use super::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
+use super::common::{StartError, StartFailure};
 use crate::base::pki::{self, KeyFile, NodeIdentity, UnlockKey};
 use crate::base::sys::files::{self, Disk, RealDisk};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::Profile;
 use crate::base::types::{ChangeId, ClusterId, Lineage, NodeId, RaftId, Revision};
 use crate::consensus::wal;
-use crate::node::common::exposure::{DEFAULTS_FILE, NOTES_FILE};
-use crate::node::common::{StartError, StartFailure};
 use crate::worker::agent;
+use crate::worker::executor::choice::CHOICE_FILE;
+use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
 
 pub(in crate::node) use retired::RETIRED_WITHIN;
 pub use retired::retired_logs;
@@ -162,8 +164,9 @@ impl NodeFile {
 /// Entries that a data directory may hold and still count as empty. A stopping node may write some of them after the
 /// operator has moved the other files away. A task shim with its own systemd unit creates its folder before the daemon
 /// starts.
-const HARMLESS: [&str; 12] = [
+const HARMLESS: [&str; 13] = [
     DEFAULTS_FILE,
+    CHOICE_FILE,
     ".defaults.new",
     NOTES_FILE,
     "shim",
@@ -556,7 +559,17 @@ fn start(path: &Path) -> Option<Start> {
 pub(in crate::node) fn is_harmless(dir: &Path, name: &str) -> bool {
     let is_empty_file =
         || std::fs::symlink_metadata(dir.join(name)).is_ok_and(|file| file.is_file() && file.len() == 0);
-    HARMLESS.contains(&name) || PLACEHOLDERS.contains(&name) || name.starts_with('.') && is_empty_file()
+    // A node that joins anew keeps its volumes. Docker's directory has `volumes` too, but nothing of a shim.
+    let is_of_containers = [IMAGES_DIR, VOLUMES_DIR].contains(&name) && dir.join("shim").exists();
+    is_of_containers
+        || HARMLESS.contains(&name)
+        || PLACEHOLDERS.contains(&name)
+        || name.starts_with('.') && is_empty_file()
+}
+
+/// False for the data directory of a node that version 0.1.0 has created.
+pub(crate) fn has_current_defaults(dir: &Path) -> bool {
+    dir.join(DEFAULTS_FILE).exists() || !dir.join(NODE_FILE).exists()
 }
 
 fn cannot_use(path: &Path) -> String {

@@ -3,11 +3,11 @@
 use serde_json::Value;
 
 use super::engine::{Engine, EngineError, text};
-use super::spec::{DATA_DIR_LABEL, TASK_ID_LABEL};
 use super::start::Obstacle;
 use super::task::Step;
 use super::warnings;
 use crate::base::http::Query;
+use crate::worker::executor::container::{DATA_DIR_LABEL, TASK_ID_LABEL};
 
 pub struct Created {
     pub id: String,

@@ -9,6 +9,7 @@ use super::engine::{Engine, EngineError};
 use super::table::Shared;
 use super::view::ExecutorView;
 use crate::transport::client::connect_unix;
+use crate::worker::linux::programs;
 
 /// Where to look for the engine. Clones share what they have found.
 #[derive(Clone, Debug)]
@@ -33,6 +34,15 @@ impl Discovery {
         let user = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_absolute());
         let dirs = [PathBuf::from("/run")].into_iter().chain(user);
         Self::at(dirs.flat_map(|dir| [dir.join("docker.sock"), dir.join("podman/podman.sock")]).collect())
+    }
+
+    /// Whether this machine has an engine, which may start later than skep. A link in the place of a socket may be skep's own.
+    pub fn is_engine_installed() -> bool {
+        let has_socket =
+            Self::usual().candidates.iter().any(|it| it.symlink_metadata().is_ok_and(|file| !file.is_symlink()));
+        has_socket
+            || Path::new("/snap/bin/docker").exists()
+            || ["dockerd", "podman"].iter().any(|it| programs::find(it).is_ok())
     }
 
     pub fn skipping(self, own_socket: PathBuf) -> Self {

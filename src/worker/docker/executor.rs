@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::discovery::Discovery;
 use super::logs::Log;
 use super::monitor::Monitor;
-use super::record::{Records, forget_engine_state};
+use super::record::Records;
 use super::table::Shared;
 use super::task::{Order, Task};
 use crate::base::sys::thread;
@@ -18,6 +18,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
+use crate::worker::executor::choice;
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
 use crate::worker::shim::ShimHandle;
@@ -108,7 +109,7 @@ impl Executor for DockerExecutor {
             return Err(io::Error::other("a Docker executor serves one node, once"));
         }
         self.own_shim.iter().try_for_each(|shim| shim.attach(node, reporter.for_ports()))?;
-        forget_engine_state(&node.data_dir);
+        choice::forget_state(&node.data_dir);
         let shared = Arc::new(Shared::new(node, self.api_socket.clone(), self.shim.clone(), reporter));
         let shared = self.shared.get_or_init(|| shared).clone();
         let monitor = Monitor::new(shared.clone(), self.discovery.clone(), self.is_required);
@@ -167,7 +168,7 @@ impl Executor for DockerExecutor {
             }
             shared.update(|table| table.is_detached = true);
             shared.networks.detach(detach);
-            forget_engine_state(&shared.node.data_dir);
+            choice::forget_state(&shared.node.data_dir);
         }
         self.own_shim.iter().for_each(|shim| shim.detach(detach));
     }

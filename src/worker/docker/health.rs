@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::engine::{Engine, text};
 use crate::base::sys::time::wall_ms;
+use crate::worker::executor::events::ContainerEvent;
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::pool::lock;
 
@@ -38,21 +39,9 @@ pub struct CheckResult {
     pub output: String,
 }
 
-/// A container has become healthy or unhealthy.
-#[derive(Clone, Debug)]
-pub struct HealthEvent {
-    /// Counts the events of this daemon, from 1.
-    pub number: u64,
-    pub time_ms: u64,
-    pub container: String,
-    pub status: HealthStatus,
-    /// The container's labels, with its `name` and `image`.
-    pub attributes: BTreeMap<String, String>,
-}
-
 /// The most recent events.
 #[derive(Debug, Default)]
-pub struct HealthEvents(Mutex<VecDeque<HealthEvent>>);
+pub struct HealthEvents(Mutex<VecDeque<ContainerEvent>>);
 
 impl ContainerHealth {
     pub const fn new(check: HealthCheck, status: HealthStatus) -> Self {
@@ -97,16 +86,16 @@ impl HealthEvents {
         if events.len() == KEPT_EVENTS {
             events.pop_front();
         }
-        events.push_back(HealthEvent {
+        events.push_back(ContainerEvent {
             number,
             time_ms: wall_ms(),
             container: container.to_owned(),
-            status,
+            action: format!("health_status: {}", status.name()),
             attributes,
         });
     }
 
-    pub fn after(&self, number: u64) -> Vec<HealthEvent> {
+    pub fn after(&self, number: u64) -> Vec<ContainerEvent> {
         lock(&self.0).iter().filter(|event| event.number > number).cloned().collect()
     }
 }

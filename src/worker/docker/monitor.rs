@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::discovery::Discovery;
 use super::ending;
 use super::engine::{Engine, EngineError, PING_TIMEOUT, Stream, text};
-use super::spec::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
 use super::start::api_inodes;
 use super::table::{Entry, Shared};
 use super::task::{Order, Task};
@@ -20,6 +19,7 @@ use crate::base::http::{Query, Request};
 use crate::base::sys::time::monotonic;
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
+use crate::worker::executor::container::{DATA_DIR_LABEL, NODE_ID_LABEL, TASK_ID_LABEL};
 use crate::worker::shim::{self, Call};
 
 pub struct Monitor {

@@ -7,18 +7,11 @@ use serde_json::{Value, json};
 
 use super::engine::{Engine, text};
 use super::spec::{Setting, drop_empty};
-use crate::base::types::object::{
-    BindOptions, ContainerSpec, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions,
-};
-use crate::base::types::workload::docker_socket::{USUAL_PATHS, is_read_only};
+use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, VolumeOptions};
+use crate::base::types::workload::docker_socket::is_read_only;
 use crate::worker::executor::Launch;
+use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::shim;
-
-/// Whether a mount asks for the engine's socket, and so gets the node's Docker API.
-pub fn is_docker_socket(mount: &Mount) -> bool {
-    let is_socket = |path: &&str| Path::new(&mount.source) == Path::new(path);
-    matches!(mount.kind, MountKind::Bind(_)) && USUAL_PATHS.iter().any(is_socket)
-}
 
 /// The three fields of `HostConfig` that hold mounts. Each can express something that the others cannot.
 #[derive(Debug, Default)]
@@ -35,8 +28,6 @@ pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
     let target = &mount.target;
     let on_podman = |what: &str| Err(format!("mount {target}: {} does not support {what}", engine.name));
     let (option, api_minor) = match &mount.kind {
-        MountKind::Npipe => return Err(format!("mount {target}: a named pipe needs a Windows node")),
-        MountKind::Cluster => return Err(format!("mount {target}: cluster volumes are not supported")),
         MountKind::Volume(volume) if !volume.subpath.is_empty() => ("volume-subpath", 45),
         MountKind::Bind(bind) if bind.read_only_force_recursive && !engine.is_podman => ("bind-recursive=readonly", 44),
         _ if !engine.is_podman => return Ok(()),
@@ -48,7 +39,7 @@ pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
             let is_default = ["", "local"].contains(&driver.name.as_str()) && driver.options.is_empty();
             return if is_default { Ok(()) } else { on_podman("a driver or options for a volume without a name") };
         }
-        MountKind::Bind(_) | MountKind::Volume(_) | MountKind::Tmpfs(_) => return Ok(()),
+        _ => return Ok(()),
     };
     if engine.api_minor >= api_minor {
         return Ok(());
@@ -59,9 +50,15 @@ pub fn check(mount: &Mount, engine: &Engine) -> Result<(), String> {
     ))
 }
 
-pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Mounts {
+pub fn all(
+    launch: &Launch,
+    mounts: &[Mount],
+    file_targets: Vec<PathBuf>,
+    read_only: bool,
+    setting: &Setting<'_>,
+) -> Mounts {
     let mut all = Mounts::default();
-    for mount in &spec.mounts {
+    for mount in mounts {
         match (&mount.kind, as_bind(mount, setting.engine)) {
             (MountKind::Tmpfs(options), _) => {
                 drop(all.tmpfs.insert(mount.target.clone(), tmpfs_options(mount, options)))
@@ -75,11 +72,9 @@ pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Moun
             (_, None) => all.mounts.push(bind_or_volume(mount, setting.engine)),
         }
     }
-    let mut taken: Vec<PathBuf> = spec.mounts.iter().map(|mount| mount.target.clone().into()).collect();
+    let mut taken: Vec<PathBuf> = mounts.iter().map(|mount| mount.target.clone().into()).collect();
     if let Some(dir) = &setting.reservation.files {
-        let secrets = launch.secrets.iter().map(|file| Path::new("/run/secrets").join(&file.target.name));
-        let configs = launch.configs.iter().map(|file| Path::new("/").join(&file.target.name));
-        for (index, target) in secrets.chain(configs).enumerate() {
+        for (index, target) in file_targets.into_iter().enumerate() {
             all.add_own_file(setting.engine, &dir.join(index.to_string()), &target, true);
             taken.push(target);
         }
@@ -87,7 +82,7 @@ pub fn all(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Moun
     for (source, target) in
         setting.plan.files.iter().filter(|(_, target)| !taken.iter().any(|it| it == Path::new(target)))
     {
-        all.add_own_file(setting.engine, source, Path::new(target), spec.read_only);
+        all.add_own_file(setting.engine, source, Path::new(target), read_only);
     }
     all
 }
@@ -170,16 +165,4 @@ fn bind_or_volume(mount: &Mount, engine: &Engine) -> Value {
     (value["Type"], value[field]) = (kind.into(), options);
     drop_empty(&mut value);
     value
-}
-
-/// SwarmKit stores further options as JSON, such as `[["exec"],["uid","1"]]`.
-fn tmpfs_options(mount: &Mount, tmpfs: &TmpfsOptions) -> String {
-    let mut options = vec![if mount.read_only { "ro" } else { "rw" }.to_owned()];
-    options.extend((tmpfs.size_bytes > 0).then(|| format!("size={}", tmpfs.size_bytes)));
-    options.extend((tmpfs.mode != 0).then(|| format!("mode={:o}", tmpfs.mode)));
-    match serde_json::from_str::<Option<Vec<Vec<String>>>>(&tmpfs.options) {
-        Ok(pairs) => options.extend(pairs.iter().flatten().map(|pair| pair.join("="))),
-        Err(_) => options.extend(tmpfs.options.split(',').filter(|option| !option.is_empty()).map(str::to_owned)),
-    }
-    options.join(",")
 }

@@ -90,11 +90,6 @@ impl Pull {
     }
 }
 
-/// Whether a reference names the same image for ever.
-pub fn is_pinned(image: &str) -> bool {
-    image.contains('@') || image.starts_with("sha256:")
-}
-
 /// A failure may come as a line of an answer with status 200.
 fn run(engine: &Engine, weak: &Weak<Pull>) -> Result<(), EngineError> {
     let Some(request) = weak.upgrade().map(|pull| pull.request()) else { return Ok(()) };

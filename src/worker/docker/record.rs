@@ -17,6 +17,7 @@ use super::networks::Member;
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::TaskState;
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::choice::STATE_FILE;
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::status::{Status, next_timestamp};
 
@@ -41,6 +42,8 @@ pub struct Record {
     pub has_tty: bool,
     /// The settings that have no effect, as the end of every status message; empty if there are none.
     pub warnings: String,
+    /// The part of the status message that names the image's digest. `None` in a record of version 0.1.0.
+    pub image_note: Option<String>,
     pub health_check: Option<HealthCheck>,
     /// The results of that check. They are saved only with a change of the status.
     pub health: Option<ContainerHealth>,
@@ -87,14 +90,16 @@ impl Record {
         if self.service.is_empty() { &self.container } else { &self.service }
     }
 
-    /// The status message without the warnings.
+    /// The status message without the image's digest and the warnings.
     pub fn message(&self) -> &str {
-        self.status.message.strip_suffix(&self.warnings).unwrap_or(&self.status.message)
+        let message = self.status.message.strip_suffix(&self.warnings).unwrap_or(&self.status.message);
+        self.image_note.as_ref().and_then(|note| message.strip_suffix(note)).unwrap_or(message)
     }
 
     /// Changes the state, with a new timestamp. Returns whether anything has changed.
     pub fn set_state(&mut self, state: TaskState, message: &str, error: &str) -> bool {
-        let (status, message) = (&mut self.status, format!("{message}{}", self.warnings));
+        let note = self.image_note.as_deref().filter(|_| state >= TaskState::Running).unwrap_or_default();
+        let (status, message) = (&mut self.status, format!("{message}{note}{}", self.warnings));
         let is_new = (status.state, status.message.as_str(), status.error.as_str()) != (state, message.as_str(), error);
         if is_new {
             (status.state, status.message, status.error) = (state, message, error.to_owned());
@@ -163,7 +168,7 @@ impl Records {
     }
 
     pub fn save_engine_state(&self, state: &Result<String, String>) {
-        if let Err(error) = self.write(ENGINE_FILE, state, false) {
+        if let Err(error) = self.write(STATE_FILE, state, false) {
             debug!("cannot note the state of the engine: {error}");
         }
     }
@@ -198,17 +203,4 @@ pub fn has_records(data_dir: &Path) -> bool {
     !Records::of(data_dir).ids().is_empty()
 }
 
-/// The engine that the daemon of this data directory uses, or why it cannot start containers.
-pub fn engine_state(data_dir: &Path) -> Option<Result<String, String>> {
-    serde_json::from_slice(&fs::read(Records::of(data_dir).dir.join(ENGINE_FILE)).ok()?).ok()
-}
-
-/// Also deletes the directory if it has no records.
-pub fn forget_engine_state(data_dir: &Path) {
-    let dir = Records::of(data_dir).dir;
-    // Usually there is neither.
-    let _ = (fs::remove_file(dir.join(ENGINE_FILE)), fs::remove_dir(dir));
-}
-
 const VERSION: u32 = 1;
-const ENGINE_FILE: &str = "engine";

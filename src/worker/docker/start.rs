@@ -1,5 +1,7 @@
 //! The steps of a task before its container starts: image, networks, ports and files, and then the container.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +10,21 @@ use serde_json::Value;
 
 use super::engine::{Engine, EngineError, if_found, text};
 use super::health::{ContainerHealth, HealthStatus};
-use super::mounts::is_docker_socket;
 use super::networks::{Member, Plan};
-use super::pull::{self, Progress};
+use super::pull::Progress;
 use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
-use super::{create, read_only_socket, volumes, warnings};
+use super::{create, volumes, warnings};
 use crate::base::http::encode_path;
 use crate::base::sys::error::describe;
-use crate::base::types::object::{ContainerSpec, FileTarget, PublishMode, Runtime, Seccomp, TaskState};
-use crate::base::types::workload::docker_socket;
+use crate::base::types::object::{ContainerSpec, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState};
 use crate::base::types::workload::network::HOST_NETWORK;
+use crate::base::types::workload::{docker_socket, image};
+use crate::worker::executor::choice::ContainerKind;
+use crate::worker::executor::container::{self, is_docker_socket};
 use crate::worker::executor::spec::FileSpec;
 use crate::worker::executor::stop::{DEFAULT_STOP_GRACE_MS, SHORTEST_DRAIN};
-use crate::worker::executor::{Launch, NodeInfo};
+use crate::worker::executor::{Launch, NodeInfo, read_only_socket};
 use crate::worker::shim::{self, Answer, ApiTarget, Call, Needs, Reservation};
 
 /// Why a task does not start now.
@@ -81,7 +84,7 @@ impl Task {
             task: task.id,
             networks: task.networks.clone(),
             nameservers: nameservers.unwrap_or_default(),
-            publishes_ports: !spec::ports(task).is_empty(),
+            publishes_ports: !container::ports(task).is_empty(),
             standalone: None,
         };
         match &task.spec.runtime {
@@ -102,8 +105,9 @@ impl Task {
 
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
         spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
-        let image = self.image(step, spec)?;
-        let spec = &*read_only_socket::apply(step, &launch.task, spec)?;
+        let image = self.image(step, spec, image::is_restart(&launch.task))?;
+        self.note_image(&spec.image, &image);
+        let spec = &*with_read_only_socket(step, launch, spec)?;
         self.record.health_check =
             spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
         self.record.stop_grace_ms = spec.stop_grace_period_ms.unwrap_or(DEFAULT_STOP_GRACE_MS);
@@ -115,7 +119,7 @@ impl Task {
         }
         let plan = step.shared.networks.plan(&step.engine, &self.record.member, spec)?;
         let reservation = self.reserve(step, launch, spec, &plan)?;
-        self.record.status.ports = spec::mapped_ports(&launch.task, &plan, &reservation);
+        self.record.status.ports = container::mapped_ports(&launch.task, plan.mode == HOST_NETWORK, &reservation.ports);
         let is_proxied = self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
         self.record.drain_ms =
             plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
@@ -138,6 +142,7 @@ impl Task {
             self.record.container.clear();
         }
         let created = created?;
+        ContainerKind::Engine.save(&step.shared.node.data_dir);
         self.record.container = created.id;
         warnings.extend(created.warnings);
         warnings.iter().for_each(|warning| warn!("task {name}: {warning}"));
@@ -145,11 +150,29 @@ impl Task {
         step.shared.networks.connect(&step.engine, &self.record.member, spec, &plan, &self.record.container)
     }
 
-    /// Pulls the image, unless its name pins a digest that the engine has. A local image serves if the pull fails.
-    fn image(&mut self, step: &Step<'_>, spec: &ContainerSpec) -> Result<Value, Obstacle> {
+    /// Makes the status say which digest a task without one runs. `inspected` is the engine's image.
+    fn note_image(&mut self, name: &str, inspected: &Value) {
+        let digests = inspected["RepoDigests"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        self.record.image_note = Some(image::note(name, digests).map(|note| format!("; {note}")).unwrap_or_default());
+    }
+
+    /// Does that for a running container that version 0.1.0 has started.
+    pub(super) fn note_adopted_image(&mut self, step: &Step<'_>) -> Result<(), EngineError> {
+        let Some(container) = step.engine.inspect_json(&self.record.container)? else { return Ok(()) };
+        let path = format!("/images/{}/json", encode_path(&text(&container["Image"])));
+        let inspected = if_found(step.engine.call("GET", &path, None))?.unwrap_or_default();
+        let (message, error) = (self.record.message().to_owned(), self.record.status.error.clone());
+        self.note_image(&text(&container["Config"]["Image"]), &inspected);
+        self.report(step, TaskState::Running, &message, &error);
+        Ok(())
+    }
+
+    /// Pulls the image, unless the engine has it and it is pinned or its task is a restart. A local image serves if the
+    /// pull fails.
+    fn image(&mut self, step: &Step<'_>, spec: &ContainerSpec, is_restart: bool) -> Result<Value, Obstacle> {
         let inspect = || if_found(step.engine.call("GET", &format!("/images/{}/json", encode_path(&spec.image)), None));
         if self.pull.is_none()
-            && pull::is_pinned(&spec.image)
+            && (is_restart || image::is_pinned(&spec.image))
             && let Some(image) = inspect()?
         {
             return Ok(image);
@@ -173,7 +196,9 @@ impl Task {
         if let Some(reservation) = &self.reservation {
             return Ok(reservation.clone());
         }
-        let ports = spec::ports(&launch.task).iter().filter(|port| plan.mode != HOST_NETWORK && !spec::is_fixed(port));
+        let ports = container::ports(&launch.task)
+            .iter()
+            .filter(|port| plan.mode != HOST_NETWORK && !container::is_fixed(port));
         let files = launch.secrets.iter().chain(&launch.configs);
         let api = step.shared.api_socket.clone().filter(|_| spec.mounts.iter().any(is_docker_socket));
         let group = || std::fs::metadata(&step.engine.socket).ok().map(|socket| socket.gid());
@@ -201,6 +226,23 @@ impl Task {
             answer => Err(Obstacle::Reject(format!("the shim answers {answer:?} to a reservation"))),
         }
     }
+}
+
+fn with_read_only_socket<'a>(
+    step: &Step<'_>,
+    launch: &Launch,
+    spec: &'a ContainerSpec,
+) -> Result<Cow<'a, ContainerSpec>, Obstacle> {
+    let (data_dir, mut devices) = (&step.shared.node.data_dir, BTreeMap::new());
+    if docker_socket::is_read_only(&launch.task.service_annotations.labels) {
+        for mount in spec.mounts.iter().filter(|it| matches!(it.kind, MountKind::Volume(_)) && !it.source.is_empty()) {
+            let volume = if_found(step.engine.call("GET", &format!("/volumes/{}", encode_path(&mount.source)), None))?;
+            devices.extend(volume.map(|volume| (mount.source.clone(), text(&volume["Options"]["device"]))));
+        }
+    }
+    let sockets = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, false)];
+    read_only_socket::apply(&launch.task, spec, data_dir, step.shared.api_socket.as_deref(), &sockets, &devices)
+        .map_err(Obstacle::Reject)
 }
 
 /// Podman's Docker API leaves out the health check.

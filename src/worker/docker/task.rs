@@ -237,7 +237,12 @@ impl Task {
             found = step.engine.inspect(&self.record.container)?;
         }
         match found {
-            Some(it) if it.is_alive() => self.on_alive(step, it),
+            Some(it) if it.is_alive() => {
+                self.on_alive(step, it);
+                if self.record.image_note.is_none() && self.record.status.state == TaskState::Running {
+                    self.note_adopted_image(step)?;
+                }
+            }
             found => {
                 if self.find_cause(step, found.as_ref())? {
                     self.on_exit(step, found.as_ref());

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::health::{ContainerHealth, HealthEvent, HealthStatus};
+use super::health::{ContainerHealth, HealthStatus};
 use super::table::Shared;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::network::{Overlay, parse_address};
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::events::ContainerEvent;
 
 /// A handle to the node's executor.
 #[derive(Clone)]
@@ -92,7 +93,7 @@ impl ExecutorView {
     }
 
     /// The recent events after the one with this number.
-    pub fn health_events(&self, after: u64) -> Vec<HealthEvent> {
+    pub fn health_events(&self, after: u64) -> Vec<ContainerEvent> {
         self.0.health_events.after(after)
     }
 

@@ -2,16 +2,17 @@
 //!
 //! An engine ignores the options in a mount if the volume exists, and Podman always does. Nothing here deletes a volume.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, if_found, text};
-use super::spec::DATA_DIR_LABEL;
 use super::start::Obstacle;
 use crate::base::http::encode_path;
 use crate::base::types::object::{ContainerSpec, Driver, MountKind, VolumeOptions};
+use crate::worker::executor::container::DATA_DIR_LABEL;
+use crate::worker::executor::volumes::{STACK_LABEL, difference};
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
 pub fn prepare(engine: &Engine, spec: &ContainerSpec, data_dir: &Path) -> Result<Vec<String>, Obstacle> {
@@ -73,34 +74,12 @@ fn compare(engine: &Engine, name: &str, wanted: &VolumeOptions, found: &Value) -
         if options.is_empty() && found_driver != "local" {
             return Ok(Some(format!("volume {name} exists, and the engine does not show its options")));
         }
-        let keys = options.keys().chain(driver.options.keys());
-        let keys: BTreeSet<&String> = keys.filter(|key| options.get(*key) != driver.options.get(*key)).collect();
-        return refuse(describe(&keys, &options), describe(&keys, &driver.options));
+        let (has, wants) = difference(&options, &driver.options);
+        return refuse(has, wants);
     }
     let is_missing = |(key, value): (&String, &String)| key != STACK_LABEL && found["Labels"][key] != *value;
     Ok(wanted.labels.iter().any(is_missing).then(|| format!("volume {name} exists, and keeps its old labels")))
 }
 
-/// The first few options. Everybody who may list tasks reads the message, so it has no passwords.
-fn describe(keys: &BTreeSet<&String>, options: &BTreeMap<String, String>) -> String {
-    let describe = |key: &&String| match options.get(*key) {
-        Some(value) => format!("{:.100}", redact(&format!("{key}={value}"))),
-        None => format!("no option {key:.40}"),
-    };
-    keys.iter().take(3).map(describe).collect::<Vec<_>>().join(" and ")
-}
-
-/// Cuts an option after the first name that suggests a secret, as in `o=user=me,password=...`.
-fn redact(option: &str) -> String {
-    let lowercase = option.to_ascii_lowercase();
-    let value_of = |word: &&str| lowercase.find(*word).and_then(|at| Some(at + lowercase[at..].find('=')? + 1));
-    match ["pass", "secret", "key", "token"].iter().filter_map(value_of).min() {
-        Some(end) => format!("{}***", &option[..end]),
-        None => option.to_owned(),
-    }
-}
-
 /// Podman derives these options from `o`.
 const PODMAN_KEYS: [&str; 5] = ["UID", "GID", "SIZE", "INODES", "NOQUOTA"];
-/// `stack deploy` adds it by itself.
-const STACK_LABEL: &str = "com.docker.stack.namespace";

@@ -21,12 +21,18 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 
+pub(crate) mod choice;
+pub(crate) mod container;
+pub(crate) mod events;
 mod exposure;
 pub(crate) mod health;
+pub(crate) mod ignored;
 pub(crate) mod pool;
+pub(crate) mod read_only_socket;
 pub(crate) mod spec;
 pub(crate) mod status;
 pub(crate) mod stop;
+pub(crate) mod volumes;
 
 pub(crate) use exposure::{Exposure, without_covered};
 

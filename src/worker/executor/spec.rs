@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::object::{FileTarget, GenericResource, Sensitive, Task};
+use crate::base::types::object::{FileTarget, GenericResource, ResourceRequirements, Sensitive, Task};
 
 /// A secret or a config.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,3 +27,27 @@ pub fn resource_variables(task: &Task) -> impl Iterator<Item = (String, String)>
 }
 
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    pub memory_bytes: Option<u64>,
+    /// Swap on top of the memory. `None` means as much again, as in Docker; a negative number means no limit.
+    pub swap_bytes: Option<i64>,
+    pub swappiness: Option<u64>,
+    pub nano_cpus: Option<u64>,
+    pub pids: Option<u64>,
+}
+
+impl Limits {
+    pub fn new(resources: Option<&ResourceRequirements>, pids_limit: i64) -> Self {
+        let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
+        let limits = resources.and_then(|resources| resources.limits.as_ref());
+        Self {
+            memory_bytes: limits.and_then(|limits| positive(limits.memory_bytes)),
+            swap_bytes: resources.and_then(|resources| resources.swap_bytes),
+            swappiness: resources.and_then(|resources| resources.memory_swappiness?.try_into().ok()),
+            nano_cpus: limits.and_then(|limits| positive(limits.nano_cpus)),
+            pids: limits.and_then(|limits| positive(limits.pids)).or(positive(pids_limit)),
+        }
+    }
+}

@@ -9,3 +9,6 @@ pub const SHORTEST_DRAIN: Duration = Duration::from_millis(100);
 pub const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 
 pub const DEFAULT_STOP_GRACE_MS: u64 = 10_000;
+
+/// Nodes do not confirm that they have dropped a task, so it gets the longest wait. Swarm waits as long.
+pub const OVERLAY_DRAIN: Duration = Duration::from_secs(2);

@@ -1,9 +1,11 @@
 //! Limits on memory, CPU and processes, through cgroups below the shim's own.
 //!
-//! Only a task with limits gets a cgroup, because moving a process into one takes several times as long as starting it.
+//! A process gets a cgroup only if it has limits, because moving it into one takes several times as long as starting it.
+//! Every container has one, which also holds its device rules.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -11,17 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::procfs;
 use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
-use crate::base::types::object::ResourceRequirements;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limits {
-    memory_bytes: Option<u64>,
-    /// Swap on top of the memory. `None` means as much again, as in Docker; a negative number means no limit.
-    swap_bytes: Option<i64>,
-    swappiness: Option<u64>,
-    nano_cpus: Option<u64>,
-    pids: Option<u64>,
-}
+use crate::worker::executor::spec::Limits;
 
 /// The cgroups of one task: one in version 2, one for each controller in version 1.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -36,21 +28,28 @@ enum Version {
 }
 
 impl Limits {
-    pub fn new(resources: Option<&ResourceRequirements>, pids_limit: i64) -> Self {
-        let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
-        let limits = resources.and_then(|resources| resources.limits.as_ref());
-        Self {
-            memory_bytes: limits.and_then(|limits| positive(limits.memory_bytes)),
-            swap_bytes: resources.and_then(|resources| resources.swap_bytes),
-            swappiness: resources.and_then(|resources| resources.memory_swappiness?.try_into().ok()),
-            nano_cpus: limits.and_then(|limits| positive(limits.nano_cpus)),
-            pids: limits.and_then(|limits| positive(limits.pids)).or(positive(pids_limit)),
-        }
-    }
-
     fn controllers(&self) -> impl Iterator<Item = &'static str> {
         let limits = [("memory", self.memory_bytes), ("cpu", self.nano_cpus), ("pids", self.pids)];
         limits.into_iter().filter_map(|(controller, limit)| limit.map(|_| controller))
+    }
+
+    /// Calls `apply` for each controller with a limit. Says which have failed, and why.
+    fn enforce(&self, mut apply: impl FnMut(&str) -> Result<(), String>) -> Option<String> {
+        let (controllers, reasons): (Vec<_>, Vec<_>) =
+            self.controllers().filter_map(|it| Some((it, apply(it).err()?))).unzip();
+        reasons.first().map(|why| format!("limits are not enforced ({}): {why}", controllers.join(", ")))
+    }
+
+    fn write(&self, controller: &str, version: Version, dir: &Path) -> Result<(), String> {
+        for (index, (file, value)) in self.settings(controller, version).into_iter().enumerate() {
+            match value.map(|value| write(&dir.join(file), &value.to_string())) {
+                Some(Err(error)) if index == 0 || error.kind() != io::ErrorKind::NotFound => {
+                    return Err(format!("cannot write {file}: {}", describe(&error)));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// The files of a controller to write, in order. The first is required; a kernel may lack the others.
@@ -76,38 +75,55 @@ impl Cgroup {
     /// Creates what the limits need. The text says which limits are not enforced and why; it is empty if all are.
     pub fn create(task: ObjectId, limits: &Limits) -> (Self, String) {
         let mut cgroup = Self::default();
-        let failures: Vec<(&str, String)> = (limits.controllers())
-            .filter_map(|controller| Some((controller, cgroup.add(task, controller, limits).err()?)))
-            .collect();
-        let controllers: Vec<&str> = failures.iter().map(|(controller, _)| *controller).collect();
-        let warning =
-            failures.first().map(|(_, why)| format!("limits are not enforced ({}): {why}", controllers.join(", ")));
+        let warning = limits.enforce(|controller| cgroup.add(task, controller, limits));
         (cgroup, warning.unwrap_or_default())
     }
 
+    /// Chooses the cgroups of a container without creating them. Also returns their path for the runtime.
+    ///
+    /// They are below the shim's own if that is delegated to it. Else they are at the top, and so always in version 1, where
+    /// a runtime takes one path for all hierarchies.
+    pub fn of_container(task: ObjectId) -> (Self, PathBuf) {
+        let name = format!("skep-task-{task}");
+        if !is_unified() {
+            let hierarchies = fs::read_dir(ROOT)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
+            return (
+                Self { dirs: hierarchies.map(|it| (Version::V1, it.path().join(&name))).collect() },
+                Path::new("/").join(name),
+            );
+        }
+        let is_delegated = |dir: &PathBuf| dir.starts_with(ROOT) && enable(dir, "pids").is_ok();
+        let dir = own_parent("pids").map(|(_, dir)| dir).filter(is_delegated).unwrap_or_else(|| ROOT.into()).join(name);
+        let path = Path::new("/").join(dir.strip_prefix(ROOT).unwrap_or(&dir));
+        (Self { dirs: vec![(Version::V2, dir)] }, path)
+    }
+
+    /// Sets the limits at a path of [`Self::of_container`]. Says which are not enforced, and why.
+    pub fn limit(path: &Path, limits: &Limits) -> Option<String> {
+        limits.enforce(|controller| {
+            let (version, hierarchy) = if is_unified() { (Version::V2, "") } else { (Version::V1, controller) };
+            let dir = Path::new(ROOT).join(hierarchy).join(path.strip_prefix("/").unwrap_or(path));
+            dir.parent().filter(|_| version == Version::V2).map_or(Ok(()), |parent| enable(parent, controller))?;
+            create_dir(&dir).and_then(|()| limits.write(controller, version, &dir))
+        })
+    }
+
     fn add(&mut self, task: ObjectId, controller: &str, limits: &Limits) -> Result<(), String> {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let (version, parent) = locate(controller, &read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
-            .ok_or("no cgroup file system is mounted")?;
+        let (version, parent) = own_parent(controller).ok_or("no cgroup file system is mounted")?;
         if version == Version::V2 {
             enable(&parent, controller)?;
         }
         let entry = (version, parent.join(format!("skep-task-{task}")));
         let dir = &entry.1;
         if !self.dirs.contains(&entry) {
-            fs::create_dir(dir)
-                .map_err(|error| format!("cannot create a cgroup in {}: {}", parent.display(), describe(&error)))?;
+            create_dir(dir)?;
             self.dirs.push(entry.clone());
         }
-        for (index, (file, value)) in limits.settings(controller, version).into_iter().enumerate() {
-            match value.map(|value| write(&dir.join(file), &value.to_string())) {
-                Some(Err(error)) if index == 0 || error.kind() != io::ErrorKind::NotFound => {
-                    return Err(format!("cannot write {file}: {}", describe(&error)));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+        limits.write(controller, version, dir)
     }
 
     /// The files that a process with one thread writes `0` to, to enter the cgroups.
@@ -131,11 +147,36 @@ impl Cgroup {
 
     pub fn remove(self) {
         for (_, dir) in self.dirs {
-            if let Some(error) = fs::remove_dir(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            if let Some(error) = remove_dir(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
                 warn!("cannot delete the cgroup {}: {error}", dir.display());
             }
         }
     }
+}
+
+fn is_unified() -> bool {
+    Path::new(ROOT).join("cgroup.controllers").exists()
+}
+
+/// Every user may enter it, because programs such as the JVM size themselves by the limits that they read there.
+fn create_dir(dir: &Path) -> Result<(), String> {
+    let created = if dir.exists() { Ok(()) } else { fs::create_dir(dir) };
+    created.and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755))).map_err(|error| {
+        format!("cannot create a cgroup in {}: {}", dir.parent().unwrap_or(dir).display(), describe(&error))
+    })
+}
+
+/// A container may have made cgroups below its own.
+fn remove_dir(dir: &Path) -> io::Result<()> {
+    fs::remove_dir(dir).or_else(|_| {
+        let mut below = fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        below.try_for_each(|entry| remove_dir(&entry.path())).and_then(|()| fs::remove_dir(dir))
+    })
+}
+
+fn own_parent(controller: &str) -> Option<(Version, PathBuf)> {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    locate(controller, &read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
 }
 
 /// The directory in which the cgroups of tasks are created for a controller.
@@ -220,6 +261,8 @@ fn write(path: &Path, value: &str) -> io::Result<()> {
 
 /// In version 2, the cgroup of the shim and of the tasks without limits.
 const LEAF: &str = "skep-shim";
+/// Where runtimes expect the cgroups.
+pub const ROOT: &str = "/sys/fs/cgroup";
 const MOVE_PASSES: usize = 100;
 
 #[cfg(test)]

@@ -7,9 +7,11 @@
 //! | part | charter |
 //! |---|---|
 //! | `budget` | the shares of a process's descriptors |
+//! | `programs` | finds the programs of the system |
 //! | `procfs` | what `/proc` says about processes |
 //! | `user` | users and groups |
 //! | `cgroup` | limits on memory, CPU and processes |
+//! | `usage` | what a cgroup uses |
 //! | `directories` | scratch directories, and the files of secrets and configs |
 //! | `guard` | keeps the system's cleaners away from those directories |
 //! | `pid_file` | the file in which a new process names itself |
@@ -21,5 +23,7 @@ pub mod directories;
 pub mod guard;
 pub mod pid_file;
 pub mod procfs;
+pub mod programs;
 pub mod spawn;
+pub mod usage;
 pub mod user;

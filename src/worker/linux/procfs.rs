@@ -110,12 +110,6 @@ pub fn is_in_own_tree(pid: i32) -> bool {
 /// that is given for the task.
 pub fn orphans(tasks: &BTreeMap<ObjectId, Option<i32>>) -> Vec<i32> {
     let sessions: BTreeSet<i32> = tasks.values().flatten().copied().collect();
-    let prefix = format!("{TASK_ID_VARIABLE}=");
-    let task_of = |pid: i32| -> Option<ObjectId> {
-        let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
-        let id = environment.split(|byte| *byte == 0).find_map(|entry| entry.strip_prefix(prefix.as_bytes()))?;
-        str::from_utf8(id).ok()?.parse().ok()
-    };
     let own = own_pid();
     processes()
         .filter(|stat| !stat.is_zombie && stat.id.pid != own)
@@ -124,6 +118,14 @@ pub fn orphans(tasks: &BTreeMap<ObjectId, Option<i32>>) -> Vec<i32> {
         })
         .map(|stat| stat.id.pid)
         .collect()
+}
+
+/// The task that a process has in its environment.
+pub fn task_of(pid: i32) -> Option<ObjectId> {
+    let prefix = format!("{TASK_ID_VARIABLE}=");
+    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let id = environment.split(|byte| *byte == 0).find_map(|entry| entry.strip_prefix(prefix.as_bytes()))?;
+    str::from_utf8(id).ok()?.parse().ok()
 }
 
 /// The path of this program. A symbolic link that it was started by is kept, because an upgrade may change the link.

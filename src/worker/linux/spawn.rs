@@ -112,6 +112,12 @@ pub fn take_stdin() -> io::Result<OwnedFd> {
     }
 }
 
+/// Gives this process a mount namespace of its own. It must have only one thread.
+pub fn unshare_mounts() -> io::Result<()> {
+    // SAFETY: the table of descriptors is not unshared, so every descriptor stays valid.
+    Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?)
+}
+
 /// Unblocks all signals in the calling thread. A signal mask is inherited across `exec`.
 pub fn unblock_signals() {
     // SAFETY: all zeroes are a valid `sigset_t`, and the pointers are valid during the calls.

@@ -24,12 +24,15 @@ pub struct Accounts {
     own_uid: u32,
     own_gid: u32,
     own_groups: Vec<u32>,
+    /// They are those of an image, whose default user and group are root.
+    is_image: bool,
 }
 
 impl Accounts {
     pub fn load() -> Self {
         let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
         Self {
+            is_image: false,
             passwd: read("/etc/passwd"),
             group: read("/etc/group"),
             own_uid: geteuid().as_raw(),
@@ -38,11 +41,15 @@ impl Accounts {
         }
     }
 
+    pub const fn of_image(passwd: String, group: String) -> Self {
+        Self { passwd, group, own_uid: 0, own_gid: 0, own_groups: Vec::new(), is_image: true }
+    }
+
     /// Resolves `USER`, `USER:GROUP` or the default, with further groups.
     pub fn credentials(&self, spec: &str, further: &[String]) -> Result<Credentials, String> {
         let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
         let uid = match user {
-            "" if self.own_uid != 0 => self.own_uid,
+            "" if self.own_uid != 0 || self.is_image => self.own_uid,
             "" => self.uid("nobody").unwrap_or(NOBODY),
             user => self.uid(user)?,
         };
@@ -61,13 +68,16 @@ impl Accounts {
             }
             return Ok(Credentials { uid, gid: self.own_gid, groups: None });
         }
-        let entry = self.passwd_entry(uid);
+        // Two names may share a uid, and differ in their groups.
+        let entry = rows(&self.passwd, 6)
+            .find(|row| row[0] == user && number(row[2]) == Some(uid))
+            .or_else(|| self.passwd_entry(uid));
         if let (Some(entry), None) = (&entry, gid) {
             let memberships = rows(&self.group, 4).filter(|row| row[3].split(',').any(|member| member == entry[0]));
             groups.extend(memberships.filter_map(|row| number(row[2])));
         }
         // Docker gives an unknown uid the group 0. On the node's own file system that would open root's files.
-        let gid = gid.or_else(|| number(entry?[3])).unwrap_or(NOBODY);
+        let gid = gid.or_else(|| number(entry?[3])).unwrap_or(if self.is_image { 0 } else { NOBODY });
         groups.push(gid);
         groups.sort_unstable();
         groups.dedup();
@@ -75,15 +85,19 @@ impl Accounts {
     }
 
     pub fn uid(&self, user: &str) -> Result<u32, String> {
-        lookup(&self.passwd, user).ok_or_else(|| format!("user {user:?} is not in this node's /etc/passwd"))
+        lookup(&self.passwd, user).ok_or_else(|| format!("user {user:?} is not in {} /etc/passwd", self.whose()))
     }
 
     pub fn gid(&self, group: &str) -> Result<u32, String> {
-        lookup(&self.group, group).ok_or_else(|| format!("group {group:?} is not in this node's /etc/group"))
+        lookup(&self.group, group).ok_or_else(|| format!("group {group:?} is not in {} /etc/group", self.whose()))
     }
 
     pub fn home(&self, uid: u32) -> Option<PathBuf> {
         self.passwd_entry(uid).map(|entry| entry[5].into())
+    }
+
+    const fn whose(&self) -> &'static str {
+        if self.is_image { "the image's" } else { "this node's" }
     }
 
     fn passwd_entry(&self, uid: u32) -> Option<Vec<&str>> {
@@ -153,6 +167,7 @@ mod tests {
 
     fn check(own_uid: u32, user: &str, groups: &[&str]) -> Result<(u32, u32, Option<Vec<u32>>), String> {
         let accounts = Accounts {
+            is_image: false,
             passwd: "root:x:0:0::/root:/bin/sh\nbroken\nweb:x:33:34::/srv:/bin/sh\nnobody:x:99:98::/:\n".to_owned(),
             group: "web:x:34:\nlogs:x:4:other,web\ndisk:x:6:\n".to_owned(),
             own_uid,

@@ -17,6 +17,10 @@ impl StateFiles {
         self.root.join("firewall.error")
     }
 
+    pub fn forwarding(&self) -> PathBuf {
+        self.root.join("forwarding")
+    }
+
     pub fn networks(&self) -> PathBuf {
         self.root.join("networks")
     }

@@ -11,6 +11,8 @@
 //! | `files` | where the other parts keep their state |
 //! | `state` | what the daemon wants of the node's networks |
 //! | `resolv_conf` | the format of resolv.conf(5) |
+//! | `name_files` | a container's `/etc/resolv.conf` and `/etc/hosts` |
+//! | `routes` | the host's routes |
 //! | `ports` | chooses the ports that tasks listen on |
 //! | `connections` | whether a task's ports still have connections |
 //! | `peers` | which other nodes this node reaches |
@@ -18,16 +20,20 @@
 //! | `dns` | the DNS server of containers |
 //! | `proxy` | serves the published ports |
 //! | `firewall` | keeps the task ports of containers to the swarm's nodes |
-//! | `driver` | the thread that makes `overlay` and `dns` match the `state`, and its client |
+//! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
+//! | `driver` | the thread that makes `overlay`, `sandbox` and `dns` match the `state`, and its client |
 
 pub mod connections;
 pub mod dns;
 pub mod driver;
 pub mod files;
 pub mod firewall;
+pub mod name_files;
 pub mod overlay;
 pub mod peers;
 pub mod ports;
 pub mod proxy;
 pub mod resolv_conf;
+pub mod routes;
+pub mod sandbox;
 pub mod state;

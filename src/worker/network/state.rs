@@ -1,19 +1,20 @@
 //! What the daemon tells the shim about the node's networks.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::container::Binding;
 
 /// What the shim must build and serve. A new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkState {
     pub node: NodeId,
-    /// The engine has a bridge for each.
+    /// With an engine: those that it has a bridge for.
     pub overlays: Vec<Overlay>,
     /// By task.
     pub resolvers: BTreeMap<ObjectId, Resolver>,
@@ -26,6 +27,29 @@ pub struct NetworkState {
     /// What the node can carry, if the gateway network has a larger MTU.
     #[serde(default)]
     pub gateway_mtu: Option<u32>,
+    /// The node's containers are built in, so no engine has bridges.
+    #[serde(default)]
+    pub is_builtin: bool,
+    /// By task.
+    #[serde(default)]
+    pub sandboxes: BTreeMap<ObjectId, Sandbox>,
+}
+
+impl NetworkState {
+    pub fn is_empty(&self) -> bool {
+        self.overlays.is_empty() && self.sandboxes.is_empty()
+    }
+}
+
+/// The network namespace of a built-in container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sandbox {
+    /// Its address on the link to the host, if it has a way out.
+    pub gateway: Option<Ipv4Addr>,
+    /// Its overlays in the order of its interfaces, each with its address there.
+    pub overlays: Vec<(ObjectId, Ipv4Addr)>,
+    pub ports: Vec<Binding>,
 }
 
 /// A container of this node on overlays.

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufReader};
 use std::ops::RangeInclusive;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use rustix::event::PollFlags;
+use serde::de::DeserializeOwned;
 
 use super::calls::{Answer, Call, Calls};
 use super::layout::Layout;
@@ -20,7 +21,7 @@ use super::liveness::{Liveness, Verdict};
 use super::lock::Lock;
 use super::logs;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
-use super::spec::ProcessSpec;
+use super::spec::{ContainerSpec, ProcessSpec};
 use crate::base::sys::error::describe;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
@@ -34,10 +35,24 @@ use crate::worker::executor::status::Status;
 use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter};
 use crate::worker::linux::user;
 use crate::worker::network::state::Peers;
+use crate::worker::oci::helper::{self, Job};
 
 /// The way to a node's shim, once its executor is attached. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ShimHandle(Arc<OnceLock<Attached>>);
+pub(crate) struct ShimHandle {
+    attached: Arc<OnceLock<Attached>>,
+    containers: Arc<OnceLock<Weak<dyn ContainerObserver>>>,
+}
+
+/// Gets the shim's news of built-in containers, on the link's thread.
+pub(crate) trait ContainerObserver: Send + Sync {
+    fn has(&self, task: ObjectId) -> bool;
+    /// These are all containers of the shim. Earlier orders may have been lost.
+    fn on_recovered(&self, tasks: BTreeMap<ObjectId, Status>);
+    fn on_status(&self, task: ObjectId, status: Status);
+    /// No shim answers. `inventory` has all tasks that one may have started, if that is known.
+    fn on_unavailable(&self, reason: String, inventory: Option<BTreeSet<ObjectId>>);
+}
 
 #[derive(Debug)]
 struct Attached {
@@ -68,6 +83,7 @@ struct Pending {
 #[derive(Debug)]
 enum Order {
     Start(Box<Launch>),
+    StartContainer(Box<ContainerSpec>),
     Stop,
     Remove,
 }
@@ -81,12 +97,13 @@ impl ShimHandle {
         program: Option<PathBuf>,
         task_ports: RangeInclusive<u16>,
     ) -> io::Result<()> {
-        if self.0.get().is_some() {
+        if self.attached.get().is_some() {
             return Err(io::Error::other("a process executor serves one node, once"));
         }
         let layout = Layout::of(&node.data_dir);
         let mailbox = Arc::new(Mailbox { pending: Mutex::default(), wake: Wake::new()? });
         let link = Link {
+            containers: self.containers.get().and_then(Weak::upgrade),
             node: node.clone(),
             layout: layout.clone(),
             program,
@@ -104,7 +121,7 @@ impl ShimHandle {
             children: Vec::new(),
         };
         let thread = Mutex::new(Some(thread::spawn("shim", move || link.run())?));
-        self.0.get_or_init(|| Attached { layout, mailbox, thread });
+        self.attached.get_or_init(|| Attached { layout, mailbox, thread });
         Ok(())
     }
 
@@ -112,6 +129,15 @@ impl ShimHandle {
         self.post(|pending| {
             pending.orders.entry(launch.task.id).or_insert_with(|| Order::Start(Box::new(launch)));
         });
+    }
+
+    /// To be called before [`Self::attach`].
+    pub fn observe_containers(&self, observer: Weak<dyn ContainerObserver>) {
+        self.containers.get_or_init(|| observer);
+    }
+
+    pub fn start_container(&self, spec: ContainerSpec) {
+        self.post(|pending| drop(pending.orders.insert(spec.plan.task, Order::StartContainer(Box::new(spec)))));
     }
 
     pub fn stop(&self, task: ObjectId) {
@@ -127,7 +153,7 @@ impl ShimHandle {
     }
 
     pub fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
-        let Some(attached) = self.0.get() else { return Ok(LogPage::default()) };
+        let Some(attached) = self.attached.get() else { return Ok(LogPage::default()) };
         logs::read(&attached.layout.task(task), from, limit_bytes)
     }
 
@@ -142,7 +168,7 @@ impl ShimHandle {
 
     pub fn detach(&self, detach: Detach) {
         self.post(|pending| pending.detach = Some(detach));
-        if let Some(thread) = self.0.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
+        if let Some(thread) = self.attached.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
             thread.join(DETACH_TIMEOUT);
         }
     }
@@ -165,6 +191,27 @@ impl ShimHandle {
         }
     }
 
+    /// Makes a request on another socket of the shim. If it fails, starts a shim and repeats it once.
+    pub fn with_shim<T>(&self, request: impl Fn() -> io::Result<T>) -> Result<T, String> {
+        request().or_else(|_| {
+            self.call(Call::Ping, START_TIMEOUT)?;
+            request().map_err(|error| format!("the shim does not answer: {}", describe(&error)))
+        })
+    }
+
+    /// Has a helper of the shim do a job that may be repeated, and waits for its answer.
+    pub fn run_job<T: DeserializeOwned>(&self, job: &Job) -> Result<T, String> {
+        self.with_shim(|| helper::receive(&mut self.open_job(job)?))?
+    }
+
+    /// Sends a job, and returns the connection to its helper.
+    pub fn open_job(&self, job: &Job) -> io::Result<BufReader<UnixStream>> {
+        let layout = &self.attached.get().ok_or(io::ErrorKind::NotConnected)?.layout;
+        let connection = connect_unix(&layout.jobs_socket(), START_TIMEOUT)?;
+        connection.set_read_timeout(None)?;
+        helper::send(&connection, job).map(|()| BufReader::new(connection))
+    }
+
     /// Makes a call without waiting. Calls reach the shim in order.
     pub fn notify(&self, call: Call) {
         self.post(|pending| pending.calls.push(call, None));
@@ -172,14 +219,14 @@ impl ShimHandle {
 
     /// `None` before the executor is attached.
     fn post<T>(&self, change: impl FnOnce(&mut Pending) -> T) -> Option<T> {
-        let mailbox = &self.0.get()?.mailbox;
+        let mailbox = &self.attached.get()?.mailbox;
         let result = change(&mut mailbox.lock());
         mailbox.wake.wake();
         Some(result)
     }
 
     fn unavailable_reason(&self) -> Option<String> {
-        self.0.get()?.layout.unavailable_reason()
+        self.attached.get()?.layout.unavailable_reason()
     }
 }
 
@@ -214,6 +261,7 @@ struct Link {
     settings: Settings,
     mailbox: Arc<Mailbox>,
     reporter: Reporter,
+    containers: Option<Arc<dyn ContainerObserver>>,
     readiness: Readiness,
     /// Nothing listened on the socket at the last attempt, and no shim has named its tasks since. So no shim has a request
     /// that it has yet to carry out.
@@ -372,7 +420,10 @@ impl Link {
             Event::Tasks(tasks) => self.set_ready(Readiness::Connected, tasks),
             Event::ProxyCounts(counts) => self.reporter.proxy_counts(counts),
             Event::Stopping => self.set_unavailable("the shim is stopping".to_owned()),
-            Event::Status(id, status) => self.reporter.status(id, status.into()),
+            Event::Status(id, status) => match &self.containers {
+                Some(containers) if containers.has(id) => containers.on_status(id, status),
+                _ => self.reporter.status(id, status.into()),
+            },
             Event::Answer(number, answer) => self.mailbox.lock().calls.on_answer(number, answer),
             Event::PortErrors(errors) => self.reporter.port_errors(errors),
         }
@@ -403,6 +454,7 @@ impl Link {
                     Ok(spec) => return Some(Request::Start(Box::new(spec))),
                     Err(error) => self.reporter.status(id, Status::rejected(error).into()),
                 },
+                Order::StartContainer(spec) => return Some(Request::StartContainer(spec)),
                 Order::Stop => return Some(Request::Stop(id)),
                 Order::Remove => return Some(Request::Remove(id)),
             }
@@ -415,8 +467,18 @@ impl Link {
         }
     }
 
-    fn set_ready(&mut self, readiness: Readiness, tasks: BTreeMap<ObjectId, Status>) {
+    fn set_ready(&mut self, readiness: Readiness, mut tasks: BTreeMap<ObjectId, Status>) {
         self.readiness = readiness;
+        let is_container =
+            |id: &ObjectId| self.containers.as_ref().is_some_and(|it| it.has(*id)) || self.layout.is_container(*id);
+        let containers = Vec::from_iter(tasks.keys().copied().filter(is_container));
+        match &self.containers {
+            Some(observer) => {
+                observer.on_recovered(containers.iter().filter_map(|id| tasks.remove_entry(id)).collect())
+            }
+            // The node no longer runs built-in containers. They are reported with the processes until they are removed.
+            None => self.mailbox.lock().orders.extend(containers.into_iter().map(|id| (id, Order::Stop))),
+        }
         // The task manager repeats the starts that are still due. The lock is held so that no start comes in between.
         let mut pending = self.mailbox.lock();
         pending.orders.retain(|_, order| !matches!(order, Order::Start(_)));
@@ -440,6 +502,7 @@ impl Link {
         if has_directory {
             let _ = fs::write(self.layout.unavailable(), &reason);
         }
+        self.containers.iter().for_each(|it| it.on_unavailable(reason.clone(), inventory.clone()));
         match inventory {
             Some(tasks) => {
                 self.mailbox.lock().cancel_starts(&tasks);
@@ -465,6 +528,7 @@ fn flush(connection: &mut Connection) -> io::Result<()> {
 /// Begins the reason of an executor whose shim hangs.
 pub(crate) const HUNG: &str = "the shim does not answer";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 const DETACH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A shim that is being replaced fails a few attempts, and that is not worth a report.
 const QUIET_FAILURES: u32 = 4;

@@ -9,6 +9,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::ObjectId;
 use crate::worker::linux::directories;
 use crate::worker::network::files::StateFiles;
+use crate::worker::oci::bundle::Bundle;
 
 /// The files of a shim.
 #[derive(Clone, Debug)]
@@ -36,6 +37,14 @@ impl Layout {
 
     pub fn socket(&self) -> PathBuf {
         self.root.join("socket")
+    }
+
+    pub fn jobs_socket(&self) -> PathBuf {
+        self.root.join("jobs.socket")
+    }
+
+    pub fn trash(&self) -> PathBuf {
+        self.root.join("trash")
     }
 
     pub fn log(&self) -> PathBuf {
@@ -99,12 +108,16 @@ impl Layout {
     pub fn has_state(&self) -> bool {
         self.routes().exists()
             || self.network().networks().exists()
-            || self.has_processes()
+            || self.task_ids().is_ok_and(|ids| !ids.is_empty())
             || !self.container_ids().is_empty()
     }
 
     pub fn has_processes(&self) -> bool {
-        self.task_ids().is_ok_and(|ids| !ids.is_empty())
+        self.task_ids().is_ok_and(|ids| ids.iter().any(|id| !self.is_container(*id)))
+    }
+
+    pub fn is_container(&self, id: ObjectId) -> bool {
+        Bundle(&self.task(id)).exists()
     }
 }
 

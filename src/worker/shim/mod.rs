@@ -15,7 +15,10 @@
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`
-//!                   tasks/ID/     record, pids, the FIFOs stdout and stderr, log.OFFSET
+//!                   tasks/ID/     record, pids, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
+//!                   runtime/      the OCI runtime's state of the built-in containers
+//!                   trash/        files of containers that are being deleted
+//!                   jobs.socket   privileged work for the daemon (`jobs`)
 //!                   containers/ID the ports and files of a container (`calls`)
 //!                   docker.sock   what containers mount as the Docker socket
 //!                   api-ro.sock   the same, read-only
@@ -50,6 +53,7 @@
 //! | `supervisor` | all tasks: timers, exits, leftover processes |
 //! | `api_socket` | the Docker socket that containers mount |
 //! | `containers` | answers the `calls` |
+//! | `jobs` | starts a helper process for privileged work of the daemon |
 //! | `server` | the process and its event loop |
 //! | `liveness` | when the daemon takes its shim for hung |
 //! | `client` | the daemon's end of the connection |
@@ -60,6 +64,7 @@ mod calls;
 mod client;
 mod containers;
 mod daemon_ports;
+mod jobs;
 pub mod layout;
 mod liveness;
 mod lock;
@@ -75,6 +80,7 @@ mod supervisor;
 mod task;
 
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
-pub(crate) use client::{HUNG, ShimHandle};
+pub(crate) use client::{ContainerObserver, HUNG, ShimHandle};
 pub(crate) use daemon_ports::reclaim as reclaim_ports;
 pub use server::{ServeOptions, serve, stop};
+pub use spec::ContainerSpec;

@@ -11,6 +11,7 @@ use super::protocol::Settings;
 use super::record::Record;
 use super::spec::ProcessSpec;
 use crate::base::sys::time::monotonic;
+use crate::base::types::workload::process::Rotation;
 use crate::worker::linux::cgroup::Cgroup;
 use crate::worker::linux::directories::{CONFIGS, Directories, SECRETS};
 use crate::worker::linux::pid_file::{Role, Slot};
@@ -42,7 +43,7 @@ pub fn start(
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 
     record.directories.create(&spec.secrets, &spec.configs, &environment.credentials, &accounts)?;
-    let (output, streams) = streams(spec, dir, &environment.credentials)
+    let (output, streams) = streams(spec.rotation, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
     Ok((spawn(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))
 }
@@ -74,8 +75,12 @@ fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, ac
     }
 }
 
-fn streams(spec: &ProcessSpec, dir: &Path, owner: &Credentials) -> io::Result<(Option<Output>, [OwnedFd; 2])> {
-    let Some(rotation) = spec.rotation else {
+pub fn streams(
+    rotation: Option<Rotation>,
+    dir: &Path,
+    owner: &Credentials,
+) -> io::Result<(Option<Output>, [OwnedFd; 2])> {
+    let Some(rotation) = rotation else {
         let null = File::options().write(true).open("/dev/null")?;
         return Ok((None, [null.try_clone()?.into(), null.into()]));
     };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use super::calls::{Answer, Call};
-use super::spec::ProcessSpec;
+use super::spec::{ContainerSpec, ProcessSpec};
 use crate::base::types::workload::{ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Exposure;
@@ -30,6 +30,8 @@ pub enum Request {
     /// The first request of a connection. It is repeated when the settings change.
     Configure(Settings),
     Start(Box<ProcessSpec>),
+    /// Only sent to a shim that has answered a job, and so is new enough.
+    StartContainer(Box<ContainerSpec>),
     Stop(ObjectId),
     Remove(ObjectId),
     Publish(Vec<Route>),

@@ -39,7 +39,7 @@ pub struct Record {
     pub health_check: Option<(HealthCheck, Environment)>,
     pub directories: Directories,
     pub cgroup: Cgroup,
-    /// Why limits are not enforced; empty if they are.
+    /// Why limits or other settings have no effect; empty if all have one.
     pub limits_warning: String,
     pub stop_cause: Option<StopCause>,
     /// When the stop signal was sent, in milliseconds since 1970.
@@ -49,6 +49,22 @@ pub struct Record {
     pub exit: Option<Exit>,
     /// The task is deleted once it has ended.
     pub is_removed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<ContainerRecord>,
+}
+
+/// The part of a record that only a built-in container has.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerRecord {
+    pub id: String,
+    pub drain_ms: u64,
+    /// It mounts the shim's Docker socket.
+    pub mounts_api: bool,
+    /// The process that reads its terminal.
+    pub relay: Option<ProcessId>,
+    /// Why it could not be started.
+    pub rejection: Option<String>,
 }
 
 /// The boot and the directory that a record was written in. A record in a copy of a data directory names the processes
@@ -68,6 +84,8 @@ pub enum StopCause {
     Unhealthy(String),
     /// The shim itself was told to stop, as when the machine shuts down.
     ShimStopped,
+    /// The Docker socket that the container has mounted ended with an earlier shim.
+    SocketLost,
 }
 
 /// How a process ended.
@@ -143,9 +161,15 @@ impl Record {
         status.time_ms = next_timestamp(status.time_ms, wall_ms());
     }
 
+    /// Empty for a process.
+    pub fn container_id(&self) -> String {
+        self.container.as_ref().map(|it| it.id.clone()).unwrap_or_default()
+    }
+
     /// Sets the terminal status of a task that ran.
     pub fn set_ended(&mut self, exit: Exit, was_out_of_memory: bool) {
-        self.status.process = Some(ContainerStatus { exit_code: exit.code(), ..ContainerStatus::default() });
+        self.status.process =
+            Some(ContainerStatus { exit_code: exit.code(), pid: 0, container_id: self.container_id() });
         let error = match (&self.stop_cause, exit) {
             (Some(cause), _) => match cause.error() {
                 Some(error) => error,
@@ -164,6 +188,7 @@ impl StopCause {
     pub fn error(&self) -> Option<String> {
         match self {
             Self::Requested => None,
+            Self::SocketLost => Some("its Docker socket was lost when the node's shim ended".to_owned()),
             Self::Unhealthy(output) => Some(format!("unhealthy: {output}")),
             Self::ShimStopped => Some(format!("{ENDED_BY_REBOOT}, or its shim was stopped")),
         }
@@ -200,8 +225,8 @@ impl std::fmt::Display for Exit {
 }
 
 const VERSION: u32 = 1;
-/// The most saves after the first: started, healthy, draining, signalled, removed, exited, ended.
-const SAVES: usize = 7;
+/// The most saves after the first: launched, started, healthy, draining, signalled, removed, exited, ended.
+const SAVES: usize = 8;
 /// A later save has a status, and may have a probe's output twice.
 const GROWTH_BYTES: usize = 1536;
 const FILE: &str = "record";

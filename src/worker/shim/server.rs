@@ -19,6 +19,7 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 
 use super::calls::{Answer, Call};
 use super::containers::Containers;
+use super::jobs::Jobs;
 use super::layout::Layout;
 use super::lock::Lock;
 use super::protocol::{Connection, Event, Request, Settings, VERSION};
@@ -120,6 +121,7 @@ struct Server {
     signals: UnixStream,
     is_terminated: Arc<AtomicBool>,
     listener: Option<UnixListener>,
+    jobs: Option<Jobs>,
     daemon: Option<Daemon>,
     supervisor: Supervisor,
     containers: Containers,
@@ -191,6 +193,7 @@ impl Server {
             signals,
             is_terminated,
             listener: None,
+            jobs: None,
             daemon: None,
             program: procfs::own_program()?,
             stays,
@@ -210,7 +213,7 @@ impl Server {
         listener.set_nonblocking(true)?;
         register(&self.poll, &listener, LISTENER, Interest::READABLE)?;
         self.listener = Some(listener);
-        Ok(())
+        register(&self.poll, self.jobs.insert(Jobs::listen(&self.layout.jobs_socket())?), JOBS, Interest::READABLE)
     }
 
     fn run(mut self) -> io::Result<()> {
@@ -270,6 +273,7 @@ impl Server {
             }
             PROXY => self.proxy.maintain(),
             LISTENER => self.accept(),
+            JOBS => self.jobs.iter().for_each(Jobs::accept),
             DAEMON => self.daemon.iter_mut().for_each(|daemon| daemon.is_readable = true),
             token => self.supervisor.on_ready(token),
         }
@@ -428,9 +432,15 @@ impl Server {
             (Request::Publish(_) | Request::Call(..), _) if self.is_stopping => {}
             // The task ends without having started.
             (Request::Start(spec), _) if self.is_stopping => self.supervisor.stop(spec.id, StopCause::ShimStopped),
+            (Request::StartContainer(spec), _) if self.is_stopping => {
+                self.supervisor.stop(spec.plan.task, StopCause::ShimStopped)
+            }
             // The task may have run on another node meanwhile.
-            (Request::Start(_), _) if daemon.is_backlog_stale => daemon.has_skipped_start = true,
+            (Request::Start(_) | Request::StartContainer(_), _) if daemon.is_backlog_stale => {
+                daemon.has_skipped_start = true
+            }
             (Request::Start(spec), Some(settings)) => self.supervisor.start(&spec, settings),
+            (Request::StartContainer(spec), _) => self.supervisor.start_container(&spec),
             (Request::Stop(id), _) => self.supervisor.stop(id, StopCause::Requested),
             (Request::Remove(id), _) => self.supervisor.remove(id),
             (Request::Publish(routes), Some(settings)) => self.proxy.publish(settings.listen_ip, routes),
@@ -479,6 +489,7 @@ const SIGNALS: Token = Token(0);
 const LISTENER: Token = Token(1);
 const DAEMON: Token = Token(2);
 const PROXY: Token = Token(3);
+const JOBS: Token = Token(4);
 /// How often the shim checks that its directory exists, and retries ports.
 const TICK: Duration = Duration::from_secs(1);
 /// The loop turns at least once in a tick. After a pause this long, the shim takes itself to have hung.

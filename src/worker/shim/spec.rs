@@ -8,11 +8,11 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::{PortConfig, PublishMode, Task, Ulimit};
 use crate::base::types::workload::process::{Rotation, signal_number};
 use crate::worker::executor::health::HealthCheck;
-use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, resource_variables};
+use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, Limits, resource_variables};
 use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
 use crate::worker::executor::{Launch, NodeInfo, TaskFile};
-use crate::worker::linux::cgroup::Limits;
 use crate::worker::linux::procfs::TASK_ID_VARIABLE;
+use crate::worker::oci::bundle::Plan;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -37,6 +37,19 @@ pub struct ProcessSpec {
     pub ports: Vec<PortConfig>,
     pub secrets: Vec<FileSpec>,
     pub configs: Vec<FileSpec>,
+}
+
+/// A built-in container. Its ports and files are reserved, and its network namespace exists.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ContainerSpec {
+    pub plan: Plan,
+    /// For its status.
+    pub ports: Vec<PortConfig>,
+    pub rotation: Option<Rotation>,
+    /// The shortest time between the order to stop and the stop signal. Zero if the task is behind no balancer.
+    pub drain_ms: u64,
+    /// For its status message: the digest of an image that is not pinned, and the settings that have no effect.
+    pub warnings: Vec<String>,
 }
 
 impl ProcessSpec {

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, WaitOptions};
 use super::layout::Layout;
 use super::protocol::Settings;
 use super::record::{Exit, Origin, StopCause};
-use super::spec::ProcessSpec;
+use super::spec::{ContainerSpec, ProcessSpec};
 use super::task::{Context, Task};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::ObjectId;
@@ -33,6 +33,8 @@ pub struct Supervisor {
     timers: BTreeSet<(Instant, ObjectId)>,
     /// Tasks that have not ended.
     live: BTreeSet<ObjectId>,
+    /// Containers that are being built.
+    launching: BTreeSet<ObjectId>,
     /// Tasks that wait for their descendants to end.
     exited: BTreeSet<ObjectId>,
     /// Tasks whose status the daemon has not been sent.
@@ -54,7 +56,9 @@ impl Supervisor {
     /// Takes over the tasks that have a record.
     pub fn recover(layout: Layout, registry: Registry, descriptors: Pool) -> io::Result<Self> {
         let ids = layout.task_ids()?;
-        let context = Context {
+        let trash = std::fs::read_dir(layout.trash()).into_iter().flatten().flatten();
+        let mut context = Context {
+            early_exits: BTreeMap::new(),
             origin: Origin::of(&layout.root)?,
             layout,
             registry,
@@ -65,7 +69,9 @@ impl Supervisor {
             connections: ConnectionScanner::default(),
             cleanups: Vec::new(),
         };
+        trash.for_each(|entry| context.delete_later(&entry.path()));
         let mut supervisor = Self {
+            launching: BTreeSet::new(),
             context,
             tasks: BTreeMap::new(),
             tokens: BTreeMap::new(),
@@ -89,6 +95,11 @@ impl Supervisor {
         // The daemon may repeat a request, and waits for an answer.
         self.changed.insert(spec.id);
         self.insert(spec.id, |token, context| Task::start(spec, token, settings, context));
+    }
+
+    pub fn start_container(&mut self, spec: &ContainerSpec) {
+        self.changed.insert(spec.plan.task);
+        self.insert(spec.plan.task, |token, context| Task::start_container(spec, token, context));
     }
 
     pub fn stop(&mut self, id: ObjectId, cause: StopCause) {
@@ -134,8 +145,13 @@ impl Supervisor {
                 self.update(id, |task, now, context| {
                     task.on_child_exit(pid, exit.unwrap_or(Exit::Unknown), now, context)
                 });
+            } else {
+                self.context.early_exits.extend(exit.map(|exit| (pid, exit)));
             }
             self.sweep_at = Some(monotonic());
+        }
+        if self.launching.is_empty() {
+            self.context.early_exits.clear();
         }
     }
 
@@ -229,33 +245,44 @@ impl Supervisor {
         }
         let mark = |set: &mut BTreeSet<ObjectId>, is_member| if is_member { set.insert(id) } else { set.remove(&id) };
         mark(&mut self.live, !task.has_ended());
+        mark(&mut self.launching, task.is_launching());
         mark(&mut self.exited, task.has_exited());
         mark(&mut self.excluded, !task.has_ended() && !task.takes_traffic());
         if task.has_ended() && task.record.is_removed {
             self.tokens.remove(&task.token);
             self.changed.remove(&id);
             self.tasks.remove(&id);
-            directories::remove_tree(&self.context.layout.task(id));
+            let dir = self.context.layout.task(id);
+            // A container's directory holds its anonymous volumes.
+            if self.context.layout.is_container(id) {
+                self.context.discard(&dir, &id.to_string())
+            } else {
+                directories::remove_tree(&dir)
+            }
         }
     }
 
     /// Kills what ended tasks and probes have left behind, and finishes the tasks once nothing is left.
     fn sweep(&mut self, now: Instant) {
+        let mut finished = self.exited.clone();
+        finished.retain(|id| self.tasks.get_mut(id).is_some_and(|entry| !entry.task.awaits_relay(now)));
         let mut found = procfs::children();
-        found.retain(|pid| !self.context.children.contains_key(pid));
+        // After the listing: a runtime writes its container's pid before the container becomes a child of the shim.
+        let spared: BTreeSet<i32> = self.tasks.values().flat_map(|entry| entry.task.spared_processes()).collect();
+        found.retain(|pid| !self.context.children.contains_key(pid) && !spared.contains(pid));
         found.iter().for_each(|pid| kill_group_of(*pid));
-        found.extend(self.orphans());
+        found.extend(self.orphans().into_iter().filter(|pid| !spared.contains(pid)));
         found.iter().for_each(|pid| spawn::kill(*pid, libc::SIGKILL));
         self.leftovers = found.iter().map(|pid| (*pid, self.leftovers.get(pid).copied().unwrap_or(now))).collect();
         if self.leftovers.values().any(|since| now.since(*since) < KILL_PATIENCE) {
             self.sweep_at = Some(now + SWEEP_PAUSE);
             return;
         }
-        self.sweep_at = None;
+        self.sweep_at = (finished != self.exited).then(|| now + SWEEP_PAUSE);
         if !found.is_empty() && !self.exited.is_empty() {
             warn!("processes of ended tasks outlive SIGKILL: {found:?}");
         }
-        self.exited.clone().into_iter().for_each(|id| self.update(id, |task, _, context| task.finish(context)));
+        finished.into_iter().for_each(|id| self.update(id, |task, _, context| task.finish(context)));
     }
 
     /// The descendants of adopted tasks do not become children of this shim, and must be searched for.

@@ -7,6 +7,7 @@
 mod authority;
 mod backups;
 mod docker;
+mod images;
 mod log;
 mod people;
 mod raft;
@@ -65,6 +66,7 @@ pub fn all() -> Vec<Target> {
         authority::targets(),
         backups::targets(),
         docker::targets(),
+        images::targets(),
     ]
     .into_iter()
     .flatten()

@@ -23,7 +23,10 @@ impl TaskStatus {
 
     /// The settings of a running task that have no effect on its node, such as `limits are not enforced`.
     pub(crate) fn warnings(&self) -> Option<&str> {
-        self.message.strip_prefix("started; ").filter(|_| self.state == TaskState::Running)
+        self.message
+            .strip_prefix("started; ")
+            .filter(|_| self.state == TaskState::Running)
+            .and_then(super::image::without_note)
     }
 
     pub(crate) fn was_out_of_memory(&self) -> bool {

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use super::lifecycle::{self, Daemon, Options};
 use super::socket_links::{self, SocketLinks};
 use crate::front::cli::common::exit::Failure;
-use crate::front::docker_api::{self, SOCKET_FILE};
+use crate::front::docker_api::{self, Containers, SOCKET_FILE};
 use crate::node::{self, SocketName};
-use crate::worker::docker::Discovery;
 
 /// The socket of a node's Docker API. Dropping it removes the file, if it was made.
 pub struct DockerSocket {
@@ -37,7 +36,7 @@ impl DockerSocket {
         &mut self,
         options: Options,
         tasks: node::Options,
-        engine: Option<Discovery>,
+        containers: Containers,
         while_waiting: &mut dyn FnMut(&str),
     ) -> Result<Arc<dyn Daemon>, Failure> {
         let control_socket = options.socket.clone().unwrap_or_else(|| options.data_dir.join("skep.sock"));
@@ -50,7 +49,7 @@ impl DockerSocket {
             (crate::front::cli::common::context::SOCKET_FILE, absolute(&control_socket)),
             (SOCKET_FILE, self.path.clone()),
         ];
-        let mut pending = Some(docker_api::Options::new(control_socket, group.is_some(), engine));
+        let mut pending = Some(docker_api::Options::new(control_socket, group.is_some(), containers));
         if let Some(api) = pending.take_if(|_| is_outside) {
             self.listen(group.as_deref(), api)?;
         }

@@ -4,21 +4,34 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ipnet::IpNet;
 
 use crate::base::types::object::GenericResource;
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, addresses};
 use crate::front::cli::common::exit::Failure;
 use crate::node::{self, TaskPortClients};
-use crate::worker::docker::{Discovery, DockerExecutor};
+use crate::worker::container::ContainerExecutor;
+use crate::worker::docker::{self, Discovery, DockerExecutor};
+use crate::worker::executor::choice::ContainerKind;
+use crate::worker::oci::runtime;
 use crate::worker::process::ProcessExecutor;
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecutorArgs {
-    /// What runs tasks on this node: process, docker, process,docker or none [default: process, and docker if an engine answers]
+    /// What runs tasks on this node: process, docker, process,docker or none [default: process, and docker if it can run containers]
     #[arg(long, value_name = "NAMES", value_parser = executor)]
     executor: Option<ExecutorChoice>,
+    /// What runs containers; volumes do not move when this changes
+    #[arg(
+        long,
+        value_name = "KIND",
+        ignore_case = true,
+        env = "SKEP_CONTAINERS",
+        hide_env_values = true,
+        default_value = "auto"
+    )]
+    containers: ContainersArg,
     /// The socket of the node's Docker or Podman engine, or none [default: their usual sockets]
     #[arg(long, value_name = "PATH", env = "SKEP_ENGINE_SOCKET", hide_env_values = true, value_parser = engine_socket)]
     engine_socket: Option<EngineSocket>,
@@ -47,7 +60,45 @@ pub struct ExecutorChoice {
     pub docker: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ContainersArg {
+    /// What ran the node's first container; before that, an engine if one is installed, else builtin
+    Auto,
+    /// Docker or Podman
+    Engine,
+    /// skep itself, with crun or runc
+    Builtin,
+    None,
+}
+
 impl ExecutorArgs {
+    /// What runs the containers of this data directory, if anything does.
+    pub fn container_kind(&self, data_dir: &Path) -> Option<ContainerKind> {
+        match self.containers {
+            _ if !self.choice().docker => None,
+            ContainersArg::Builtin => Some(ContainerKind::Builtin),
+            ContainersArg::Auto => Some(ContainerKind::load(data_dir).unwrap_or_else(|| {
+                // An upgrade must not make a node begin to take containers.
+                let is_builtin = self.engine_socket.is_none()
+                    && !docker::has_records(data_dir)
+                    && !Discovery::is_engine_installed()
+                    && node::has_current_defaults(data_dir)
+                    && rustix::process::geteuid().is_root()
+                    && runtime::installed().is_some();
+                if is_builtin { ContainerKind::Builtin } else { ContainerKind::Engine }
+            })),
+            ContainersArg::Engine | ContainersArg::None => Some(ContainerKind::Engine),
+        }
+    }
+
+    fn has_containers(&self) -> bool {
+        match self.containers {
+            ContainersArg::None => false,
+            ContainersArg::Builtin => true,
+            ContainersArg::Auto | ContainersArg::Engine => self.engine_socket != Some(EngineSocket::None),
+        }
+    }
+
     /// Where the node's engine is looked for; `None` with `--engine-socket none`. `api_socket` is the node's own Docker API.
     pub fn discovery(&self, api_socket: &Path) -> Option<Discovery> {
         let discovery = match &self.engine_socket {
@@ -64,7 +115,14 @@ impl ExecutorArgs {
             return Err(Failure::usage(format!("--publish-addr takes at most {MAX_PUBLISH_ADDRESSES} addresses"))
                 .with_hint("use `--publish-addr all`, and close the other addresses in the host's firewall"));
         }
-        if self.choice().docker && self.engine_socket == Some(EngineSocket::None) {
+        let is_named = matches!(self.containers, ContainersArg::Engine | ContainersArg::Builtin);
+        if self.containers != ContainersArg::Auto && is_named != self.choice().docker
+            || self.containers == ContainersArg::Builtin && matches!(self.engine_socket, Some(EngineSocket::Path(_)))
+        {
+            return Err(Failure::usage("--containers contradicts --executor or --engine-socket")
+                .with_hint("give only --containers, and unset SKEP_ENGINE_SOCKET"));
+        }
+        if self.choice().docker && !self.has_containers() {
             return Err(Failure::usage("--executor docker needs an engine, and --engine-socket is none")
                 .with_hint("name the engine's socket, or leave out --engine-socket and SKEP_ENGINE_SOCKET"));
         }
@@ -72,8 +130,7 @@ impl ExecutorArgs {
     }
 
     pub fn choice(&self) -> ExecutorChoice {
-        self.executor
-            .unwrap_or(ExecutorChoice { process: true, docker: self.engine_socket != Some(EngineSocket::None) })
+        self.executor.unwrap_or(ExecutorChoice { process: true, docker: self.has_containers() })
     }
 
     pub fn without_effect(&self) -> Option<&'static str> {
@@ -94,6 +151,7 @@ impl ExecutorArgs {
     pub fn options(
         &self,
         processes: ProcessExecutor,
+        builtin: Option<ContainerExecutor>,
         discovery: Option<Discovery>,
         api_socket: &Path,
     ) -> node::Options {
@@ -105,6 +163,11 @@ impl ExecutorArgs {
             ..node::Options::default()
         };
         let choice = self.choice();
+        match builtin {
+            Some(containers) if choice.process => return options.with_executor(containers).with_executor(processes),
+            Some(containers) => return options.with_executor(containers.owning(processes)),
+            None => {}
+        }
         let Some(discovery) = discovery.filter(|_| choice.docker) else {
             return if choice.process { options.with_executor(processes) } else { options };
         };
@@ -113,7 +176,8 @@ impl ExecutorArgs {
             false => (DockerExecutor::alone(processes), options),
         };
         let containers = containers.with_discovery(discovery).with_api_socket(api_socket.to_owned());
-        let is_named = self.executor.is_some() || self.engine_socket.is_some();
+        let is_named =
+            self.executor.is_some() || self.engine_socket.is_some() || self.containers == ContainersArg::Engine;
         options.with_executor(if is_named { containers } else { containers.optional() })
     }
 }

@@ -10,7 +10,10 @@ use super::run;
 use crate::front::cli::common::args::Common;
 use crate::front::cli::common::exit::{Ended, Failure};
 use crate::front::cli::common::output::warn;
+use crate::front::docker_api::Containers;
 use crate::node;
+use crate::worker::container::{self, ContainerExecutor};
+use crate::worker::executor::choice::{self, ContainerKind};
 use crate::worker::linux::procfs;
 use crate::worker::{docker, shim};
 
@@ -27,9 +30,11 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
     run::run(common, args, |options, while_waiting| {
         let data_dir = options.data_dir.clone();
         let api = docker_socket.insert(DockerSocket::new(args.docker_socket.as_deref(), &data_dir));
-        let (processes, discovery) = (flags.process_executor(&program), flags.discovery(api.path()));
-        let shim = processes.shim();
-        if !choice.docker {
+        let (processes, kind) = (flags.process_executor(&program), flags.container_kind(&data_dir));
+        let builtin = (kind == Some(ContainerKind::Builtin))
+            .then(|| ContainerExecutor::beside(&processes, api.path().to_owned()));
+        let (shim, discovery) = (processes.shim(), flags.discovery(api.path()).filter(|_| builtin.is_none()));
+        if kind != Some(ContainerKind::Engine) {
             remove_earlier_containers(&data_dir)?;
         }
         if !choice.process && (!choice.docker || shim::layout::has_processes(&data_dir)) {
@@ -37,11 +42,25 @@ pub fn run_node(common: &Common, args: &RunArgs) -> Ended {
         }
         let pages = args.ui.then(|| status_page(&options)).transpose()?;
         let is_advertise_guessed = args.advertise.is_none();
+        let containers = match (&builtin, &discovery) {
+            (Some(executor), _) => Containers::Builtin(executor.handle()),
+            (None, Some(discovery)) => Containers::Engine(discovery.clone()),
+            (None, None) => Containers::None,
+        };
         let tasks =
-            node::Options { pages, is_advertise_guessed, ..flags.options(processes, discovery.clone(), api.path()) };
-        let daemon = api.start_node(options, tasks, discovery, while_waiting)?;
+            node::Options { pages, is_advertise_guessed, ..flags.options(processes, builtin, discovery, api.path()) };
+        let daemon = api.start_node(options, tasks, containers, while_waiting)?;
         if !choice.docker && shim::layout::has_containers(&data_dir) {
             shim.notify(shim::Call::Retain(BTreeSet::new()));
+        }
+        if kind != Some(ContainerKind::Builtin) {
+            container::remove_networks(&data_dir, &shim);
+        }
+        if let Some(kind) = kind.filter(|kind| ContainerKind::load(&data_dir).is_some_and(|earlier| earlier != *kind)) {
+            warn!(
+                "--containers has changed: the volumes of earlier containers stay where they are, and new tasks do not see them"
+            );
+            kind.save(&data_dir);
         }
         Ok(daemon)
     })
@@ -55,7 +74,7 @@ fn status_page(options: &super::lifecycle::Options) -> Result<crate::transport::
 
 /// Waits until the containers have ended. The managers replace them as soon as the node reports that it lacks the executor.
 fn remove_earlier_containers(data_dir: &Path) -> Result<(), Failure> {
-    if !docker::has_records(data_dir) && docker::engine_state(data_dir).is_none() {
+    if !docker::has_records(data_dir) && choice::state(data_dir).is_none() {
         return Ok(());
     }
     // The containers may belong to another daemon.
@@ -64,7 +83,7 @@ fn remove_earlier_containers(data_dir: &Path) -> Result<(), Failure> {
         info!("removing the containers of an earlier start, because the node runs without the docker executor");
         docker::remove_containers(data_dir).unwrap_or_else(|error| warn!("{error}"));
     }
-    docker::forget_engine_state(data_dir);
+    choice::forget_state(data_dir);
     Ok(())
 }
 

@@ -11,7 +11,9 @@ use serde_json::{Map, Value, json};
 use super::network::SWARM_SCOPE;
 use crate::base::types::workload::network::{EndpointState, MTU_OPTION, OVERLAY_DRIVER, Overlay, VXLAN_ID_OPTION};
 use crate::base::types::{NodeId, Timestamp};
-use crate::worker::docker::{Attachment, CheckResult, ContainerHealth, EngineNetworks, HealthEvent, HealthStatus};
+use crate::worker::docker::{Attachment, CheckResult, ContainerHealth, EngineNetworks, HealthStatus};
+use crate::worker::executor::events::ContainerEvent;
+use crate::worker::executor::health::HealthCheck;
 
 /// Names the overlays of an inspected or listed container, and hides what implements them.
 pub fn show_networks(container: &mut Value, own: &EngineNetworks, attachments: &[Attachment]) {
@@ -61,22 +63,25 @@ pub fn show_health(container: &mut Value, health: &ContainerHealth) {
         let shown = json!({ "Status": health.status.name(), "FailingStreak": health.failing_streak, "Log": log });
         state.insert("Health".to_owned(), shown);
     }
-    let check = &health.check;
+    if let Some(shown) = container.pointer_mut("/Config/Healthcheck") {
+        *shown = health_check(&health.check);
+    }
+}
+
+pub fn health_check(check: &HealthCheck) -> Value {
     let test = match check.argv.as_slice() {
         [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => json!(["CMD-SHELL", line]),
         argv => std::iter::once("CMD").chain(argv.iter().map(String::as_str)).collect(),
     };
     let ns = |time: std::time::Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-    if let Some(shown) = container.pointer_mut("/Config/Healthcheck") {
-        *shown = json!({
-            "Test": test,
-            "Interval": ns(check.interval),
-            "Timeout": ns(check.timeout),
-            "StartPeriod": ns(check.start_period),
-            "StartInterval": ns(check.start_interval),
-            "Retries": check.retries,
-        });
-    }
+    json!({
+                "Test": test,
+                "Interval": ns(check.interval),
+                "Timeout": ns(check.timeout),
+                "StartPeriod": ns(check.start_period),
+                "StartInterval": ns(check.start_interval),
+                "Retries": check.retries,
+    })
 }
 
 /// Adds the health to the `Status` of a listed container that runs.
@@ -175,8 +180,8 @@ pub fn show_network_event(event: &mut Value, own: &EngineNetworks) -> bool {
     is_of_container
 }
 
-pub fn health_event(event: &HealthEvent) -> Value {
-    let action = format!("health_status: {}", event.status.name());
+pub fn container_event(event: &ContainerEvent) -> Value {
+    let action = &event.action;
     json!({
         "status": action,
         "id": event.container,

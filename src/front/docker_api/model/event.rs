@@ -9,7 +9,7 @@ use super::network::driver_name;
 use crate::base::types::api::{Action, WatchEvent};
 use crate::base::types::object::{ServiceMode, UpdateState};
 use crate::base::types::{Kind, Object, ObjectId};
-use crate::worker::docker::HealthEvent;
+use crate::worker::executor::events::ContainerEvent;
 
 /// Docker has no events for tasks.
 pub const KINDS: [Kind; 5] = [Kind::Service, Kind::Node, Kind::Secret, Kind::Config, Kind::Network];
@@ -82,14 +82,14 @@ impl Event {
 }
 
 /// Applies the filters as the engine does to the events of containers.
-pub fn matches_health(event: &HealthEvent, filters: &Filters) -> bool {
+pub fn matches_container(event: &ContainerEvent, filters: &Filters) -> bool {
     let attribute = |key: &str| event.attributes.get(key).map_or("", String::as_str);
     let is_named = |prefix: &str| attribute("name").starts_with(prefix) || event.container.starts_with(prefix);
-    let (image, action) = (attribute("image"), format!("health_status: {}", event.status.name()));
+    let (image, action) = (attribute("image"), event.action.as_str());
     let untagged = image.split('@').next().unwrap_or(image);
     let untagged = untagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(untagged, |(name, _)| name);
     filters.allows_exactly("type", "container")
-        && filters.allows("event", |wanted| wanted == "health_status" || wanted == action)
+        && filters.allows("event", |wanted| action.split(':').next() == Some(wanted) || wanted == action)
         && filters.allows("image", |wanted| wanted == image || wanted == untagged)
         && filters.allows_labels("label", &event.attributes)
         && NAME_FILTERS.iter().all(|key| *key == "image" || filters.allows(key, is_named))
@@ -126,16 +126,15 @@ fn tracked(object: &Object) -> Vec<(&'static str, Option<String>)> {
 mod tests {
     use super::*;
     use crate::base::http::Query;
-    use crate::worker::docker::HealthStatus;
 
     #[test]
     fn a_health_event_is_filtered_like_those_of_the_engine() {
         let attributes = [("name", "web.1.x"), ("image", "registry:5000/web:2@sha256:0"), ("team", "a")];
-        let event = HealthEvent {
+        let event = ContainerEvent {
             number: 1,
             time_ms: 0,
             container: "c0ffee".to_owned(),
-            status: HealthStatus::Healthy,
+            action: "health_status: healthy".to_owned(),
             attributes: attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         };
         for (key, accepted, refused) in [
@@ -149,7 +148,7 @@ mod tests {
         ] {
             let matches = |value| {
                 let filters = Filters::parse_any(&Query::default().with("filters", json!({ key: [value] })));
-                filters.is_ok_and(|filters| matches_health(&event, &filters))
+                filters.is_ok_and(|filters| matches_container(&event, &filters))
             };
             assert!(matches(accepted) && !matches(refused), "{key}");
         }

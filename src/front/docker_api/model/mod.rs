@@ -1,5 +1,6 @@
 //! Docker's JSON shapes. `From` makes one of a stored object, and `into_stored` reads one from a request.
 
+pub mod builtin_view;
 pub mod container;
 pub mod data;
 pub mod engine_view;

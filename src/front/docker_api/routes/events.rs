@@ -12,13 +12,15 @@ use super::super::engine::EngineStream;
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
 use super::super::filters::Filters;
-use super::super::model::engine_view::{health_event, show_network_event};
-use super::super::model::event::{Event, KINDS, NAME_FILTERS, matches_health};
+use super::super::model::engine_view::{container_event, show_network_event};
+use super::super::model::event::{Event, KINDS, NAME_FILTERS, matches_container};
 use crate::base::sys::time::{monotonic, wall_ms};
 use crate::base::types::api::{WatchItem, WatchRequest};
 use crate::base::types::{Code, Revision};
 use crate::transport::client::{Client, ClientError, Watch};
+use crate::worker::container::ContainerView;
 use crate::worker::docker::ExecutorView;
+use crate::worker::executor::events::ContainerEvent;
 
 /// `since` looks back over at most so many changes of any kind, if the manager's watch ring still has them.
 const REPLAYED_REVISIONS: u64 = 65_536;
@@ -48,9 +50,12 @@ pub fn stream(call: &mut Call<'_>) -> Result<Reply> {
     let engine =
         call.engine().filter(|_| filters.allows("type", is_engines) && filters.allows_exactly("scope", "local"));
     let executor = call.executor().filter(|_| engine.is_some());
+    let builtin = call.builtin().filter(|_| filters.allows_exactly("scope", "local"));
+    let mut events = Events { filters: filters.clone(), window, watch, executor, builtin, last_number: 0 };
     // Without `since` or `until`, only new events are wanted.
-    let mut known = executor.iter().flat_map(|it| it.health_events(0)).filter(|_| since_ns.or(until_ns).is_none());
-    let health_number = known.next_back().map_or(0, |event| event.number);
+    if since_ns.or(until_ns).is_none() {
+        events.last_number = events.new_container_events().last().map_or(0, |event| event.number);
+    }
     let engine = engine.and_then(|engine| {
         // The engine knows an overlay by another name, so `relay` applies that filter.
         let mut for_engine = filters.clone();
@@ -58,7 +63,6 @@ pub fn stream(call: &mut Call<'_>) -> Result<Reply> {
         let stream = engine.stream(&format!("/events?{}", call.query.clone().with("filters", for_engine.to_json())));
         stream.inspect_err(|error| warn!("the engine's events are left out: {}", error.message)).ok()
     });
-    let events = Events { filters, window, watch, executor, health_number };
     Ok(Reply::Stream { content_type: "application/json", write: Box::new(move |sink| events.run(past, engine, sink)) })
 }
 
@@ -73,14 +77,15 @@ struct Events {
     window: Window,
     watch: Option<Watch>,
     executor: Option<ExecutorView>,
+    builtin: Option<ContainerView>,
     /// The last of the executor's events that was looked at.
-    health_number: u64,
+    last_number: u64,
 }
 
 impl Events {
     fn run(mut self, past: Vec<Event>, engine: Option<EngineStream>, sink: &Sink<'_>) -> io::Result<()> {
         past.iter().try_for_each(|event| self.send(event, sink))?;
-        self.send_health(sink)?;
+        self.send_container_events(sink)?;
         let (filters, executor) = (self.filters.clone(), self.executor.clone());
         let Some(EngineStream { socket, body }) = engine else { return self.follow(sink, || false) };
         std::thread::scope(|scope| {
@@ -104,7 +109,7 @@ impl Events {
     /// Sends the swarm's events until `until`, or until `is_over` says so.
     fn follow(&mut self, sink: &Sink<'_>, is_over: impl Fn() -> bool) -> io::Result<()> {
         while now_ns() < self.window.until_ns && !is_over() {
-            self.send_health(sink)?;
+            self.send_container_events(sink)?;
             let Some(watch) = &mut self.watch else {
                 sink.check_open(POLL_PERIOD)?;
                 continue;
@@ -119,16 +124,22 @@ impl Events {
                 }
             }
         }
-        self.send_health(sink)
+        self.send_container_events(sink)
     }
 
-    fn send_health(&mut self, sink: &Sink<'_>) -> io::Result<()> {
-        for event in self.executor.as_ref().map(|it| it.health_events(self.health_number)).unwrap_or_default() {
-            self.health_number = event.number;
+    /// The events of the node's executor since the last that was looked at.
+    fn new_container_events(&self) -> Vec<ContainerEvent> {
+        let of_builtin = self.builtin.as_ref().map(|it| it.events(self.last_number));
+        of_builtin.or_else(|| Some(self.executor.as_ref()?.health_events(self.last_number))).unwrap_or_default()
+    }
+
+    fn send_container_events(&mut self, sink: &Sink<'_>) -> io::Result<()> {
+        for event in self.new_container_events() {
+            self.last_number = event.number;
             let is_in_window =
                 (self.window.since_ns..=self.window.until_ns).contains(&event.time_ms.saturating_mul(1_000_000));
-            if is_in_window && matches_health(&event, &self.filters) {
-                sink.send(format!("{}\n", health_event(&event)).as_bytes())?;
+            if is_in_window && matches_container(&event, &self.filters) {
+                sink.send(format!("{}\n", container_event(&event)).as_bytes())?;
             }
         }
         Ok(())

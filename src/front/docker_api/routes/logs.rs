@@ -1,4 +1,4 @@
-//! `/services/{id}/logs` and `/tasks/{id}/logs`.
+//! The logs of services, tasks and built-in containers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,15 +9,17 @@ use time::macros::format_description;
 
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
-use super::{services, tasks};
+use super::{builtin, services, tasks};
 use crate::base::http::{Frame, MAX_FRAME_BYTES, Stream};
+use crate::base::sys::time::wall_ms;
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskSpec;
-use crate::base::types::workload::{LogLine, LogStream, TaskFilter};
+use crate::base::types::workload::{LogLine, LogPosition, LogStream, TaskFilter};
 use crate::transport::client::{Client, LogEvent, LogOptions, Logs};
 
 /// Lines are sent when so many bytes have gathered, or when there are no more for now.
 const BATCH_BYTES: usize = 32 << 10;
+const FOLLOW_POLL: Duration = Duration::from_millis(100);
 /// Leaves room in a frame for a time and the details.
 const MAX_FRAME_TEXT_BYTES: usize = MAX_FRAME_BYTES - 1024;
 
@@ -31,13 +33,48 @@ pub fn of_task(call: &mut Call<'_>) -> Result<Reply> {
     stream(call, TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() }, &task.spec)
 }
 
+/// Read on the node itself, so it needs no manager.
+pub fn of_container(call: &mut Call<'_>) -> Result<Reply> {
+    let (view, container) = builtin::container(call)?;
+    let (format, LogOptions { follow, tail, since_ns, .. }) = read_query(call, container.plan.description.tty)?;
+    let (task, until_ns) = (container.plan.task, call.time_ns("until")?.unwrap_or(u64::MAX));
+    let content_type = format.content_type();
+    let write = move |sink: &Sink<'_>| {
+        let (mut from, mut end) = (LogPosition::Start { tail, since_ns }, None);
+        loop {
+            // Before the read, so that the last lines of a container that ends meanwhile are not lost.
+            let goes_on = follow && view.is_running(task) && wall_ms().saturating_mul(1_000_000) < until_ns;
+            let (page, mut batch) = (view.logs(task, from, BATCH_BYTES)?, Vec::new());
+            page.lines.iter().filter(|it| it.time_ns <= until_ns).for_each(|it| format.append(it, "", &mut batch));
+            sink.send(&batch)?;
+            // A reader that does not follow stops where the log ended at first, however fast the task writes.
+            (from, end) = (LogPosition::Resume(page.next), end.or(page.end).filter(|_| !goes_on));
+            match page.more && end.is_none_or(|end| page.next < end) {
+                true => {}
+                false if goes_on => sink.check_open(FOLLOW_POLL)?,
+                false => return Ok(()),
+            }
+        }
+    };
+    Ok(Reply::Stream { content_type, write: Box::new(write) })
+}
+
 fn stream(call: &mut Call<'_>, filter: TaskFilter, spec: &TaskSpec) -> Result<Reply> {
+    let (format, options) = read_query(call, spec.container().is_some_and(|container| container.tty))?;
+    let logs = call.manager()?.logs(filter, options, TIMEOUT)?;
+    // A stream is the last reply of its connection.
+    let client = call.client.take().ok_or_else(ApiError::unexpected)?;
+    let content_type = format.content_type();
+    Ok(Reply::Stream { content_type, write: Box::new(move |sink| copy(logs, client, &format, sink)) })
+}
+
+fn read_query(call: &Call<'_>, has_tty: bool) -> Result<(Format, LogOptions)> {
     let format = Format {
         stdout: call.flag("stdout"),
         stderr: call.flag("stderr"),
         timestamps: call.flag("timestamps"),
         details: call.flag("details"),
-        is_raw: spec.container().is_some_and(|container| container.tty),
+        is_raw: has_tty,
     };
     if !format.stdout && !format.stderr {
         return Err(ApiError::invalid("Bad parameters: you must choose at least one stream"));
@@ -50,15 +87,7 @@ fn stream(call: &mut Call<'_>, filter: TaskFilter, spec: &TaskSpec) -> Result<Re
         }
     };
     let since_ns = call.time_ns("since")?.unwrap_or(0);
-    let options = LogOptions { follow: call.flag("follow"), tail, since_ns, stale: false };
-    let logs = call.manager()?.logs(filter, options, TIMEOUT)?;
-    // A stream is the last reply of its connection.
-    let client = call.client.take().ok_or_else(ApiError::unexpected)?;
-    let content_type = match format.is_raw {
-        true => "application/vnd.docker.raw-stream",
-        false => "application/vnd.docker.multiplexed-stream",
-    };
-    Ok(Reply::Stream { content_type, write: Box::new(move |sink| copy(logs, client, &format, sink)) })
+    Ok((format, LogOptions { follow: call.flag("follow"), tail, since_ns, stale: false }))
 }
 
 fn copy(logs: Logs, mut client: Client, format: &Format, sink: &Sink<'_>) -> io::Result<()> {
@@ -114,6 +143,10 @@ struct Format {
 }
 
 impl Format {
+    const fn content_type(&self) -> &'static str {
+        if self.is_raw { "application/vnd.docker.raw-stream" } else { "application/vnd.docker.multiplexed-stream" }
+    }
+
     fn append(&self, line: &LogLine, details: &str, out: &mut Vec<u8>) {
         let stream = match line.stream {
             LogStream::Stdout if self.stdout => Stream::Stdout,

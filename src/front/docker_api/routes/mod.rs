@@ -1,6 +1,7 @@
 //! The endpoints that skep serves itself.
 
 mod bridge;
+pub mod builtin;
 mod containers;
 mod data;
 mod events;

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, TIMEOUT};
 use super::super::filters::Filters;
-use super::super::model::engine_view;
 use super::super::model::network::{Network, NetworkCreate, SWARM_SCOPE, driver_name};
+use super::super::model::{builtin_view, engine_view};
 use super::standalone;
 use crate::base::http::{Query, encode_path};
 use crate::base::types::api::Filter;
@@ -62,8 +62,9 @@ pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
         (Err(_), None) if call.manager().is_err() => return Err(not_found(call)),
         (Err(error), None) => return Err(error),
     };
-    if let Some((overlay, executor)) = joined.zip(call.executor()) {
-        engine_view::show_members(&mut network, &overlay, &bridge, executor.node(), call.flag("verbose"));
+    let node = call.executor().map(|it| it.node()).or_else(|| Some(call.builtin()?.node()));
+    if let Some((overlay, node)) = joined.zip(node) {
+        engine_view::show_members(&mut network, &overlay, &bridge, node, call.flag("verbose"));
     }
     Ok(Reply::json(200, &network))
 }
@@ -121,7 +122,8 @@ fn not_found(call: &Call<'_>) -> ApiError {
 
 /// The overlays on which this node has containers. A worker knows no others.
 fn joined_overlays(call: &Call<'_>) -> Vec<Overlay> {
-    let overlays = call.executor().map(|executor| executor.overlays()).unwrap_or_default();
+    let overlays = call.executor().map(|executor| executor.overlays());
+    let overlays = overlays.or_else(|| Some(call.builtin()?.overlays())).unwrap_or_default();
     overlays.into_iter().filter(|overlay| !overlay.name.is_empty()).collect()
 }
 
@@ -137,6 +139,9 @@ fn find_joined(call: &Call<'_>) -> Option<Overlay> {
 
 /// The engine's network for an overlay; `null` if it has none or does not answer.
 fn bridge(call: &Call<'_>, overlay: &Overlay) -> Value {
+    if let Some(view) = call.builtin() {
+        return json!({ "Containers": builtin_view::members(&view.containers(), &overlay.name) });
+    }
     let (own, id) = (call.executor().map(|executor| executor.networks()).unwrap_or_default(), overlay.id.to_string());
     let inspect = |name: &str| call.engine()?.get(&format!("/networks/{name}")).ok();
     own.bridges_of(&id).next().and_then(inspect).unwrap_or_default()
@@ -172,7 +177,7 @@ fn matches(filters: &Filters, network: &stored::Network, used: &BTreeSet<ObjectI
     let annotations = &network.spec.annotations;
     let is_dangling = !network.is_host() && !network.spec.ingress && !used.contains(&network.id);
     filters.allows("id", |prefix| network.id.to_string().starts_with(prefix))
-        && filters.allows("name", |pattern| matches_name(pattern, &annotations.name))
+        && filters.allows_name(&annotations.name)
         && filters.allows_labels("label", &annotations.labels)
         && filters.allows_exactly("driver", driver_name(network))
         && filters.allows_exactly("type", if network.is_host() { "builtin" } else { "custom" })
@@ -182,20 +187,9 @@ fn matches(filters: &Filters, network: &stored::Network, used: &BTreeSet<ObjectI
 /// A node is not told the labels of an overlay.
 fn matches_joined(filters: &Filters, overlay: &Overlay) -> bool {
     filters.allows("id", |prefix| overlay.id.to_string().starts_with(prefix))
-        && filters.allows("name", |pattern| matches_name(pattern, &overlay.name))
+        && filters.allows_name(&overlay.name)
         && filters.values("label").is_empty()
         && filters.allows_exactly("driver", OVERLAY_DRIVER)
         && filters.allows_exactly("type", "custom")
         && filters.allows("dangling", |value| matches!(value, "0" | "false"))
-}
-
-/// Docker takes a regular expression. Scripts use only its anchors.
-fn matches_name(pattern: &str, name: &str) -> bool {
-    let text = pattern.trim_start_matches('^').trim_end_matches('$');
-    match (pattern.starts_with('^'), pattern.ends_with('$')) {
-        (true, true) => name == text,
-        (true, false) => name.starts_with(text),
-        (false, true) => name.ends_with(text),
-        (false, false) => name.contains(text),
-    }
 }

@@ -12,6 +12,7 @@ use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{self as stored, PublishMode, Runtime, Sensitive, VirtualIp};
 use crate::base::types::workload::{DOCKER_EXECUTOR, ServiceSummary};
+use crate::front::stack::keep_digest;
 use crate::manager::constraint;
 use crate::manager::orchestrator::update::was_left_unchanged;
 use crate::manager::settings;
@@ -87,6 +88,8 @@ pub fn update(call: &mut Call<'_>) -> Result<Reply> {
             if spec.mode.name() != current.spec.mode.name() {
                 return Err(ApiError::new(501, "service mode change is not allowed"));
             }
+            // `docker stack deploy` sends the bare tag if its look-up of the digest has failed.
+            keep_digest(&current.spec, &mut spec);
             call.manager()?.update_service(&id, spec, Some(version), TIMEOUT)?
         }
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other:.80}: use previous"))),

@@ -12,6 +12,7 @@ use super::{nodes, swarm};
 use crate::base::types::api::{Filter, RaftState, StatusReport};
 use crate::base::types::{Kind, Object};
 use crate::manager::constraint;
+use crate::worker::container::ContainerView;
 
 /// The CLI gives a ping two seconds, and then assumes the oldest API.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
@@ -71,6 +72,9 @@ pub fn info(call: &mut Call<'_>) -> Result<Reply> {
     let status = call.status(TIMEOUT)?;
     let from_engine = call.engine().and_then(|engine| engine.get("/info").ok()).filter(Value::is_object);
     let mut info = from_engine.unwrap_or_else(|| machine_info(&status));
+    if let Some(view) = call.builtin() {
+        add_containers(&view, &mut info);
+    }
     if call.options.is_read_only {
         info["Warnings"] = json!(["WARNING: this socket is read-only, and shows nothing of the node's engine"]);
     }
@@ -121,6 +125,25 @@ fn add_manager_info(call: &mut Call<'_>, status: &StatusReport, info: &mut Value
         info["Cluster"] = json!(Swarm::from(swarm::cluster(call, true)?));
     }
     Ok(())
+}
+
+fn add_containers(view: &ContainerView, info: &mut Value) {
+    let containers = view.containers();
+    let running = containers.iter().filter(|container| container.is_running()).count();
+    for (key, value) in [
+        ("Containers", json!(containers.len())),
+        ("ContainersRunning", json!(running)),
+        ("ContainersStopped", json!(containers.len() - running)),
+        ("Images", json!(view.images().len())),
+        ("Driver", json!("overlayfs")),
+        ("LoggingDriver", json!("local")),
+        (
+            "Warnings",
+            json!(["WARNING: skep runs this node's containers itself, so `docker run` and `build` do not work"]),
+        ),
+    ] {
+        info[key] = value;
+    }
 }
 
 fn machine_info(status: &StatusReport) -> Value {

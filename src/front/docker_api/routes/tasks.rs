@@ -69,7 +69,8 @@ struct CurrentSpec {
 
 impl CurrentSpec {
     fn is_of(&self, task: &stored::Task) -> bool {
-        task.spec_version == self.version || TaskTemplate::of_task(task) == self.template
+        task.spec_version == self.version
+            || self.template.is_pinning_of(task).unwrap_or_else(|| TaskTemplate::of_task(task) == self.template)
     }
 }
 

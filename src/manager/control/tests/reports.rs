@@ -178,10 +178,7 @@ fn a_lost_majority_is_explained() {
     );
     assert!(status.hint.ends_with("`skep recover --data-dir /var/lib/skep`"), "{}", status.hint);
     assert!(
-        told(|context| context.raft.last_leader = None)
-            .unwrap()
-            .message
-            .contains("no leader has been known for 12s")
+        told(|context| context.raft.last_leader = None).unwrap().message.contains("no leader has been known for 12s")
     );
     // There is hope.
     assert_eq!(told(|context| context.raft.reachable.push(NodeId(2))), None);

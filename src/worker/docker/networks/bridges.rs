@@ -11,8 +11,8 @@ use crate::base::types::workload::network::{MTU_OPTION, Overlay};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
 use crate::worker::docker::monitor::own_task;
-use crate::worker::docker::spec::NODE_ID_LABEL;
 use crate::worker::executor::NodeInfo;
+use crate::worker::executor::container::NODE_ID_LABEL;
 use crate::worker::network::overlay::{Names, gateway_bridge, node_tag};
 
 /// The networks of one node.

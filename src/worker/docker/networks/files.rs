@@ -5,14 +5,14 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::Member;
-use super::settings::NameSettings;
 use crate::base::types::ObjectId;
-use crate::base::types::object::{ContainerSpec, DnsConfig};
+use crate::base::types::object::ContainerSpec;
+use crate::worker::network::name_files::{NameSettings, extra_host, hosts, resolver};
 use crate::worker::network::resolv_conf::ResolvConf;
 
 #[derive(Debug)]
@@ -78,53 +78,13 @@ pub fn write(path: &Path, text: &str) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o644))
 }
 
-/// As Docker does, it takes what the spec leaves out from the engine's settings or else from the host's file, and tries a name
-/// as it is first.
-pub fn resolver(server: Ipv4Addr, dns: &DnsConfig, engine: &NameSettings, of_host: ResolvConf) -> String {
-    let choose = |own: &[String], of_engine: &Option<Vec<String>>, of_host| {
-        if own.is_empty() { of_engine.clone().unwrap_or(of_host) } else { own.to_vec() }
-    };
-    let search = choose(&dns.search, &engine.search, of_host.search);
-    let mut options = choose(&dns.options, &engine.options, of_host.options);
-    if !options.iter().flat_map(|it| it.split_whitespace()).any(|option| option.starts_with("ndots:")) {
-        options.push("ndots:0".to_owned());
-    }
-    ResolvConf { nameservers: vec![server.to_string()], search, options }.to_string()
-}
-
-pub fn hosts(name: &str, addresses: impl Iterator<Item = Ipv4Addr>, extra: &[String], engine: &NameSettings) -> String {
-    let short = name.split_once('.').map_or("", |(short, _)| short);
-    let own = addresses.map(|address| format!("{address} {name} {short}"));
-    let extra = extra.iter().flat_map(|line| extra_host(line, engine));
-    let one_line = |line: String| line.split_whitespace().collect::<Vec<_>>().join(" ").replacen(' ', "\t", 1) + "\n";
-    STANDARD_HOSTS.map(str::to_owned).into_iter().chain(extra).chain(own).map(one_line).collect()
-}
-
-/// The lines for `ADDRESS NAME...` of a spec; none if the address is not known.
-fn extra_host(line: &str, engine: &NameSettings) -> Vec<String> {
-    let Some((address, names)) = line.trim().split_once(char::is_whitespace) else { return Vec::new() };
-    let addresses = match address {
-        "host-gateway" => engine.host_gateway.clone(),
-        _ => Vec::from_iter(address.trim_matches(['[', ']']).parse::<IpAddr>()),
-    };
-    addresses.iter().map(|address| format!("{address} {names}")).collect()
-}
-
-/// Those of Docker.
-const STANDARD_HOSTS: [&str; 6] = [
-    "127.0.0.1 localhost",
-    "::1 localhost ip6-localhost ip6-loopback",
-    "fe00::0 ip6-localnet",
-    "ff00::0 ip6-mcastprefix",
-    "ff02::1 ip6-allnodes",
-    "ff02::2 ip6-allrouters",
-];
 const RESOLVER: &str = "resolv.conf";
 const HOSTS: &str = "hosts";
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::types::object::DnsConfig;
 
     fn owned(words: &[&str]) -> Vec<String> {
         words.iter().map(|word| (*word).to_owned()).collect()

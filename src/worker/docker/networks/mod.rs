@@ -21,6 +21,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::object::{ContainerSpec, NetworkAttachment};
 use crate::base::types::workload::network::{HOST_NETWORK, Overlay, parse_address};
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::stop::OVERLAY_DRAIN;
 use crate::worker::executor::{Detach, NodeInfo};
 use crate::worker::shim::ShimHandle;
 
@@ -135,7 +136,7 @@ impl Networks {
             mode,
             nameservers: vec![joined.nameserver.to_string()],
             files: self.files.mounts(member.task, spec, &settings),
-            drain: DRAIN,
+            drain: OVERLAY_DRAIN,
             further: networks.chain(joined.has_gateway.then(|| (bridges.gateway_name(), None))).collect(),
             hidden,
         })
@@ -186,6 +187,3 @@ impl Drop for Networks {
 fn unwritable(error: std::io::Error) -> Obstacle {
     Obstacle::Reject(format!("cannot write the container's resolv.conf or hosts: {}", describe(&error)))
 }
-
-/// Nodes do not confirm that they have dropped a task, so it gets the longest wait. Swarm waits as long.
-const DRAIN: Duration = Duration::from_secs(2);

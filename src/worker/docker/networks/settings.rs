@@ -5,12 +5,10 @@
 //! must fail, once after each connection to the engine.
 
 use std::fs;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::files;
@@ -19,19 +17,9 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::worker::docker::engine::{Engine, EngineError};
 use crate::worker::executor::NodeInfo;
 use crate::worker::executor::pool::lock;
+use crate::worker::network::name_files::NameSettings;
 use crate::worker::network::overlay::node_tag;
 use crate::worker::network::resolv_conf::ResolvConf;
-
-/// `None` where the engine follows the host's `/etc/resolv.conf`. It is kept in a file, so a new field needs a default.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct NameSettings {
-    pub nameservers: Option<Vec<String>>,
-    pub search: Option<Vec<String>>,
-    pub options: Option<Vec<String>>,
-    /// Empty if it is not known.
-    pub host_gateway: Vec<IpAddr>,
-}
 
 #[derive(Debug)]
 pub struct Settings {

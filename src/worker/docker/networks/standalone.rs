@@ -17,8 +17,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::settings::NameSettings;
-use super::{Member, Networks, bridges, files};
+use super::{Member, Networks, bridges};
 use crate::base::http::encode_path;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
@@ -29,6 +28,7 @@ use crate::worker::docker::engine::{Engine, EngineError, if_found, text};
 use crate::worker::docker::start::Obstacle;
 use crate::worker::docker::view::EngineNetworks;
 use crate::worker::executor::pool::lock;
+use crate::worker::network::name_files::{self, NameSettings};
 use crate::worker::network::resolv_conf::ResolvConf;
 
 impl Networks {
@@ -104,7 +104,7 @@ impl Networks {
         if settings.host_gateway.is_empty() && extra.iter().any(|line| line.starts_with("host-gateway ")) {
             return Ok(None);
         }
-        self.create_file(&files::hosts("", std::iter::empty(), &extra, &settings)).map(Some)
+        self.create_file(&name_files::hosts("", std::iter::empty(), &extra, &settings)).map(Some)
     }
 
     /// Deletes the files of [`Self::create_file`] that no container mounts.
@@ -164,7 +164,7 @@ impl Networks {
             let wanted = if target == "/etc/hosts" {
                 let name = [text(&found["Config"]["Hostname"]), text(&found["Config"]["Domainname"])].join(".");
                 let addresses = members.iter().flat_map(Member::addresses).map(|(_, address)| address);
-                files::hosts(name.trim_end_matches('.'), addresses, &extra_hosts(config), &settings)
+                name_files::hosts(name.trim_end_matches('.'), addresses, &extra_hosts(config), &settings)
             } else {
                 let router = joined.iter().find_map(|(router, _)| *router);
                 resolver(router, networks().any(|name| name != "bridge"), config, &settings)
@@ -239,7 +239,7 @@ fn resolver(router: Option<Ipv4Addr>, has_engine_resolver: bool, host_config: &V
     let words = |name: &str| serde_json::from_value::<Vec<String>>(host_config[name].clone()).unwrap_or_default();
     let dns = DnsConfig { nameservers: words("Dns"), search: words("DnsSearch"), options: words("DnsOptions") };
     let mut text = router.map(|router| format!("nameserver {router}\n")).unwrap_or_default();
-    text += &files::resolver(ENGINE_RESOLVER, &dns, engine, ResolvConf::of_host());
+    text += &name_files::resolver(ENGINE_RESOLVER, &dns, engine, ResolvConf::of_host());
     if !has_engine_resolver {
         let of_host = || ResolvConf::parse(&HOST_FILES.map(|it| fs::read_to_string(it).unwrap_or_default()).join("\n"));
         let chosen = Some(dns.nameservers).filter(|own| !own.is_empty()).or_else(|| engine.nameservers.clone());

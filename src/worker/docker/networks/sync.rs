@@ -13,7 +13,6 @@ use std::time::Duration;
 use super::bridges::{self, Bridge, Bridges};
 use super::settings::Settings;
 use super::{Member, mtu};
-use crate::base::sys::error::describe;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::network::Overlay;
@@ -24,8 +23,8 @@ use crate::worker::executor::pool::lock;
 use crate::worker::executor::{Detach, NodeInfo};
 use crate::worker::network::driver::NetworksClient;
 use crate::worker::network::state::{Container, NetworkErrors, NetworkState, Resolver};
+use crate::worker::shim::ShimHandle;
 use crate::worker::shim::layout::Layout;
-use crate::worker::shim::{Call, ShimHandle};
 
 #[derive(Debug)]
 pub struct Shared {
@@ -328,10 +327,7 @@ impl Shared {
 
     /// Starts a shim if none answers.
     fn call<T>(&self, request: impl Fn(&NetworksClient) -> io::Result<T>) -> Result<T, String> {
-        request(&self.client).or_else(|_| {
-            self.shim.call(Call::Ping, SHIM_PATIENCE)?;
-            request(&self.client).map_err(|error| format!("the shim does not answer: {}", describe(&error)))
-        })
+        self.shim.with_shim(|| request(&self.client))
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {
@@ -437,6 +433,8 @@ impl State {
             node,
             containers: self.members.values().map(|member| (member.task, container(member))).collect(),
             nameservers: Vec::new(),
+            is_builtin: false,
+            sandboxes: BTreeMap::new(),
             gateway_mtu: self.usable_mtu.filter(|mtu| self.gateway().is_some_and(|gateway| gateway.mtu > *mtu)),
             overlays: self.overlays.as_ref()?.iter().filter(has_bridge).cloned().collect(),
             resolvers: self.members.values().filter_map(|member| Some((member.task, resolver(member)?))).collect(),
@@ -454,7 +452,6 @@ fn refused(what: &str, error: EngineError) -> Obstacle {
 /// How often the state is repeated to the shim, and a network that could not be removed is tried again.
 const INTERVAL: Duration = Duration::from_secs(2);
 const MTU_INTERVAL: Duration = Duration::from_secs(60);
-const SHIM_PATIENCE: Duration = Duration::from_secs(15);
 const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

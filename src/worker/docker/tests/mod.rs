@@ -16,12 +16,13 @@ use std::time::Duration;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::spec::TASK_ID_LABEL;
-use super::{Discovery, DockerExecutor, engine_state, has_records, remove_containers};
+use super::{Discovery, DockerExecutor, has_records, remove_containers};
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::object::{ContainerSpec, Runtime, Task, TaskState, TaskStatus};
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::choice;
+use crate::worker::executor::container::TASK_ID_LABEL;
 use crate::worker::executor::{Detach, Executor as _, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
 
@@ -224,7 +225,7 @@ fn without_the_engine_new_tasks_are_rejected_and_running_ones_wait() {
     (1..=2).for_each(|number| it.run(number));
     it.engine.change(|state| state.is_down = true);
     it.until(|it| it.is_ready == Some(false));
-    assert!(engine_state(it.dir.path()).unwrap().is_err());
+    assert!(choice::state(it.dir.path()).unwrap().is_err());
     it.launch(3);
     assert!(it.reach(3, TaskState::Rejected).contains("engine.sock"));
     it.engine.change(|state| {
@@ -356,7 +357,7 @@ fn an_optional_executor_is_absent_until_an_engine_appears() {
         assert!(monotonic() < deadline);
         std::thread::sleep(Duration::from_millis(2));
     }
-    assert_eq!(engine_state(dir.path()), None);
+    assert_eq!(choice::state(dir.path()), None);
     let engine = MockEngine::start(&socket);
     let mut it = Fixture { executor, reporter, is_ready: None, statuses: BTreeMap::new(), engine, dir };
     it.until(|it| it.is_ready == Some(true));

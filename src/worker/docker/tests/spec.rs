@@ -8,9 +8,10 @@ use super::{launch, node};
 use crate::base::types::object::*;
 use crate::worker::docker::engine::{Engine, Info};
 use crate::worker::docker::networks::Plan;
-use crate::worker::docker::spec::{self, Setting, TASK_ID_LABEL};
+use crate::worker::docker::spec::{self, Setting};
 use crate::worker::docker::start::on_node;
 use crate::worker::docker::warnings;
+use crate::worker::executor::container::TASK_ID_LABEL;
 use crate::worker::executor::{Launch, TaskFile};
 use crate::worker::shim::{ApiTarget, Reservation};
 
@@ -221,15 +222,15 @@ fn each_setting_without_an_effect_is_named() {
     let mut expected = vec![
         "memory-swap",
         "the health check",
-        "the SELinux label",
         "container label skep.data-dir",
         "host 10.0.0.1",
         "dns ns",
         "published port 81",
         "the source of /m",
+        "the SELinux label",
     ];
     assert_eq!(ignored(&launch, "Docker"), expected);
-    expected.insert(3, "log-opt max-file");
+    expected.push("log-opt max-file");
     expected.push("volume-nocopy of /m");
     assert_eq!(ignored(&launch, "Podman"), expected);
 }

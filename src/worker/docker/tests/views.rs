@@ -73,7 +73,8 @@ fn the_results_of_health_checks_are_kept_and_each_change_is_an_event() {
     it.engine.change(|state| state.probe_output = Some("down"));
     assert_eq!(it.reach(1, TaskState::Failed), "unhealthy: down");
     let events = it.executor.view().health_events(0);
-    assert_eq!(Vec::from_iter(events.iter().map(|it| it.status)), [HealthStatus::Healthy, HealthStatus::Unhealthy]);
+    let actions = Vec::from_iter(events.iter().map(|it| it.action.as_str()));
+    assert_eq!(actions, ["health_status: healthy", "health_status: unhealthy"]);
     assert_eq!(events[0].attributes["com.docker.swarm.service.name"], "app");
     it.restart(|_| {});
     assert_eq!(health(&it).map(|health| health.log.len()), Some(5));

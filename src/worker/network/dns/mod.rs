@@ -206,7 +206,7 @@ fn rate_limit(address: Ipv4Addr) -> String {
 
 const PORT: u16 = 53;
 /// The address of Docker's resolver in every container on a user-defined network.
-const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The source of this server's own queries to the engine's resolver.
 const OWN_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 12);
 const TABLE: &str = "ip skep-dns";

@@ -87,6 +87,13 @@ impl Zone {
                 memberships.entry(endpoint.task).or_default().push((overlay, endpoint.address));
             }
         }
+        // A built-in container without overlays is listed only if it cannot reach the host's servers itself.
+        for (task, container) in
+            state.containers.iter().filter(|(_, it)| state.is_builtin && it.first_network.is_none())
+        {
+            let view = View::new(Client::Task(*task), Forwarding { servers: Vec::new(), then_host: true });
+            zone.add(view, &[], container.namespace.as_ref(), None);
+        }
         let mut standalone = BTreeMap::<(Option<&PathBuf>, Option<&String>), Vec<_>>::new();
         for (task, memberships) in memberships {
             let container = state.containers.get(&task);

@@ -59,11 +59,20 @@ impl NetworksClient {
         self.files.networks().exists()
     }
 
+    /// What the shim was last sent.
+    pub fn saved_state(&self) -> NetworkState {
+        load(&self.files)
+    }
+
     fn call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {
         let stream = connect_unix(&self.files.networks_socket(), PATIENCE)?;
         send(&stream, request)?;
         receive(&stream)
     }
+}
+
+fn load(files: &StateFiles) -> NetworkState {
+    std::fs::read(files.networks()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
 fn send(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {

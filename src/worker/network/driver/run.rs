@@ -14,7 +14,7 @@ use super::gateway::GatewayRules;
 use super::hosts::HostCache;
 use super::preference::{self, Target, Verdicts};
 use super::probes::Probes;
-use super::{Request, receive, send};
+use super::{Request, load, receive, send};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
@@ -22,6 +22,7 @@ use crate::worker::network::dns::{Dns, Place, Zone};
 use crate::worker::network::files::StateFiles;
 use crate::worker::network::overlay::{self, Kernel};
 use crate::worker::network::peers::Silence;
+use crate::worker::network::sandbox::Sandboxes;
 use crate::worker::network::state::{NetworkErrors, NetworkState, Resolver};
 
 /// The handle of the thread.
@@ -47,16 +48,16 @@ impl Networks {
         let _ = fs::remove_file(files.networks_socket());
         let listener = UnixListener::bind(files.networks_socket())?;
         listener.set_nonblocking(true)?;
-        let saved = fs::read(files.networks()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let state: NetworkState = saved.unwrap_or_default();
+        let state = load(&files);
         let shared = Arc::new(Shared {
             wake: Wake::new()?,
-            is_in_use: AtomicBool::new(!state.overlays.is_empty()),
+            is_in_use: AtomicBool::new(!state.is_empty()),
             must_clear: AtomicBool::new(false),
             must_stop: AtomicBool::new(false),
             silences: Mutex::default(),
         });
         let runner = Runner {
+            sandboxes: Sandboxes::new(files.forwarding()),
             files,
             shared: shared.clone(),
             kernel: Kernel::new(state.node),
@@ -102,6 +103,7 @@ struct Runner {
     shared: Arc<Shared>,
     state: NetworkState,
     kernel: Kernel,
+    sandboxes: Sandboxes,
     hosts: HostCache,
     /// Started with the first overlay.
     dns: Option<Dns>,
@@ -115,7 +117,7 @@ struct Runner {
 
 impl Runner {
     fn run(mut self, listener: &UnixListener) {
-        if self.state.overlays.is_empty() {
+        if self.state.is_empty() {
             self.forget();
         } else {
             // Containers are waiting for names, and the kernel's state is probably intact.
@@ -129,10 +131,11 @@ impl Runner {
             if must_stop {
                 return;
             }
-            if !self.state.overlays.is_empty() && monotonic() >= self.check_at {
+            if !self.state.is_empty() && monotonic() >= self.check_at {
                 self.hosts.refresh();
                 self.kernel.recheck();
                 self.gateway.recheck();
+                self.sandboxes.recheck();
                 self.check_at = monotonic() + CHECK_INTERVAL;
                 self.apply();
             }
@@ -141,7 +144,7 @@ impl Runner {
                 self.apply();
             }
             let timeout = match self.check_at.since(monotonic()) {
-                _ if self.state.overlays.is_empty() => IDLE,
+                _ if self.state.is_empty() => IDLE,
                 left if self.kernel.awaits_bridge_filter() => left.min(RETRY_INTERVAL),
                 left => left,
             };
@@ -177,12 +180,14 @@ impl Runner {
     /// leaves nothing that its successor does not know of.
     fn replace(&mut self, state: NetworkState) {
         let before = std::mem::replace(&mut self.state, state);
-        if self.state.overlays.is_empty() {
-            if !before.overlays.is_empty() {
+        if self.state.is_empty() {
+            if !before.is_empty() {
+                self.sandboxes.inherit(&before);
                 self.apply();
                 self.forget();
             }
         } else if before != self.state {
+            self.sandboxes.inherit(&before);
             self.shared.is_in_use.store(true, Ordering::SeqCst);
             self.save().unwrap_or_else(|error| warn!("cannot save the networks: {error}"));
             self.apply();
@@ -193,7 +198,8 @@ impl Runner {
         let (hosts, mut state) = (self.hosts.resolve(&self.state.overlays), self.state.clone());
         let targets = preference::targets(state.node, &state.overlays, hosts, &self.verdicts);
         state.overlays.iter_mut().for_each(|overlay| preference::prefer_reachable(overlay, hosts, &self.verdicts));
-        let kernel_errors = self.kernel.apply(&state.overlays, hosts);
+        let mut kernel_errors = self.kernel.apply(&state.overlays, hosts, !state.is_builtin);
+        kernel_errors.extend(self.sandboxes.apply(&state, &self.kernel));
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
         self.gateway.apply(&state);
@@ -202,7 +208,7 @@ impl Runner {
         }
         self.probe(targets);
         for (id, error) in errors.iter().filter(|(id, error)| self.errors.get(id) != Some(error)) {
-            warn!("overlay or attachment {id}: {error}");
+            warn!("network or task {id}: {error}");
         }
         if !errors.is_empty() {
             self.check_at = self.check_at.min(monotonic() + RETRY_INTERVAL);

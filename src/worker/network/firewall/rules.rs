@@ -7,7 +7,8 @@ use ipnet::IpNet;
 
 use crate::base::types::NodeId;
 use crate::base::types::object::Protocol;
-use crate::worker::network::overlay::{gateway_bridge, node_tag};
+use crate::worker::network::overlay::names::gateway_prefix;
+use crate::worker::network::overlay::node_tag;
 
 const CHAINS: [&str; 3] = ["input", "forward", "check"];
 
@@ -33,7 +34,9 @@ pub fn guard(node: NodeId, ports: &BTreeSet<(Protocol, u32)>, admitted: &[IpNet]
     }
     let mut check = vec!["ct direction reply accept".to_owned()];
     // The containers of other nodes arrive with their node's address, so those of this node pass too.
-    check.extend(["lo", &gateway_bridge(node), "docker0", "podman0"].map(|link| format!("iifname \"{link}\" accept")));
+    check.extend(
+        ["lo", &(gateway_prefix(node) + "*"), "docker0", "podman0"].map(|link| format!("iifname \"{link}\" accept")),
+    );
     // nft refuses a set whose networks overlap.
     let admitted = IpNet::aggregate(&admitted.to_vec());
     for (family, is_ipv4) in [("ip", true), ("ip6", false)] {

@@ -26,14 +26,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
 
-mod conntrack;
-mod names;
+pub mod conntrack;
+pub mod names;
 mod plan;
-mod system;
+pub mod system;
 #[cfg(test)]
 mod tests;
 
 pub use names::{Names, gateway_bridge, node_tag};
+pub use plan::{BRIDGE, Chain, mac, set, table};
 use plan::{Contents, Plan};
 use system::Link;
 pub use system::{check_requirements, has_chain, in_namespace, is_namespace, links, nft};
@@ -60,14 +61,19 @@ impl Kernel {
     }
 
     /// Builds and updates these overlays, and removes the node's others. Returns why each overlay that failed did so.
-    pub fn apply(&mut self, overlays: &[Overlay], hosts: &Hosts) -> BTreeMap<ObjectId, String> {
+    pub fn apply(&mut self, overlays: &[Overlay], hosts: &Hosts, has_engine: bool) -> BTreeMap<ObjectId, String> {
         let errors = self
-            .try_apply(overlays, hosts)
+            .try_apply(overlays, hosts, has_engine)
             .unwrap_or_else(|error| overlays.iter().map(|overlay| (overlay.id, error.clone())).collect());
         if !errors.is_empty() {
             self.links = None;
         }
         errors
+    }
+
+    /// The MTU of the containers on an overlay; `None` unless the overlay is built.
+    pub fn container_mtu(&self, overlay: ObjectId) -> Option<u32> {
+        self.applied.get(&overlay).map(|plan| plan.container_mtu)
     }
 
     /// Makes the next [`Self::apply`] repair what others have deleted, as a reload of the host's firewall does.
@@ -104,13 +110,21 @@ impl Kernel {
         }
     }
 
-    fn try_apply(&mut self, overlays: &[Overlay], hosts: &Hosts) -> Result<BTreeMap<ObjectId, String>, String> {
+    fn try_apply(
+        &mut self,
+        overlays: &[Overlay],
+        hosts: &Hosts,
+        has_engine: bool,
+    ) -> Result<BTreeMap<ObjectId, String>, String> {
         let has_new = overlays.iter().any(|overlay| !self.applied.contains_key(&overlay.id));
         let links = self.links.take().filter(|_| !has_new).map_or_else(system::links, Ok)?;
         let (mut plans, mut errors) = (BTreeMap::new(), BTreeMap::new());
         for overlay in overlays {
             match Plan::new(overlay, self.node, hosts, &links) {
-                Ok(plan) => drop(plans.insert(overlay.id, plan)),
+                Ok(mut plan) => {
+                    plan.has_engine = has_engine;
+                    plans.insert(overlay.id, plan);
+                }
                 Err(error) => drop(errors.insert(overlay.id, error)),
             }
         }
@@ -171,7 +185,9 @@ fn update(plan: &Plan, before: Option<&Plan>) -> Result<(), String> {
         return Ok(());
     }
     let stale = plan.stale_entries(before);
-    system::attempt("bridge", &stale.host_bridge);
+    if plan.has_engine {
+        system::attempt("bridge", &stale.host_bridge);
+    }
     in_namespace(&plan.names.path(), || {
         let contents = match before {
             Some(before) => before.contents(),

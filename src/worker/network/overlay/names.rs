@@ -58,6 +58,11 @@ pub fn gateway_bridge(node: NodeId) -> String {
     format!("{GATEWAY_PREFIX}{}", node_tag(node))
 }
 
+/// Begins the name of the [`gateway_bridge`], and of the host's end of the link to each built-in container.
+pub fn gateway_prefix(node: NodeId) -> String {
+    format!("{GATEWAY_PREFIX}{:.8}", node_tag(node))
+}
+
 /// A short hash of a node's id.
 pub fn node_tag(node: NodeId) -> String {
     tag(&node.to_string())
@@ -68,6 +73,6 @@ pub fn guard_table(node: NodeId) -> String {
     format!("inet skep-{}", node_tag(node))
 }
 
-fn tag(text: &str) -> String {
+pub fn tag(text: &str) -> String {
     format!("{:012x}", xxh3_64(text.as_bytes()) >> 16)
 }

@@ -17,6 +17,8 @@ use crate::base::types::{NodeId, ObjectId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub names: Names,
+    /// Without an engine, containers are on the namespace's own bridge. The patch then stays down, and only holds the seal.
+    pub has_engine: bool,
     /// Of the links in the namespace.
     pub mtu: u32,
     /// Swarm takes the network's option for the MTU of the nodes' links, so stack files have that value there. Containers
@@ -63,6 +65,7 @@ impl Plan {
         let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
         Ok(Self {
             names: Names::new(node, overlay.id),
+            has_engine: true,
             mtu,
             container_mtu: uplink.map_or(mtu, |link| mtu.min(link.mtu.saturating_sub(overhead))),
             backends: backends(overlay),
@@ -81,7 +84,8 @@ impl Plan {
 
     /// Whether the links of this plan were built to the end, with the same settings, and are on the engine's bridge.
     pub fn is_built(&self, links: &[Link]) -> bool {
-        let (patch, bridge, settings) = (self.names.patch(), self.names.bridge(), self.settings());
+        let (patch, settings) = (self.names.patch(), self.settings());
+        let bridge = if self.has_engine { self.names.bridge() } else { String::new() };
         links.iter().any(|link| link.ifname == patch && link.master == bridge && link.ifalias == settings)
     }
 
@@ -91,9 +95,12 @@ impl Plan {
         let Self { names, mtu, vxlan_id, source, .. } = self;
         let (namespace, bridge, patch, vxlan) = (names.namespace(), names.bridge(), names.patch(), names.vxlan());
         let local = if source.is_unspecified() { String::new() } else { format!(" local {source}") };
+        let (no_arp, master) = match self.has_engine {
+            true => (format!("link set dev {bridge} arp off\n"), format!(" master {bridge}")),
+            false => Default::default(),
+        };
         format!(
-            "link set dev {bridge} arp off\n\
-             link add name {patch} mtu {mtu} master {bridge} type veth peer name patch mtu {mtu} netns {namespace}\n\
+            "{no_arp}link add name {patch} mtu {mtu}{master} type veth peer name patch mtu {mtu} netns {namespace}\n\
              link set dev {patch} addrgenmode none\n\
              link add name {vxlan} netns {namespace} mtu {mtu} type vxlan id {vxlan_id}{local} dstport {VXLAN_PORT}\n"
         )
@@ -115,7 +122,8 @@ impl Plan {
 
     /// For `ip` on the host, last: records that the links are complete.
     pub fn seal(&self) -> String {
-        format!("link set dev {} alias {} up\n", self.names.patch(), self.settings())
+        let state = if self.has_engine { "up" } else { "down" };
+        format!("link set dev {} alias {} {state}\n", self.names.patch(), self.settings())
     }
 
     fn settings(&self) -> String {
@@ -241,14 +249,14 @@ pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String 
     table(&name, &chains)
 }
 
-struct Chain {
-    name: &'static str,
-    hook: &'static str,
-    rules: Vec<String>,
+pub struct Chain {
+    pub name: &'static str,
+    pub hook: &'static str,
+    pub rules: Vec<String>,
 }
 
 /// Replaces the rules of a table in one transaction. The chains stay hooked, so no packet passes between old and new.
-fn table(name: &str, chains: &[Chain]) -> String {
+pub fn table(name: &str, chains: &[Chain]) -> String {
     let mut script = format!("add table {name}\n");
     for chain in chains {
         script += &format!("add chain {name} {} {{ type {}; }}\n", chain.name, chain.hook);
@@ -258,7 +266,7 @@ fn table(name: &str, chains: &[Chain]) -> String {
     script
 }
 
-fn set(elements: impl IntoIterator<Item: Display>) -> String {
+pub fn set(elements: impl IntoIterator<Item: Display>) -> String {
     format!("{{ {} }}", elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", "))
 }
 
@@ -272,7 +280,7 @@ fn backends(overlay: &Overlay) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>> {
 }
 
 /// The MAC address that Docker before version 28 derives from an address.
-fn mac(address: Ipv4Addr) -> String {
+pub fn mac(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
     format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Seek as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use rustix::fs::MemfdFlags;
@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 
 use super::names::NAMESPACE_DIR;
 use super::plan::FLOOD_MAC;
+use crate::worker::linux::programs::find;
 
 /// A link, as `ip -json` shows it.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -28,6 +29,13 @@ pub struct Link {
     pub master: String,
     pub mtu: u32,
     pub addr_info: Vec<LinkAddress>,
+    pub linkinfo: LinkInfo,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct LinkInfo {
+    pub info_kind: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -147,7 +155,7 @@ fn run_script(program: &str, args: &[&str], script: &str) -> Result<(), String> 
 }
 
 /// Returns the standard output. The input is a file, so that neither side can block on a pipe.
-fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
+pub fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
     let start = || {
         let mut file = File::from(rustix::fs::memfd_create("script", MemfdFlags::CLOEXEC)?);
         file.write_all(input.as_bytes())?;
@@ -173,12 +181,4 @@ pub(super) fn explain(program: &str, script: &str, stderr: &str) -> String {
     }
 }
 
-/// A shim that a daemon has started has no `PATH`.
-fn find(program: &str) -> io::Result<PathBuf> {
-    let mut paths = PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(program));
-    paths.find(|path| path.is_file()).ok_or_else(|| io::Error::other("it is not installed"))
-}
-
-const PROGRAM_DIRS: [&str; 7] =
-    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin", "/run/current-system/sw/bin"];
 const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;

@@ -29,10 +29,12 @@ use crate::base::types::object::Protocol;
 use crate::base::types::workload::addresses::is_relative;
 use crate::base::types::workload::{Backend, ProxyCounts, Route};
 use crate::worker::executor::Exposure;
+use crate::worker::executor::container::protocol_name;
 use crate::worker::linux::budget::{self, Budget, Claim};
 
 mod balancer;
 mod header;
+pub mod host_ports;
 mod listener;
 mod overload;
 mod pktinfo;
@@ -347,12 +349,7 @@ const fn port(route: &Route) -> Port {
 }
 
 fn name((protocol, number): Port) -> String {
-    let protocol = match protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
-        Protocol::Sctp => "sctp",
-    };
-    format!("{number}/{protocol}")
+    format!("{number}/{}", protocol_name(protocol))
 }
 
 const VERSION: u32 = 1;

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Fields, Format, Row};
 use crate::base::types::object::{Network, PortConfig, PublishMode, ServiceMode};
+use crate::base::types::workload::image::without_digest;
 use crate::base::types::workload::network::{HOST_NETWORK, OVERLAY_DRIVER};
 use crate::base::types::workload::{ServiceSummary, TaskSummary};
 use crate::base::types::{Object, ObjectId, Timestamp};
@@ -218,11 +219,6 @@ fn id(id: ObjectId, is_whole: bool) -> String {
 }
 
 /// An image without a tag has only its digest to show.
-fn without_digest(image: &str) -> &str {
-    let is_tagged = |name: &&str| name.rsplit('/').next().is_some_and(|last| last.contains(':'));
-    image.split('@').next().filter(is_tagged).unwrap_or(image)
-}
-
 fn joined(labels: &BTreeMap<String, String>) -> String {
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
@@ -285,7 +281,6 @@ mod tests {
         let (ingress, host) = (PublishMode::Ingress, PublishMode::Host);
         let ports = [(82, 81, ingress), (81, 80, ingress), (83, 443, ingress), (90, 90, host)].map(port);
         assert_eq!(port_ranges(&ports), "*:81-82->80-81/tcp, *:83->443/tcp");
-        assert_eq!(["a:1@sha256:0", "r:5000/a@sha256:0"].map(without_digest), ["a:1", "r:5000/a@sha256:0"]);
         let ages = [0, 59, 61, 4000, 47 * 3600, 15 * 86_400].map(|seconds| ago(Timestamp(0), seconds * 1000));
         let expected = ["Less than a second", "59 seconds", "About a minute", "About an hour", "47 hours", "2 weeks"];
         assert_eq!(ages, expected.map(|span| format!("{span} ago")));

@@ -24,6 +24,7 @@ use crate::front::cli::common::{nodes, question};
 use crate::front::cli::daemon::shutdown;
 use crate::node;
 use crate::worker::docker::{Discovery, Leftovers};
+use crate::worker::oci::volumes::Volumes;
 
 /// `skep uninstall`.
 pub fn uninstall(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended {
@@ -64,7 +65,8 @@ fn remove_node(common: &Common, args: &UninstallArgs, out: &mut Output) -> Ended
     }
     let standing = standing(daemon.as_mut(), is_installed).or_else(|it| unless_forced(it).map(|()| Standing::Alone))?;
     let leftovers = find_leftovers(&flags).or_else(|it| unless_forced(it).map(|()| Leftovers::default()))?;
-    question::ask(&consequences(args, standing, leftovers.volumes()), args.yes, json, std::io::stdin().lock())?;
+    let volumes = [leftovers.volumes(), &Volumes::of(dir).names()].concat();
+    question::ask(&consequences(args, standing, &volumes), args.yes, json, std::io::stdin().lock())?;
 
     // The question may have outlasted the connection.
     let mut has_left = false;

@@ -7,6 +7,7 @@ use crate::base::types::duration::short_duration;
 use crate::front::cli::common::exit::Exit;
 use crate::manager::control::{OUTLIVED, even_managers};
 
+mod containers;
 mod ports;
 
 /// The severity of a finding, in ascending order.
@@ -60,7 +61,7 @@ const CHECKS: [(&str, Check); 30] = [
     ("state", state),
     ("warnings", warnings),
     ("executor", executor),
-    ("engine", engine),
+    ("engine", containers::engine),
     ("traffic", traffic),
     ("ports", ports::published),
     ("task-ports", ports::task_ports),
@@ -218,18 +219,6 @@ fn executor(facts: &Facts) -> Vec<Found> {
         }
     };
     warn(format!("this node cannot start processes, and gets no new tasks: {reason}"), hint)
-}
-
-fn engine(facts: &Facts) -> Vec<Found> {
-    let runs = manager(facts).is_some() || facts.worker.is_some();
-    match facts.dir.engine.as_ref().filter(|_| runs) {
-        None => Vec::new(),
-        Some(Ok(engine)) => ok(engine.clone()),
-        Some(Err(reason)) => warn(
-            format!("this node cannot start containers, and gets no new ones: {reason}"),
-            "start Docker or Podman, or name its socket with `skep run --engine-socket`; skep keeps trying",
-        ),
-    }
 }
 
 fn traffic(facts: &Facts) -> Vec<Found> {

@@ -20,6 +20,8 @@ use crate::front::cli::daemon::run::STOPPED_FILE;
 use crate::front::cli::recovery::wal;
 use crate::node::{repair, retired_logs};
 use crate::transport::client::Client;
+use crate::worker::docker::Discovery;
+use crate::worker::oci::{apparmor, runtime};
 
 /// The input of the checks.
 #[derive(Clone, Debug, PartialEq)]
@@ -93,10 +95,37 @@ pub struct DirFacts {
     pub unreachable_peers: Vec<String>,
     /// The node's container engine, or why it could not be used.
     pub engine: Option<Result<String, String>>,
+    pub containers: ContainerSupport,
     /// The disk's available bytes, total bytes and free inodes.
     pub disk: Option<(u64, u64, u64)>,
     /// The file system of the data directory or of the log is mounted read-only.
     pub read_only: bool,
+}
+
+/// What the machine has for built-in containers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContainerSupport {
+    /// Neither Docker nor Podman is installed, and root runs the command.
+    pub lacks_engine: bool,
+    pub has_runtime: bool,
+    /// Version 0.1.0 has created the data directory.
+    pub has_old_defaults: bool,
+    pub lacks_init: bool,
+    pub lacks_apparmor_parser: bool,
+    pub enforces_selinux: bool,
+}
+
+impl ContainerSupport {
+    fn of(data_dir: &Path) -> Self {
+        Self {
+            lacks_engine: !Discovery::is_engine_installed() && rustix::process::geteuid().is_root(),
+            has_runtime: runtime::installed().is_some(),
+            has_old_defaults: !crate::node::has_current_defaults(data_dir),
+            lacks_init: runtime::init_program().is_err(),
+            lacks_apparmor_parser: apparmor::lacks_parser(),
+            enforces_selinux: std::fs::read("/sys/fs/selinux/enforce").is_ok_and(|value| value == b"1"),
+        }
+    }
 }
 
 /// The record that a node writes to its data directory when it stops by itself.
@@ -255,7 +284,8 @@ fn inspect_dir(path: &Path, running: bool) -> DirFacts {
     facts.lost_and_found = self::names(&raft.join("lost+found")).len();
     facts.executor_error = crate::worker::shim::layout::unavailable_reason(path);
     facts.unreachable_peers = crate::worker::shim::layout::unreachable_peers(path);
-    facts.engine = crate::worker::docker::engine_state(path);
+    facts.engine = crate::worker::executor::choice::state(path);
+    facts.containers = ContainerSupport::of(path);
     facts.stopped =
         read(&path.join(STOPPED_FILE)).and_then(Result::ok).and_then(|text| serde_json::from_str(&text).ok());
     facts.retired = retired_logs(path).into_iter().next();

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
-use super::spec::{Edit, networks};
+use super::spec::{Edit, networks, pin};
 use super::wait::{Goal, Target, Waiter};
 use super::{CommandError, cannot};
 use crate::base::sys::time::monotonic;
@@ -23,7 +23,9 @@ pub fn create(
     warnings: &[String],
     args: &CreateArgs,
 ) -> Result<(), CommandError> {
-    warnings.iter().for_each(|warning| warn(context.out.json, warning));
+    let resolves = !args.flags.settings.container.no_resolve_image && !pin::is_off();
+    let unresolved = if resolves { pin::pin([&mut spec]) } else { Vec::new() };
+    warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let name = spec.annotations.name.clone();
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
@@ -50,7 +52,11 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
     let deadline = monotonic() + context.timeout;
     loop {
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
+        let stored_image = service.spec.task.container().map(|container| container.image.clone()).unwrap_or_default();
         let mut warnings = edit.apply(&mut service.spec)?;
+        if args.flags.image.is_some() && !args.flags.settings.container.no_resolve_image && !pin::is_off() {
+            warnings.extend(pin::pin_or_keep(&mut service.spec, stored_image));
+        }
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);
         let write = WorkloadWrite::UpdateService {

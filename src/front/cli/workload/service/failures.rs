@@ -94,7 +94,11 @@ impl FailureWatch {
             let since = *self.reasons.entry(kind.clone()).or_insert(earlier.get(&kind).copied().unwrap_or(now));
             if now.since(since) >= patience && self.warned.len() < MAX_WARNINGS && self.warned.insert(kind) {
                 progress.clear();
-                warn(context.out.json, &self.describe(reason));
+                match self.describe(reason) {
+                    // A pull takes its time, and is no fault.
+                    text if !context.out.json && text.contains(": pulling ") => progress.note(&text),
+                    text => warn(context.out.json, &text),
+                }
             }
         }
     }

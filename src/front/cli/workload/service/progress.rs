@@ -46,6 +46,13 @@ impl Progress {
         }
     }
 
+    /// Prints a line that stays, after [`Self::clear`].
+    pub fn note(&self, text: &str) {
+        if !matches!(self.style, Style::Quiet) {
+            tell(&clean(text));
+        }
+    }
+
     /// Shows the last state.
     pub fn finish(&mut self, headline: &str, details: impl FnOnce() -> Vec<String>) {
         match &mut self.style {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::base::types::object::{
     PortConfig, Protocol, PublishMode, Service, ServiceMode, Task, TaskState, UpdateState,
 };
+use crate::base::types::workload::image::without_digest;
 use crate::base::types::workload::{ServiceSummary, TaskSummary};
 use crate::base::types::{NodeId, Timestamp};
 
@@ -17,7 +18,7 @@ pub fn service(summary: &ServiceSummary) -> Value {
         "name": service.spec.annotations.name,
         "version": service.meta.version,
         "mode": service.spec.mode.name(),
-        "image": service.spec.task.container().map(|container| &container.image),
+        "image": service.spec.task.container().map(|container| without_digest(&container.image)),
         "running": summary.running,
         "desired": summary.desired,
         "ports": ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)),

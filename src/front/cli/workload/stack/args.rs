@@ -77,7 +77,7 @@ pub struct DeployArgs {
     /// Send the registry credentials of `docker login` to the nodes
     #[arg(long)]
     pub with_registry_auth: bool,
-    /// Accepted for Docker's scripts; skep never resolves a tag to a digest
+    /// Which tags to resolve to digests [default: always, or never if SKEP_RESOLVE_IMAGE says so]
     #[arg(long, value_name = "WHEN", value_parser = ["always", "changed", "never"])]
     pub resolve_image: Option<String>,
 }

@@ -1,20 +1,23 @@
 //! `skep stack deploy` and `skep stack rm`. Standard output has a line for each object, or with `--json` an array of them.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::args::DeployArgs;
 use super::files::{self, Disk};
 use super::{tasks_of, with_warnings};
-use crate::base::types::object::Runtime;
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Runtime, ServiceSpec};
 use crate::base::types::{Code, Kind};
 use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::{Exit, Failure};
 use crate::front::cli::common::output::warn;
-use crate::front::cli::workload::service::spec::registry;
+use crate::front::cli::workload::service::spec::{pin, registry};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
 use crate::front::cli::workload::service::{CommandError, WaitArgs};
-use crate::front::stack::{Action, Plan, Stack, Step, Swarm, Warnings};
+use crate::front::stack::{Action, IMAGE_LABEL, Plan, Stack, Step, Swarm, Warnings, stack_labels};
 use crate::transport::client::{ClientError, Written};
 
 /// Reads and checks everything that needs no manager.
@@ -24,9 +27,6 @@ pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure
         Failure::usage("the stack has no name").with_hint("give it as an argument, or as the file's top-level `name`")
     })?;
     let mut stack = project.stack(name, &Disk, warnings)?;
-    if args.resolve_image.as_deref().is_some_and(|when| when != "never") {
-        warnings.push("--resolve-image has no effect: skep does not resolve tags to digests".to_owned());
-    }
     for spec in stack.specs_mut().filter(|_| args.with_registry_auth) {
         let Runtime::Container(container) = &mut spec.task.runtime else { continue };
         if !container.is_host() {
@@ -40,8 +40,9 @@ pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure
     Ok(stack)
 }
 
-pub fn deploy(context: &mut CommandContext, stack: &Stack, args: &DeployArgs) -> Result<(), CommandError> {
+pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), CommandError> {
     args.wait.check(args.detach)?;
+    pin_images(context, stack, args)?;
     let waiter = Waiter::new(context, args.wait);
     let json = context.out.json;
     let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, args.prune, warnings))
@@ -62,6 +63,24 @@ pub fn deploy(context: &mut CommandContext, stack: &Stack, args: &DeployArgs) ->
     // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
     targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
     if args.detach == Some(true) { Ok(()) } else { waiter.wait(context, &targets).map(drop) }
+}
+
+/// With `--resolve-image changed`, an image that the last deploy has named too keeps its digest.
+fn pin_images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), Failure> {
+    let deployed = match args.resolve_image.as_deref() {
+        Some("never") => return Ok(()),
+        None if pin::is_off() => return Ok(()),
+        Some("changed") => {
+            let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
+            context.client.services(&filter, false, context.timeout)?
+        }
+        _ => Vec::new(),
+    };
+    let key = |spec: &ServiceSpec| (spec.annotations.name.clone(), spec.annotations.labels.get(IMAGE_LABEL).cloned());
+    let deployed = BTreeSet::from_iter(deployed.iter().map(|summary| key(&summary.service.spec)));
+    let warnings = pin::pin(stack.specs_mut().filter(|spec| !deployed.contains(&key(spec))));
+    warnings.iter().for_each(|warning| warn(context.out.json, warning));
+    Ok(())
 }
 
 /// The service of a step, and what to wait for.

@@ -25,8 +25,8 @@ pub use args::StackCommand;
 pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result<Exit, CommandError> {
     match command {
         StackCommand::Deploy(args) => {
-            let stack = with_warnings(out.json, |warnings| change::read(args, warnings))?;
-            change::deploy(&mut CommandContext::open(common, out)?, &stack, args)?;
+            let mut stack = with_warnings(out.json, |warnings| change::read(args, warnings))?;
+            change::deploy(&mut CommandContext::open(common, out)?, &mut stack, args)?;
         }
         StackCommand::Config { files, quiet } => config(&mut out, files, *quiet)?,
         StackCommand::Ls(format) => list(&mut CommandContext::open(common, out)?, format)?,

@@ -253,7 +253,7 @@ pub struct ContainerFlags {
     /// Give the nodes the credentials that `docker login` has stored for the image
     #[arg(long)]
     pub with_registry_auth: bool,
-    /// Do not ask the registry for a digest; skep never does
+    /// Do not ask the registry for the digest of the image's tag; SKEP_RESOLVE_IMAGE=never does the same
     #[arg(long)]
     pub no_resolve_image: bool,
 }

@@ -11,6 +11,7 @@ pub mod environment;
 mod flags;
 mod lists;
 pub mod networks;
+pub mod pin;
 pub mod registry;
 mod settings;
 mod warnings;

@@ -9,17 +9,22 @@ use crate::base::types::base64;
 use crate::base::types::object::Sensitive;
 use crate::front::cli::common::exit::Failure;
 use crate::front::cli::common::text::TextFile;
+use crate::worker::image::stored_registry_auth;
 
 /// The value of `ContainerSpec::registry_auth` for `image`.
 pub fn credentials(image: &str) -> Result<Sensitive, Failure> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let directory = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
-    let path = directory.unwrap_or_default().join("config.json");
+    let directory = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker"))).unwrap_or_default();
+    let path = directory.join("config.json");
     let registry = registry_of(image);
-    let hint = format!("run `docker login {registry}` with a DOCKER_CONFIG that names no credential helper");
+    let hint = format!("run `docker login {registry}`");
     let file = TextFile::read(&path, MAX_FILE_BYTES).map_err(|failure| failure.with_hint(&hint))?;
-    read(&file.text(), registry)
-        .map_err(|why| invalid(format!("--with-registry-auth: {} {why}", path.display())).with_hint(hint))
+    let found = read(&file.text(), registry).or_else(|why| match stored_registry_auth(&directory, image) {
+        Ok(Some(of_helper)) => Ok(of_helper),
+        Err(error) if why.ends_with(HELPER) => Err(format!("{why}, and {error}")),
+        _ => Err(why),
+    });
+    found.map_err(|why| invalid(format!("--with-registry-auth: {} {why}", path.display())).with_hint(hint))
 }
 
 /// The error continues a sentence that begins with the file's name, and quotes nothing of the file.
@@ -38,7 +43,7 @@ fn read(text: &str, registry: &str) -> Result<Sensitive, String> {
         Some((address, entry)) => encode(address, entry)
             .ok_or_else(|| format!("has an `auth` for {registry} that is not USER:PASSWORD in base64")),
         None if config["credsStore"].is_string() || entries("credHelpers").next().is_some() => {
-            Err(format!("leaves the credentials for {registry} to a credential helper, which skep does not run"))
+            Err(format!("leaves the credentials for {registry} to {HELPER}"))
         }
         None => Err(format!("holds no credentials for {registry}")),
     }
@@ -62,6 +67,7 @@ fn encode(address: &str, entry: &Value) -> Option<Sensitive> {
     Some(Sensitive(base64::encode(auth.to_string().as_bytes()).replace('+', "-").replace('/', "_").into_bytes()))
 }
 
+const HELPER: &str = "a credential helper";
 const MAX_FILE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]

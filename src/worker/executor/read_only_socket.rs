@@ -4,52 +4,48 @@
 //! A mount that would show such a socket in another way rejects the task.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::engine::{if_found, text};
-use super::start::Obstacle;
-use super::task::Step;
-use crate::base::http::encode_path;
-use crate::base::types::object::{ContainerSpec, Mount, MountKind, Task};
+use crate::base::types::object::{ContainerSpec, MountKind, Task};
 use crate::base::types::workload::docker_socket::{LABEL, USUAL_PATHS, clean, is_read_only, node_path};
-use crate::worker::shim;
 
 /// The spec, with the usual path as the source of each mount of a socket. Without the label it is unchanged.
-pub fn apply<'a>(step: &Step<'_>, task: &Task, spec: &'a ContainerSpec) -> Result<Cow<'a, ContainerSpec>, Obstacle> {
+///
+/// `sockets` serve the full Docker API besides the node's own `api_socket`. `devices` has the device of each volume of
+/// the spec that exists: such a volume keeps it, whatever the mount says.
+pub fn apply<'a>(
+    task: &Task,
+    spec: &'a ContainerSpec,
+    data_dir: &Path,
+    api_socket: Option<&Path>,
+    sockets: &[PathBuf],
+    devices: &BTreeMap<String, String>,
+) -> Result<Cow<'a, ContainerSpec>, String> {
     if !is_read_only(&task.service_annotations.labels) {
         return Ok(Cow::Borrowed(spec));
     }
-    let data_dir = &step.shared.node.data_dir;
-    let own = [step.engine.socket.clone(), shim::layout::api_socket(data_dir, false)];
-    let sockets = USUAL_PATHS.iter().map(PathBuf::from).chain(own).chain(step.shared.api_socket.clone()).collect();
-    let (protected, mut spec) = (Protected { sockets, data_dir }, spec.clone());
+    let usual = USUAL_PATHS.iter().map(Path::new).chain(api_socket).map(Path::to_owned);
+    let (protected, mut spec) =
+        (Protected { sockets: usual.chain(sockets.to_vec()).collect(), data_dir }, spec.clone());
     for mount in &mut spec.mounts {
-        let paths = node_path(mount).map(str::to_owned).into_iter().chain(existing_device(step, mount)?);
+        let paths = node_path(mount).map(str::to_owned).into_iter().chain(devices.get(&mount.source).cloned());
         for path in paths.map(|path| clean(&path)) {
             let why = match protected.exposure(&path) {
                 Exposure::None => continue,
-                Exposure::Socket if step.shared.api_socket.is_none() => "this node serves no Docker API".to_owned(),
+                Exposure::Socket if api_socket.is_none() => "this node serves no Docker API".to_owned(),
                 Exposure::Socket if matches!(mount.kind, MountKind::Bind(_)) => {
                     USUAL_PATHS[0].clone_into(&mut mount.source);
                     continue;
                 }
                 Exposure::Socket | Exposure::Other => format!("{} gives full control of the node", path.display()),
             };
-            return Err(Obstacle::Reject(format!("mount {}: label {LABEL} cannot be honoured: {why}", mount.target)));
+            return Err(format!("mount {}: label {LABEL} cannot be honoured: {why}", mount.target));
         }
     }
     Ok(Cow::Owned(spec))
-}
-
-/// A volume that exists keeps its device, whatever the mount says.
-fn existing_device(step: &Step<'_>, mount: &Mount) -> Result<Option<String>, Obstacle> {
-    if !matches!(mount.kind, MountKind::Volume(_)) || mount.source.is_empty() {
-        return Ok(None);
-    }
-    let volume = if_found(step.engine.call("GET", &format!("/volumes/{}", encode_path(&mount.source)), None))?;
-    Ok(volume.map(|volume| text(&volume["Options"]["device"])))
 }
 
 struct Protected<'a> {

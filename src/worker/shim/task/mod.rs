@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -30,6 +30,8 @@ use crate::worker::linux::{directories, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::network::ports::TaskPorts;
 
+mod container;
+
 /// What all tasks share.
 #[derive(Debug)]
 pub struct Context {
@@ -45,6 +47,30 @@ pub struct Context {
     pub connections: ConnectionScanner,
     /// Threads that delete scratch directories.
     pub cleanups: Vec<Thread>,
+    /// Unknown children that ended while containers were launched. A container may be reaped before its runtime.
+    pub early_exits: BTreeMap<i32, Exit>,
+}
+
+impl Context {
+    /// Deletes a directory in the background, because it may be large.
+    pub fn delete_later(&mut self, dir: &Path) {
+        self.cleanups.retain(|thread| !thread.is_finished());
+        let path = dir.to_owned();
+        match thread::spawn_background("cleanup", move || directories::remove_tree(&path)) {
+            Ok(thread) => self.cleanups.push(thread),
+            Err(_) => directories::remove_tree(dir),
+        }
+    }
+
+    /// Moves a directory of the shim to the trash, where the next shim finds what this one does not delete.
+    pub fn discard(&mut self, dir: &Path, name: &str) {
+        let trash = self.layout.trash();
+        match fs::create_dir_all(&trash).and_then(|()| fs::rename(dir, trash.join(name))) {
+            Ok(()) => self.delete_later(&trash.join(name)),
+            // A rename may need space.
+            Err(_) => directories::remove_tree(dir),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -66,10 +92,18 @@ pub struct Task {
     claim: Option<Claim>,
     /// The last save has failed.
     is_unsaved: bool,
+    /// While a container with its own network drains.
+    scanner: Option<ConnectionScanner>,
+    relay_deadline: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
+    /// A container is being built.
+    Launching {
+        launcher: procfs::ProcessId,
+        kill_at: Instant,
+    },
     Active,
     /// Out of the local proxy, and waiting for its connections to close.
     Draining {
@@ -86,7 +120,7 @@ enum Phase {
 }
 
 /// A task whose main process is not a child of this shim.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Adoption {
     /// Readable when the process has ended. Without one the process is polled.
     pidfd: Option<OwnedFd>,
@@ -112,6 +146,8 @@ impl Task {
             guards: Vec::new(),
             claim: None,
             is_unsaved: false,
+            scanner: None,
+            relay_deadline: None,
         }
     }
 
@@ -134,18 +170,22 @@ impl Task {
                 task.output = output;
                 task.activate(context);
             }
-            Err(error) => {
-                task.release(context);
-                task.record.status.ports.clear();
-                task.record.set_state(TaskState::Rejected, "rejected", error);
-            }
+            Err(error) => task.reject(error, context),
         }
         task.save();
         task
     }
 
+    fn reject(&mut self, error: String, context: &mut Context) {
+        self.release(context);
+        self.output = None;
+        self.record.status.ports.clear();
+        self.record.set_state(TaskState::Rejected, "rejected", error);
+    }
+
     fn set_started(&mut self, pid: i32) {
-        self.record.status.process = Some(ContainerStatus { pid, ..ContainerStatus::default() });
+        self.record.status.process =
+            Some(ContainerStatus { pid, container_id: self.record.container_id(), exit_code: 0 });
         match self.record.health_check {
             Some(_) => self.record.set_state(TaskState::Starting, WAITING_FOR_HEALTH, String::new()),
             None => self.record.set_state(TaskState::Running, "started", String::new()),
@@ -188,6 +228,7 @@ impl Task {
         let _ = task.record.reserve_space(&task.dir);
         probe::kill_leftover(&task.dir);
         if task.record.process.is_none()
+            && task.record.container.is_none()
             && let Some(process) = pid_file::read(&task.dir, Role::Main)
         {
             // The last shim was killed before it could save the start.
@@ -198,28 +239,38 @@ impl Task {
         task.output = task.record.rotation.and_then(|rotation| {
             Output::open(&task.dir, rotation).inspect_err(|error| warn!("task {id} has no output: {error}")).ok()
         });
-        match task.record.process.and_then(procfs::ProcessId::stat) {
+        match (&task.record.container, task.record.process) {
+            (Some(_), None) => task.recover_launch(context),
+            _ => task.watch(context),
+        }
+        task
+    }
+
+    /// Begins to watch the main process, if it is still there.
+    fn watch(&mut self, context: &mut Context) {
+        let id = self.id;
+        match self.record.process.and_then(procfs::ProcessId::stat) {
             Some(stat) if stat.parent == procfs::own_pid() => drop(context.children.insert(stat.id.pid, id)),
             Some(stat) => {
                 // If the pid is reused right now, `advance` finds that the process is gone.
                 let pidfd = Pid::from_raw(stat.id.pid)
                     .and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
-                task.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid), descendants: Vec::new() });
+                self.adoption = Some(Adoption { pidfd, session: Some(stat.id.pid), descendants: Vec::new() });
                 debug!("adopted task {id}, pid {}", stat.id.pid);
             }
             None => {
-                task.adoption = Some(Adoption { pidfd: None, session: None, descendants: Vec::new() });
-                return task;
+                self.adoption = Some(Adoption::default());
+                return;
             }
         }
-        let Record { rotation, directories, health_check, .. } = &task.record;
+        let Record { rotation, directories, health_check, .. } = &self.record;
         let count = descriptors(rotation.is_some(), directories.files.is_some(), health_check.is_some());
-        task.claim = Some(context.descriptors.force(count + usize::from(task.adoption.is_some())));
-        task.activate(context);
-        if task.record.stop_cause.is_some() {
-            task.send_stop_signal(monotonic());
+        self.claim = Some(context.descriptors.force(count + usize::from(self.adoption.is_some())));
+        self.activate(context);
+        if self.record.stop_cause.is_some() {
+            self.send_stop_signal(monotonic());
         }
-        task
+        self.stop_if_socket_is_lost(context);
     }
 
     fn activate(&mut self, context: &Context) {
@@ -297,6 +348,7 @@ impl Task {
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let next_probe = self.health.as_ref().map(|health| health.next_probe);
         let phase = match self.phase {
+            Phase::Launching { .. } => Some(now + ADOPTION_POLL),
             Phase::Active => self.probe.as_ref().map(|probe| probe.deadline).or(next_probe),
             Phase::Draining { check_at, .. } => Some(check_at),
             Phase::Stopping { kill_at } => kill_at,
@@ -320,10 +372,11 @@ impl Task {
             return self.on_exit(Exit::Unknown, context);
         }
         match self.phase {
+            Phase::Launching { launcher, kill_at } => self.watch_launcher(launcher, kill_at, now, context),
             Phase::Active => self.check_health(now, context),
             Phase::Draining { since, check_at } if now >= check_at => {
                 let until = since + LONGEST_DRAIN;
-                if now >= until || context.connections.are_closed(&self.tcp_ports(), since + SHORTEST_DRAIN, now) {
+                if now >= until || self.is_drained(since + SHORTEST_DRAIN, now, context) {
                     self.send_stop_signal(now);
                 } else {
                     self.phase = Phase::Draining { since, check_at: until.min(now + DRAIN_POLL) };
@@ -338,6 +391,12 @@ impl Task {
     }
 
     pub fn stop(&mut self, cause: StopCause, now: Instant, context: &mut Context) {
+        if let Phase::Launching { kill_at, .. } = &mut self.phase
+            && self.record.stop_cause.is_none()
+        {
+            (*kill_at, self.record.stop_cause) = (now + container::LAUNCH_STOP_TIMEOUT, Some(cause));
+            return self.save();
+        }
         if self.phase != Phase::Active {
             return;
         }
@@ -348,13 +407,23 @@ impl Task {
         self.record.stop_cause = Some(cause);
         self.cancel_probe(context);
         let status = &self.record.status;
-        if status.state == TaskState::Running
-            && status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress)
-        {
-            self.phase = Phase::Draining { since: now, check_at: now + SHORTEST_DRAIN };
+        let drain = match &self.record.container {
+            Some(container) => Duration::from_millis(container.drain_ms),
+            None if status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress) => SHORTEST_DRAIN,
+            None => Duration::ZERO,
+        };
+        if status.state == TaskState::Running && !drain.is_zero() {
+            (self.phase, self.scanner) = (Phase::Draining { since: now, check_at: now + drain }, self.own_scanner());
             self.save();
         } else {
             self.send_stop_signal(now);
+        }
+    }
+
+    fn is_drained(&mut self, since: Instant, now: Instant, context: &mut Context) -> bool {
+        match &mut self.scanner {
+            Some(scanner) => scanner.are_all_closed(since, now),
+            None => context.connections.are_closed(&self.tcp_ports(), since, now),
         }
     }
 
@@ -385,6 +454,9 @@ impl Task {
 
     /// The main process or the probe was reaped.
     pub fn on_child_exit(&mut self, pid: i32, exit: Exit, now: Instant, context: &mut Context) {
+        if self.is_launching() {
+            return self.on_launched(exit, context);
+        }
         let Some(mut probe) = self.probe.take_if(|probe| probe.pid == pid) else { return self.on_exit(exit, context) };
         let result = if exit == Exit::Code(0) { Ok(()) } else { Err(probe.error(&exit.to_string())) };
         self.on_probe_result(result, now);
@@ -400,25 +472,25 @@ impl Task {
     pub fn finish(&mut self, context: &mut Context) {
         self.output.take().iter_mut().for_each(Output::drain);
         let was_out_of_memory = self.record.cgroup.was_out_of_memory();
-        self.release(context);
-        self.record.set_ended(self.record.exit.unwrap_or(Exit::Unknown), was_out_of_memory);
+        if let Some(error) = self.record.container.as_mut().and_then(|container| container.rejection.take()) {
+            self.reject(error + if was_out_of_memory { "; its memory limit is too low" } else { "" }, context);
+        } else {
+            self.release(context);
+            self.record.set_ended(self.record.exit.unwrap_or(Exit::Unknown), was_out_of_memory);
+        }
         (self.phase, self.adoption, self.health) = (Phase::Ended, None, None);
         self.save();
     }
 
     fn release(&mut self, context: &mut Context) {
         context.ports.release(&self.record.status.ports, monotonic());
-        (self.record.health_check, self.claim) = (None, None);
+        (self.record.health_check, self.claim, self.scanner) = (None, None, None);
         self.guards.clear();
         std::mem::take(&mut self.record.cgroup).remove();
         if let Some(scratch) = std::mem::take(&mut self.record.directories).remove() {
-            context.cleanups.retain(|thread| !thread.is_finished());
-            let path = scratch.clone();
-            match thread::spawn_background("cleanup", move || directories::remove_tree(&path)) {
-                Ok(thread) => context.cleanups.push(thread),
-                Err(_) => directories::remove_tree(&scratch),
-            }
+            context.delete_later(&scratch);
         }
+        self.release_container(context);
     }
 
     /// Writes what is only in memory, before the shim executes a new binary.
@@ -459,7 +531,9 @@ impl Task {
 
     fn start_probe(&mut self, now: Instant, context: &mut Context) -> Result<(), String> {
         let Some(check) = &self.record.health_check else { return Ok(()) };
-        let probe = Probe::start(check, &self.record.cgroup, &self.dir, now, |pipe| self.register(pipe, context))?;
+        // The runtime puts the probe of a container into the cgroup, and does not count against its limits itself.
+        let cgroup = if self.record.container.is_some() { &Default::default() } else { &self.record.cgroup };
+        let probe = Probe::start(check, cgroup, &self.dir, now, |pipe| self.register(pipe, context))?;
         context.children.insert(probe.pid, self.id);
         self.probe = Some(probe);
         Ok(())
@@ -477,6 +551,9 @@ impl Task {
         let (Some(health), Some((check, _))) = (&mut self.health, &self.record.health_check) else { return };
         if let Err(error) = result {
             health.on_failure(check, now);
+            if self.record.container.is_some() {
+                health.next_probe = health.next_probe.max(now + container::PROBE_PAUSE);
+            }
             // Not saved: the next shim probes again.
             if let Some(message) = health.starting_message(now, self.record.message(), &error) {
                 self.record.set_state(TaskState::Starting, &message, String::new());

@@ -1,0 +1,112 @@
+//! Pinned images: `nginx:1.27@sha256:…` names a tag, and the digest that the tag had when the service was written.
+//!
+//! A task of an image without a digest says in its status message which one it runs. The leader needs that to tell whether
+//! pinning the tag changes anything.
+
+use crate::base::types::object::Task;
+
+/// The name with its tag, and the digest.
+pub fn split(image: &str) -> (&str, Option<&str>) {
+    image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)))
+}
+
+/// Whether a reference names the same image for ever.
+pub fn is_pinned(image: &str) -> bool {
+    image.contains('@') || image.starts_with("sha256:")
+}
+
+/// As lists show an image. A digest stays if there is no tag.
+pub fn without_digest(image: &str) -> &str {
+    Some(split(image).0).filter(|name| has_tag(name)).unwrap_or(image)
+}
+
+/// As Docker's client writes it, with the default tag spelled out.
+pub fn pinned(name: &str, digest: &str) -> String {
+    format!("{name}{}@{digest}", if has_tag(name) { "" } else { ":latest" })
+}
+
+/// The digest of `pinned`, if that is the image `name` with a digest added.
+pub fn added_digest<'a>(name: &str, pinned: &'a str) -> Option<&'a str> {
+    let (tagged, digest) = split(pinned);
+    digest.filter(|_| !is_pinned(name) && has_tag(tagged) && normalized(name) == normalized(tagged))
+}
+
+/// The part of a status message for a task of `image`, given the `NAME@DIGEST` that the node knows of its image.
+pub fn note<'a>(image: &str, repo_digests: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let own = repo_digests.into_iter().map(split).filter(|(name, _)| repository(name) == repository(image));
+    let digests = Vec::from_iter(own.filter_map(|(_, digest)| digest?.get(..NOTED_CHARS)).take(MAX_NOTED));
+    (!is_pinned(image) && !digests.is_empty()).then(|| format!("{NOTE}{}", digests.join(" ")))
+}
+
+/// Whether a task runs the image with this digest. `None` if its node has not said which it runs.
+pub fn runs(task: &Task, digest: &str) -> Option<bool> {
+    let noted = task.status.message.split("; ").find_map(|part| part.strip_prefix(NOTE))?;
+    Some(noted.split(' ').any(|start| digest.get(..NOTED_CHARS) == Some(start)))
+}
+
+/// The additions to a status message without the [`note`], which comes first. `None` if there are no others.
+pub fn without_note(additions: &str) -> Option<&str> {
+    match additions.strip_prefix(NOTE).is_some_and(|rest| rest.starts_with("sha256:")) {
+        true => additions.split_once("; ").map(|(_, others)| others),
+        false => Some(additions),
+    }
+}
+
+/// A colon before the last slash begins the port of a registry.
+fn has_tag(name: &str) -> bool {
+    name.rsplit('/').next().is_some_and(|last| last.contains(':'))
+}
+
+/// Without the parts that have their default.
+fn normalized(name: &str) -> &str {
+    let name = name.strip_prefix("docker.io/").or(name.strip_prefix("index.docker.io/")).unwrap_or(name);
+    let name = name.strip_prefix("library/").unwrap_or(name);
+    name.strip_suffix(":latest").unwrap_or(name)
+}
+
+fn repository(name: &str) -> &str {
+    normalized(name.rsplit_once(':').filter(|_| has_tag(name)).map_or(name, |(repository, _)| repository))
+}
+
+/// The label of a task that counts the restarts of its slot.
+pub const RESTARTS_LABEL: &str = "skep.restarts";
+
+/// Whether a task replaces one that has ended. It then runs the node's copy of its image, whatever the registry has.
+pub fn is_restart(task: &Task) -> bool {
+    task.annotations.labels.contains_key(RESTARTS_LABEL)
+}
+
+const NOTE: &str = "image ";
+/// `sha256:` and twelve digits.
+const NOTED_CHARS: usize = 19;
+/// An image has a digest for each index that names it.
+const MAX_NOTED: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_is_added_only_to_the_same_tag() {
+        for name in ["nginx", "nginx:latest", "docker.io/library/nginx"] {
+            assert_eq!(added_digest(name, &pinned("nginx", "sha256:0a")), Some("sha256:0a"), "{name}");
+        }
+        for (name, other) in [("nginx:1", "nginx:2@d"), ("nginx", "nginx@d"), ("a:1@c", "a:1@d"), ("a:1", "a:1")] {
+            assert_eq!(added_digest(name, other), None, "{name} {other}");
+        }
+        assert_eq!(["a:1@sha256:0", "r:5000/a@sha256:0"].map(without_digest), ["a:1", "r:5000/a@sha256:0"]);
+    }
+
+    #[test]
+    fn a_task_says_which_digest_of_its_own_repository_it_runs() {
+        let [own, other] = ["1", "2"].map(|digit| format!("sha256:{}", digit.repeat(64)));
+        let known = [format!("docker.io/library/app@{own}"), format!("r:5000/app@{other}")];
+        let note_for = |image: &str| note(image, known.iter().map(String::as_str));
+        let mut task = Task::default();
+        assert_eq!(runs(&task, &own), None);
+        task.status.message = format!("started; {}; a warning", note_for("app:1").unwrap_or_default());
+        assert_eq!([runs(&task, &own), runs(&task, &other)], [Some(true), Some(false)]);
+        assert_eq!(task.status.message.strip_prefix("started; ").and_then(without_note), Some("a warning"));
+        assert_eq!([note_for(&pinned("app", &own)), note_for("local")], [None, None]);
+    }
+}

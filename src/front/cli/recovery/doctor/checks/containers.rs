@@ -1,0 +1,42 @@
+//! What runs the node's containers, and what it lacks.
+
+use super::{Facts, Found, manager, ok, warn};
+use crate::worker::executor::choice::BUILTIN;
+
+pub(super) fn engine(facts: &Facts) -> Vec<Found> {
+    let machine = &facts.dir.containers;
+    match &facts.dir.engine {
+        _ if manager(facts).is_none() && facts.worker.is_none() => Vec::new(),
+        None if !machine.lacks_engine => Vec::new(),
+        None if !machine.has_runtime => {
+            ok("this node runs no containers; for them, install crun or runc, and restart skep")
+        }
+        None if machine.has_old_defaults => ok("this node runs no containers; `--containers builtin` turns them on"),
+        None => ok("this node runs no containers; unless a flag turns them off, a restart of skep turns them on"),
+        Some(Ok(state)) if state.starts_with(BUILTIN) => builtin(facts),
+        Some(Ok(engine)) => ok(engine.clone()),
+        Some(Err(reason)) => warn(
+            format!("this node cannot start containers, and gets no new ones: {reason}"),
+            match reason.starts_with(BUILTIN) {
+                true => "skep notices by itself when a package has been installed",
+                false => {
+                    "start Docker or Podman, or name its socket with `skep run --engine-socket`; skep keeps trying"
+                }
+            },
+        ),
+    }
+}
+
+fn builtin(facts: &Facts) -> Vec<Found> {
+    let machine = &facts.dir.containers;
+    let init = if machine.lacks_init { "; `--init` needs the package catatonit or tini" } else { "" };
+    let mut found = ok(format!("{BUILTIN}, without an engine{init}"));
+    if machine.lacks_apparmor_parser {
+        found.extend(warn("containers run without an AppArmor profile", "install the package apparmor"));
+    }
+    if machine.enforces_selinux {
+        let hint = "for SELinux to confine them, install Podman or Docker, and use `--containers engine`";
+        found.extend(warn("built-in containers get no SELinux label", hint));
+    }
+    found
+}

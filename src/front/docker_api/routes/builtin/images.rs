@@ -1,0 +1,115 @@
+//! `docker images`, `docker image inspect`, and the look-up with which clients pin a tag.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::super::super::error::{ApiError, Result};
+use super::super::super::exchange::{Call, Reply};
+use super::view;
+use crate::base::types::object::Sensitive;
+use crate::worker::container::ContainerView;
+use crate::worker::image::{self, Image, PullError, Reference};
+
+pub fn list(call: &mut Call<'_>) -> Result<Reply> {
+    let (filters, mut images) = (call.filters(&["reference", "label", "dangling"])?, named_images(&view(call)?));
+    images.retain(|image| {
+        let is_named = |wanted: &str| image.names.iter().any(|name| matches_reference(wanted, name));
+        filters.allows("reference", is_named)
+            && filters.allows_labels("label", &image.config.labels)
+            && filters.allows("dangling", |value| image.names.is_empty() != matches!(value, "0" | "false"))
+    });
+    let listed = images.iter().map(|image| {
+        let created = OffsetDateTime::parse(&image.created, &Rfc3339).map(OffsetDateTime::unix_timestamp);
+        let (digests, tags) = names(image);
+        json!({
+            "Id": image.id,
+            "ParentId": "",
+            "RepoTags": tags,
+            "RepoDigests": digests,
+            "Created": created.unwrap_or((image.pulled_ms / 1000) as i64),
+            "Size": image.size_bytes,
+            "VirtualSize": image.size_bytes,
+            "SharedSize": -1,
+            "Containers": -1,
+            "Labels": image.config.labels,
+        })
+    });
+    Ok(Reply::json(200, &Value::from_iter(listed)))
+}
+
+pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
+    let (name, prefix) = (Reference::parse(call.id).ok().map(stored_name), call.id.trim_start_matches("sha256:"));
+    let is_meant = |image: &Image| {
+        name.as_ref().is_some_and(|it| image.names.contains(it))
+            || prefix.len() > 3 && image.id.hex().starts_with(prefix)
+    };
+    let found = named_images(&view(call)?).into_iter().find(is_meant);
+    let image = found.ok_or_else(|| ApiError::new(404, format!("No such image: {:.200}", call.id)))?;
+    let (digests, tags) = names(&image);
+    let shown = json!({
+        "Id": image.id,
+        "RepoTags": tags,
+        "RepoDigests": digests,
+        "Created": image.created,
+        "Size": image.size_bytes,
+        "Os": image.platform.os,
+        "Architecture": image.platform.architecture,
+        "Variant": image.platform.variant,
+        "Config": image.config,
+        "RootFS": { "Type": "layers", "Layers": image.diff_ids },
+    });
+    Ok(Reply::json(200, &shown))
+}
+
+pub fn resolve(call: &mut Call<'_>) -> Result<Reply> {
+    let credentials = Sensitive(call.headers.get("X-Registry-Auth").unwrap_or_default().as_bytes().to_vec());
+    let found = image::resolve(call.id, &credentials, RESOLVE_TIMEOUT).map_err(|error| {
+        let status = match error {
+            PullError::NotFound(_) => 404,
+            PullError::Unauthorized(_) => 401,
+            PullError::Invalid(_) => 400,
+            _ => 502,
+        };
+        ApiError::new(status, format!("cannot look up {:.200}: {error}", call.id))
+    })?;
+    let descriptor = json!({ "mediaType": found.media_type, "digest": found.digest, "size": found.size });
+    Ok(Reply::json(200, &json!({ "Descriptor": descriptor, "Platforms": found.platforms })))
+}
+
+/// Newest first. An image that was pulled by its digest also gets the tag of its newest container, as in Swarm.
+fn named_images(view: &ContainerView) -> Vec<Image> {
+    let mut images = view.images();
+    let mut taken = BTreeSet::from_iter(images.iter().flat_map(|image| image.names.clone()));
+    for container in view.containers() {
+        let reference = Reference::parse(&container.plan.description.image).ok().filter(|it| it.tag.is_some());
+        let tag =
+            reference.map(|it| stored_name(Reference { digest: None, ..it })).filter(|it| taken.insert(it.clone()));
+        images.iter_mut().filter(|it| it.id == container.plan.image_id).for_each(|it| it.names.extend(tag.clone()));
+    }
+    images.sort_by_key(|image| std::cmp::Reverse(image.pulled_ms));
+    images
+}
+
+/// The names with a digest, and those with a tag.
+fn names(image: &Image) -> (Vec<&String>, Vec<&String>) {
+    image.names.iter().partition(|name| name.contains('@'))
+}
+
+fn stored_name(reference: Reference) -> String {
+    Reference { tag: reference.tag.clone().filter(|_| reference.digest.is_none()), ..reference }.familiar()
+}
+
+/// Docker takes a shell pattern. Here a `*` may stand only at its end.
+fn matches_reference(wanted: &str, name: &str) -> bool {
+    match wanted.strip_suffix('*') {
+        Some(start) => name.starts_with(start),
+        None => name.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@'])),
+    }
+}
+
+/// It takes several requests, each of which may need a token.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);

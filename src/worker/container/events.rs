@@ -1,0 +1,82 @@
+//! The recent events of the node's containers, by Docker's names.
+
+use std::collections::VecDeque;
+
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::status::OUT_OF_MEMORY;
+use crate::worker::executor::events::ContainerEvent;
+use crate::worker::executor::status::Status;
+use crate::worker::oci::bundle::Plan;
+
+#[derive(Default)]
+pub struct Events(VecDeque<ContainerEvent>);
+
+impl Events {
+    /// Adds the events that lead from one status to the next.
+    pub fn add_change(&mut self, plan: &Plan, old: &Status, new: &Status) {
+        for action in actions(old, new, plan.health_check.is_some()) {
+            let code = new.process.as_ref().filter(|_| action == "die").map(|it| it.exit_code.to_string());
+            self.add(plan, action, code.map(|code| ("exitCode", code)));
+        }
+    }
+
+    pub fn add(&mut self, plan: &Plan, action: &str, detail: Option<(&str, String)>) {
+        let own = [("image", plan.description.image.clone()), ("name", plan.name.clone())].into_iter().chain(detail);
+        let mut attributes = plan.description.labels.clone();
+        attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
+        let number = self.0.back().map_or(0, |last| last.number) + 1;
+        if self.0.len() == KEPT_EVENTS {
+            self.0.pop_front();
+        }
+        let (container, action) = (plan.container_id.clone(), action.to_owned());
+        self.0.push_back(ContainerEvent { number, time_ms: wall_ms(), container, action, attributes });
+    }
+
+    pub fn after(&self, number: u64) -> Vec<ContainerEvent> {
+        self.0.iter().filter(|event| event.number > number).cloned().collect()
+    }
+}
+
+pub fn is_unhealthy(status: &Status) -> bool {
+    status.error.starts_with("unhealthy")
+}
+
+/// Statuses may be skipped, so one change can stand for several events.
+fn actions(old: &Status, new: &Status, has_health_check: bool) -> Vec<&'static str> {
+    let (is_started, has_ended) = (old.process.is_none() && new.process.is_some(), new.state.is_terminal());
+    let is_ready = old.state < TaskState::Running && new.state == TaskState::Running;
+    let actions = [
+        ("create", is_started),
+        ("start", is_started),
+        ("health_status: healthy", has_health_check && is_ready),
+        ("health_status: unhealthy", is_unhealthy(new) && !is_unhealthy(old)),
+        ("oom", has_ended && new.error.contains(OUT_OF_MEMORY)),
+        ("die", has_ended && new.process.is_some()),
+    ];
+    actions.into_iter().filter_map(|(action, is_due)| is_due.then_some(action)).collect()
+}
+
+/// Enough for a reader that looks four times a second while hundreds of containers start.
+const KEPT_EVENTS: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_status_gives_each_event_once() {
+        let status = |state, error: &str| Status {
+            state,
+            error: error.to_owned(),
+            process: (state >= TaskState::Starting && state != TaskState::Rejected).then(Default::default),
+            ..Status::default()
+        };
+        let check = |old, new| actions(&status(old, ""), &new, true).join(", ");
+        assert_eq!(check(TaskState::Preparing, status(TaskState::Complete, "")), "create, start, die");
+        assert_eq!(check(TaskState::Starting, status(TaskState::Running, "")), "health_status: healthy");
+        assert_eq!(check(TaskState::Running, status(TaskState::Running, "")), "");
+        assert_eq!(check(TaskState::Running, status(TaskState::Failed, OUT_OF_MEMORY)), "oom, die");
+        assert_eq!(check(TaskState::Preparing, status(TaskState::Rejected, "no image")), "");
+    }
+}

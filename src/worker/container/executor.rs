@@ -1,0 +1,201 @@
+//! The [`Executor`], and its threads: `containers` takes tasks from their image to their start, and `overlays` keeps the
+//! shim's networks current.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::images::Progress;
+use super::start;
+use super::table::{Entry, Shared, Stage};
+use super::view::ContainerHandle;
+use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
+use crate::base::types::ObjectId;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route, image};
+use crate::worker::executor::pool::{Limits, Pool};
+use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
+use crate::worker::process::ProcessExecutor;
+use crate::worker::shim::ShimHandle;
+
+/// Runs the tasks whose image is not `host` as containers, with an OCI runtime below the shim.
+pub struct ContainerExecutor {
+    shim: ShimHandle,
+    /// On a node that runs no processes: the executor that keeps the shim and its published ports.
+    own_shim: Option<ProcessExecutor>,
+    api_socket: PathBuf,
+    shared: Arc<OnceLock<Arc<Shared>>>,
+}
+
+impl ContainerExecutor {
+    /// Shares the shim of `processes`, which must be added to the same node after this executor. A mount of the Docker
+    /// socket leads to `api_socket`.
+    pub fn beside(processes: &ProcessExecutor, api_socket: PathBuf) -> Self {
+        Self { shim: processes.shim(), own_shim: None, api_socket, shared: Arc::default() }
+    }
+
+    pub fn handle(&self) -> ContainerHandle {
+        ContainerHandle(self.shared.clone())
+    }
+
+    /// For a node that runs no processes.
+    pub fn owning(self, shim: ProcessExecutor) -> Self {
+        Self { own_shim: Some(shim), ..self }
+    }
+}
+
+impl Executor for ContainerExecutor {
+    fn name(&self) -> &str {
+        DOCKER_EXECUTOR
+    }
+
+    fn attach(&self, node: &NodeInfo, reporter: Reporter) -> io::Result<()> {
+        let shared = Arc::new(Shared::new(node, self.api_socket.clone(), self.shim.clone(), reporter.clone())?);
+        self.shared.set(shared.clone()).map_err(|_| io::Error::other("a container executor serves one node, once"))?;
+        self.shim.observe_containers(Arc::<Shared>::downgrade(&shared));
+        self.own_shim.iter().try_for_each(|shim| shim.attach(node, reporter.for_ports()))?;
+        let for_networks = shared.clone();
+        thread::spawn("containers", move || dispatch(&shared))?;
+        thread::spawn("overlays", move || send_networks(&for_networks)).map(drop)
+    }
+
+    fn start(&self, launch: Launch) {
+        if let Some(shared) = self.shared.get() {
+            shared
+                .table()
+                .entries
+                .entry(launch.task.id)
+                .or_insert_with(|| Entry::new(Stage::Fetching(Arc::new(launch), None)));
+            shared.wake_tasks.wake();
+        }
+    }
+
+    fn stop(&self, task: ObjectId) {
+        self.shared.get().iter().for_each(|shared| shared.stop(task, false));
+    }
+
+    fn remove(&self, task: ObjectId) {
+        self.shared.get().iter().for_each(|shared| shared.stop(task, true));
+    }
+
+    fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
+        self.shim.logs(task, from, limit_bytes)
+    }
+
+    fn publish(&self, routes: &[Route]) {
+        self.own_shim.iter().for_each(|shim| shim.publish(routes));
+    }
+
+    fn peers(&self, hosts: Option<&[String]>) {
+        self.own_shim.iter().for_each(|shim| shim.peers(hosts));
+    }
+
+    fn networks(&self, overlays: &[Overlay]) {
+        if let Some(shared) = self.shared.get() {
+            shared.networks.set_overlays(overlays);
+            shared.wake_networks.wake();
+        }
+    }
+
+    /// The shim removes the containers and networks of a node that leaves.
+    fn detach(&self, detach: Detach) {
+        if let Some(shared) = self.shared.get() {
+            let mut table = shared.table();
+            table.is_detached = true;
+            table.entries.retain(|_, entry| !matches!(entry.stage, Stage::Fetching(..)));
+            shared.wake_tasks.wake();
+            shared.wake_networks.wake();
+            if detach == Detach::RemoveTasks {
+                shared.networks.set_overlays(&[]);
+                shared.networks.retain(|_| false);
+            }
+        }
+        self.own_shim.iter().for_each(|shim| shim.detach(detach));
+    }
+}
+
+fn dispatch(shared: &Arc<Shared>) {
+    let (starts, mut collect_at) = (Pool::new("container-start", STARTS), monotonic() + FIRST_COLLECTION);
+    while !shared.table().is_detached {
+        let fetching = |(_, entry): (_, &Entry)| match &entry.stage {
+            Stage::Fetching(launch, _) => Some(launch.clone()),
+            _ => None,
+        };
+        let waiting = Vec::from_iter(shared.table().entries.iter().filter_map(fetching));
+        waiting.into_iter().for_each(|launch| advance(shared, launch, &starts));
+        shared.recheck_requirements();
+        if shared.images.lacks_space.swap(false, Ordering::Relaxed) || monotonic() >= collect_at {
+            collect_at = monotonic() + COLLECTION_INTERVAL;
+            let collector = shared.clone();
+            shared.images.pool.submit("", move || collect(&collector));
+        }
+        let is_busy = [&starts, &shared.images.pool].map(Pool::resume).contains(&true);
+        shared.wake_tasks.wait(None, if is_busy { RESUME_PAUSE } else { IDLE });
+    }
+}
+
+/// Gives a task to the pool once its image is there.
+fn advance(shared: &Arc<Shared>, launch: Arc<Launch>, starts: &Pool) {
+    let id = launch.task.id;
+    let known = match shared.table().entries.get(&id) {
+        Some(Entry { stage: Stage::Fetching(_, fetch), .. }) => fetch.clone(),
+        _ => return,
+    };
+    let fetch = known.map_or_else(
+        || start::check(&launch.task).map(|spec| shared.images.fetch(spec, image::is_restart(&launch.task))),
+        Ok,
+    );
+    let mut table = shared.table();
+    let Some(entry) = table.entries.get_mut(&id).filter(|entry| matches!(entry.stage, Stage::Fetching(..))) else {
+        return;
+    };
+    match fetch.clone().map(|fetch| fetch.progress()) {
+        Ok(Progress::Pulling(message)) => {
+            entry.stage = Stage::Fetching(launch, fetch.ok());
+            shared.set_state(&mut table, id, TaskState::Preparing, &message, String::new());
+        }
+        Ok(Progress::Done(Ok(image))) => {
+            entry.stage = Stage::Preparing;
+            let (shared, service) = (shared.clone(), launch.task.service_annotations.name.clone());
+            starts.submit(&service, move || start::run(&shared, &launch, &image));
+        }
+        Ok(Progress::Done(Err(error))) | Err(error) => shared.end(&mut table, id, Some(error)),
+    }
+}
+
+/// Deletes unused images. The tasks that have ended keep theirs, so a rollback needs no registry.
+fn collect(shared: &Shared) {
+    let table = shared.table();
+    let in_use = table.entries.values().filter_map(|entry| Some(entry.plan.as_ref()?.image_id.clone())).collect();
+    let is_complete =
+        table.is_connected && !table.entries.values().any(|it| matches!(it.stage, Stage::Sent) && it.plan.is_none());
+    drop(table);
+    if is_complete {
+        shared.images.store.collect(&in_use);
+    }
+}
+
+fn send_networks(shared: &Shared) {
+    let mut repeat_at = monotonic();
+    while !shared.table().is_detached {
+        let (repeats, is_connected) = (monotonic() >= repeat_at, shared.table().is_connected);
+        if repeats {
+            repeat_at = monotonic() + IDLE;
+        }
+        if is_connected && let Err(error) = shared.networks.send(repeats) {
+            debug!("the shim was not sent the networks: {error}");
+        }
+        shared.wake_networks.wait(None, repeat_at.since(monotonic()));
+    }
+}
+
+/// A runtime takes about 20 MB while it starts a container, which a small board feels.
+const STARTS: Limits = Limits { recent: 6, threads: 12 };
+const RESUME_PAUSE: Duration = Duration::from_millis(250);
+const IDLE: Duration = Duration::from_secs(5);
+const FIRST_COLLECTION: Duration = Duration::from_secs(60);
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(300);

@@ -1,0 +1,120 @@
+//! Gets images for tasks. Tasks that need the same image at the same time share one pull.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use crate::base::sys::time::monotonic;
+use crate::base::sys::wake::Wake;
+use crate::base::types::object::{ContainerSpec, Sensitive};
+use crate::base::types::workload::image::{self, without_digest};
+use crate::worker::executor::pool::{Limits, Pool, lock};
+use crate::worker::image::{LayerJob, Layers, Lease, Store};
+use crate::worker::oci::bundle::IMAGES_DIR;
+use crate::worker::oci::helper::Job;
+use crate::worker::shim::ShimHandle;
+
+pub struct Images {
+    pub store: Store,
+    pub pool: Pool,
+    /// A pull has failed for lack of space, so unused images should be deleted now.
+    pub lacks_space: AtomicBool,
+    fetches: Mutex<Vec<Weak<Fetch>>>,
+    /// Woken when a fetch has news.
+    wake: Wake,
+}
+
+/// A search for an image, in the store and then in its registry. It is given up when nobody holds it any more.
+pub struct Fetch {
+    name: String,
+    credentials: Sensitive,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Clone)]
+pub enum Progress {
+    /// With a message for the task's status.
+    Pulling(String),
+    Done(Result<Arc<Lease>, String>),
+}
+
+impl Images {
+    pub fn new(data_dir: &Path, shim: ShimHandle, wake: Wake) -> Self {
+        Self {
+            store: Store::new(data_dir.join(IMAGES_DIR), Box::new(shim)),
+            pool: Pool::new("pull", PULLS),
+            lacks_space: AtomicBool::new(false),
+            fetches: Mutex::default(),
+            wake,
+        }
+    }
+
+    /// Does not wait. The registry is asked unless the node has the image, and it is pinned or its task is a restart.
+    pub fn fetch(self: &Arc<Self>, spec: &ContainerSpec, is_restart: bool) -> Arc<Fetch> {
+        let new = |progress| {
+            Arc::new(Fetch {
+                name: spec.image.clone(),
+                credentials: spec.registry_auth.clone(),
+                progress: Mutex::new(progress),
+            })
+        };
+        if (is_restart || image::is_pinned(&spec.image))
+            && let Some(image) = self.store.find(&spec.image)
+        {
+            return new(Progress::Done(Ok(Arc::new(image))));
+        }
+        let mut fetches = lock(&self.fetches);
+        fetches.retain(|fetch| fetch.upgrade().is_some_and(|fetch| matches!(fetch.progress(), Progress::Pulling(_))));
+        let is_same = |fetch: &Arc<Fetch>| fetch.name == spec.image && fetch.credentials == spec.registry_auth;
+        if let Some(fetch) = fetches.iter().filter_map(Weak::upgrade).find(is_same) {
+            return fetch;
+        }
+        let fetch = new(Progress::Pulling(format!("pulling {}", without_digest(&spec.image))));
+        let (images, weak) = (self.clone(), Arc::downgrade(&fetch));
+        fetches.push(weak.clone());
+        self.pool.submit(&spec.image, move || images.pull(&weak));
+        fetch
+    }
+
+    fn pull(&self, fetch: &Weak<Fetch>) {
+        let Some((name, credentials)) = fetch.upgrade().map(|it| (it.name.clone(), it.credentials.clone())) else {
+            return;
+        };
+        let publish = |progress| {
+            fetch.upgrade().into_iter().zip([progress]).for_each(|(fetch, progress)| *lock(&fetch.progress) = progress);
+            self.wake.wake();
+        };
+        let shown = Mutex::new(monotonic());
+        let pulled = self.store.pull(&name, &credentials, &|text| {
+            let mut shown = lock(&shown);
+            if monotonic().since(*shown) >= PROGRESS_INTERVAL {
+                *shown = monotonic();
+                publish(Progress::Pulling(format!("pulling {}: {text}", without_digest(&name))));
+            }
+            fetch.strong_count() > 0
+        });
+        self.lacks_space.fetch_or(pulled.as_ref().is_err_and(|error| error.is_out_of_space()), Ordering::Relaxed);
+        // The node's copy of a tag serves while the registry does not.
+        let pulled = pulled.or_else(|error| self.store.find(&name).ok_or(error));
+        publish(Progress::Done(
+            pulled.map(Arc::new).map_err(|error| format!("cannot pull {}: {error}", without_digest(&name))),
+        ));
+    }
+}
+
+impl Fetch {
+    pub fn progress(&self) -> Progress {
+        lock(&self.progress).clone()
+    }
+}
+
+impl Layers for ShimHandle {
+    fn run(&self, job: &LayerJob) -> Result<u64, String> {
+        self.run_job(&Job::Layer(job.clone()))
+    }
+}
+
+const PULLS: Limits = Limits { recent: 3, threads: 8 };
+/// Each new message is a write to the swarm's log for every task that waits.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

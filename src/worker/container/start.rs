@@ -1,0 +1,182 @@
+//! Prepares a task whose image is there, and hands it to the shim.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::table::{Shared, Stage};
+use super::{defaults, networks};
+use crate::base::sys::time::wall_ms;
+use crate::base::types::object::{ContainerSpec, MountKind, PublishMode, Task};
+use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::image::note;
+use crate::base::types::workload::network::overlays_of;
+use crate::base::types::workload::process::check_ulimits;
+use crate::worker::executor::choice::ContainerKind;
+use crate::worker::executor::container::{self, Description};
+use crate::worker::executor::ignored::Ignored;
+use crate::worker::executor::pool::lock;
+use crate::worker::executor::spec::FileSpec;
+use crate::worker::executor::stop::{OVERLAY_DRAIN, SHORTEST_DRAIN};
+use crate::worker::executor::volumes::STACK_LABEL;
+use crate::worker::executor::{Launch, read_only_socket};
+use crate::worker::image::Image;
+use crate::worker::oci::bundle::Plan;
+use crate::worker::oci::helper::Job;
+use crate::worker::oci::volumes::{self, Volumes};
+use crate::worker::shim::{self, Answer, ApiTarget, Call, Needs, Reservation, layout};
+
+/// The task's spec, unless it asks for what only an engine has. It is checked before the image is pulled.
+pub fn check(task: &Task) -> Result<&ContainerSpec, String> {
+    let spec = task.spec.container().ok_or("a standalone container needs a node with Docker")?;
+    container::check(spec)?;
+    check_ulimits(&spec.ulimits)?;
+    defaults::rotation(task.log_driver.as_ref().or(task.spec.log_driver.as_ref()))?;
+    for mount in &spec.mounts {
+        if let MountKind::Volume(volume) = &mount.kind {
+            volumes::options_of(volume).map_err(|why| format!("mount {}: {why}", mount.target))?;
+        }
+    }
+    Ok(spec)
+}
+
+/// Returns when the container has started or failed, so that the pool bounds the runtimes that run at once.
+pub fn run(shared: &Shared, launch: &Launch, image: &Image) {
+    let id = launch.task.id;
+    let is_wanted = shared.table().entries.get(&id).is_some_and(|entry| !entry.must_stop);
+    let prepared = is_wanted.then(|| prepare(shared, launch, image));
+    let mut table = shared.table();
+    // The next daemon starts the task again.
+    let is_detached = table.is_detached;
+    let Some(entry) = table.entries.get_mut(&id).filter(|_| !is_detached) else { return };
+    match prepared.filter(|_| !entry.must_stop) {
+        Some(Ok(spec)) => {
+            (entry.stage, entry.plan) = (Stage::Sent, Some(Arc::new(spec.plan.clone())));
+            shared.shim.start_container(spec);
+        }
+        other => return shared.end(&mut table, id, other.and_then(Result::err)),
+    }
+    drop(table);
+    shared.wait_until(SHIM_TIMEOUT, |table| {
+        table.entries.get(&id).is_none_or(|entry| entry.status.process.is_some() || entry.status.state.is_terminal())
+    });
+}
+
+fn prepare(shared: &Shared, launch: &Launch, image: &Image) -> Result<shim::ContainerSpec, String> {
+    let (task, node, spec) = (&launch.task, &shared.node, check(&launch.task)?);
+    let (runtime, health_check) = (runtime(shared)?, image.config.health_check(spec)?);
+    let has_overlays = overlays_of(task).next().is_some();
+    let is_on_host = !has_overlays && !task.networks.is_empty();
+    let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
+    let devices = inspect_volumes(&Volumes::of(&node.data_dir), spec, &mut ignored)?;
+    let sockets = [layout::api_socket(&node.data_dir, false)];
+    let spec = read_only_socket::apply(task, spec, &node.data_dir, Some(&shared.api_socket), &sockets, &devices)?;
+
+    let (container_id, host) = (defaults::container_id(task.id), rustix::system::uname());
+    let hostname = if is_on_host { host.nodename().to_string_lossy() } else { container_id[..12].into() };
+    let description = defaults::apply(Description::new(launch, &spec, node), &image.config, &hostname)?;
+    let reservation = reserve(shared, launch, &spec, is_on_host)?;
+    let ports = container::mapped_ports(task, is_on_host, &reservation.ports);
+    let network = match is_on_host {
+        true => networks::on_host(&description),
+        false => shared.networks.join(task, &description, container::bindings(&ports, node))?,
+    };
+    let drain = match ports.iter().any(|port| port.publish_mode == PublishMode::Ingress) {
+        _ if has_overlays => OVERLAY_DRAIN,
+        true => SHORTEST_DRAIN,
+        false => Duration::ZERO,
+    };
+    ContainerKind::Builtin.save(&node.data_dir);
+    let rotation = defaults::rotation(description.log_driver.as_ref())?;
+    let plan = Plan {
+        task: task.id,
+        container_id,
+        name: task.full_name(),
+        created_ms: wall_ms(),
+        description,
+        health_check,
+        image_id: image.id.clone(),
+        exposed_ports: image.config.exposed_ports.clone(),
+        layers: image.layers.clone(),
+        runtime,
+        files: reservation.files,
+        api_socket: reservation.api.map(|api| layout::api_socket(&node.data_dir, api.is_read_only)),
+        network,
+    };
+    let warnings = note(&spec.image, image.names.iter().map(String::as_str)).into_iter().chain(ignored.0).collect();
+    Ok(shim::ContainerSpec { plan, ports, rotation, drain_ms: drain.as_millis() as u64, warnings })
+}
+
+/// Chosen again after its package was removed.
+fn runtime(shared: &Shared) -> Result<PathBuf, String> {
+    let mut chosen = lock(&shared.runtime);
+    if let Some(runtime) = chosen.clone().filter(|runtime| runtime.exists()) {
+        return Ok(runtime);
+    }
+    let runtime: PathBuf = shared.shim.run_job(&Job::ChooseRuntime)?;
+    info!("containers run with {}", runtime.display());
+    Ok(chosen.insert(runtime).clone())
+}
+
+/// Adds the settings that only an engine applies.
+fn ignored(task: &Task, spec: &ContainerSpec, mut ignored: Ignored) -> Ignored {
+    let selinux = spec.privileges.as_ref().and_then(|it| it.selinux.as_ref());
+    ignored.add(selinux.is_some_and(|it| !it.disable && *it != Default::default()), "the SELinux label", NEEDS_ENGINE);
+    for option in task.log_driver.iter().chain(&task.spec.log_driver).flat_map(|driver| driver.options.keys()) {
+        ignored.add(!["max-size", "max-file"].contains(&option.as_str()), &format!("log-opt {option}"), NEEDS_ENGINE);
+    }
+    ignored
+}
+
+/// Returns the device of each named volume that exists and has one.
+fn inspect_volumes(
+    all: &Volumes,
+    spec: &ContainerSpec,
+    ignored: &mut Ignored,
+) -> Result<BTreeMap<String, String>, String> {
+    let mut devices = BTreeMap::new();
+    for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
+        let (MountKind::Volume(wanted), name) = (&mount.kind, &mount.source) else { continue };
+        let found = all.find(name)?;
+        let options = found.as_ref().map_or_else(|| volumes::options_of(wanted), |found| Ok(found.options.clone()))?;
+        let is_tmpfs = options.get("type").is_some_and(|kind| kind == "tmpfs");
+        ignored.add(is_tmpfs, &format!("the name of volume {name}"), "built-in containers do not share a tmpfs");
+        if let Some(found) = found {
+            let has_new_label =
+                wanted.labels.iter().any(|(key, value)| key != STACK_LABEL && found.labels.get(key) != Some(value));
+            ignored.add(
+                has_new_label,
+                &format!("volume-label of {name}"),
+                "the volume exists, and keeps its old labels",
+            );
+            devices.extend(found.options.get("device").map(|device| (name.clone(), device.clone())));
+        }
+    }
+    Ok(devices)
+}
+
+fn reserve(shared: &Shared, launch: &Launch, spec: &ContainerSpec, is_on_host: bool) -> Result<Reservation, String> {
+    let files = launch.secrets.iter().chain(&launch.configs);
+    let is_read_only = docker_socket::is_read_only(&launch.task.service_annotations.labels);
+    let api = || ApiTarget { socket: shared.api_socket.clone(), group: None, is_read_only };
+    let needs = Needs {
+        ports: container::ports(&launch.task)
+            .iter()
+            .filter(|port| !is_on_host && !container::is_fixed(port))
+            .cloned()
+            .collect(),
+        files: files.map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect(),
+        api: spec.mounts.iter().any(container::is_docker_socket).then(api),
+    };
+    if needs.ports.is_empty() && needs.files.is_empty() && needs.api.is_none() {
+        return Ok(Reservation::default());
+    }
+    match shared.shim.call(Call::Reserve(launch.task.id, needs), SHIM_TIMEOUT)? {
+        Answer::Reserved(reservation) => Ok(reservation),
+        answer => Err(format!("the shim answers {answer:?} to a reservation")),
+    }
+}
+
+const NEEDS_ENGINE: &str = "it needs a node with an engine";
+const SHIM_TIMEOUT: Duration = Duration::from_secs(15);

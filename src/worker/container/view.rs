@@ -1,0 +1,168 @@
+//! What the node's Docker API can see of the built-in containers, and do with them.
+
+use std::io::{self, BufReader};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::events;
+use super::table::{Shared, Stage, Table};
+use crate::base::types::object::{MountKind, TaskState};
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::{LogPage, LogPosition};
+use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::events::ContainerEvent;
+use crate::worker::executor::status::Status;
+use crate::worker::image::Image;
+use crate::worker::linux::usage::Usage;
+use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Plan};
+use crate::worker::oci::exec::ExecSpec;
+use crate::worker::oci::helper::Job;
+use crate::worker::oci::volumes::Volumes;
+use crate::worker::shim::layout::Layout;
+
+/// Leads to the executor once its node has started.
+#[derive(Clone)]
+pub struct ContainerHandle(pub(super) Arc<OnceLock<Arc<Shared>>>);
+
+#[derive(Clone)]
+pub struct ContainerView(Arc<Shared>);
+
+/// A container that runs or has run.
+pub struct Container {
+    pub plan: Arc<Plan>,
+    pub status: Status,
+    data_dir: PathBuf,
+}
+
+/// Why a volume was not removed.
+pub enum RemoveError {
+    /// By the tasks with these names.
+    InUse(Vec<String>),
+    Failed(String),
+}
+
+impl ContainerHandle {
+    pub fn view(&self) -> Option<ContainerView> {
+        self.0.get().cloned().map(ContainerView)
+    }
+}
+
+impl ContainerView {
+    pub fn node(&self) -> NodeId {
+        self.0.node.id
+    }
+
+    /// Newest first.
+    pub fn containers(&self) -> Vec<Container> {
+        let table = self.0.table();
+        let started = table.entries.values().filter(|entry| entry.status.process.is_some());
+        let mut containers = Vec::from_iter(started.filter_map(|it| {
+            Some(Container {
+                plan: it.plan.clone()?,
+                status: it.status.clone(),
+                data_dir: self.0.node.data_dir.clone(),
+            })
+        }));
+        containers.sort_by_key(|it| std::cmp::Reverse(it.plan.created_ms));
+        containers
+    }
+
+    pub fn is_running(&self, task: ObjectId) -> bool {
+        self.0.table().entries.get(&task).is_some_and(|entry| !entry.status.state.is_terminal())
+    }
+
+    /// Waits a few seconds at most.
+    pub fn wait_for_end(&self, task: ObjectId) {
+        let has_ended = |table: &Table| table.entries.get(&task).is_none_or(|entry| entry.status.state.is_terminal());
+        self.0.wait_until(Duration::from_secs(10), has_ended);
+    }
+
+    pub fn overlays(&self) -> Vec<Overlay> {
+        self.0.networks.overlays()
+    }
+
+    /// The recent events after the one with this number.
+    pub fn events(&self, after: u64) -> Vec<ContainerEvent> {
+        self.0.table().events.after(after)
+    }
+
+    pub fn logs(&self, task: ObjectId, from: LogPosition, limit_bytes: usize) -> io::Result<LogPage> {
+        self.0.shim.logs(task, from, limit_bytes)
+    }
+
+    pub fn signal(&self, plan: &Plan, signal: i32) -> Result<(), String> {
+        self.0.table().events.add(plan, "kill", Some(("signal", signal.to_string())));
+        self.0.shim.run_job(&Job::Signal(plan.task, signal))
+    }
+
+    pub fn usage(&self, task: ObjectId) -> Result<Usage, String> {
+        self.0.shim.run_job(&Job::Usage(task))
+    }
+
+    /// The connection carries the messages of [`crate::worker::oci::exec`].
+    pub fn exec(&self, task: ObjectId, spec: ExecSpec) -> Result<BufReader<UnixStream>, String> {
+        let job = Job::Exec(task, spec);
+        self.0.shim.with_shim(|| self.0.shim.open_job(&job))
+    }
+
+    pub fn images(&self) -> Vec<Image> {
+        self.0.images.store.list()
+    }
+
+    pub fn volumes(&self) -> Volumes {
+        Volumes::of(&self.0.node.data_dir)
+    }
+
+    /// The names of the tasks that have a volume mounted, or are about to.
+    pub fn users_of(&self, volume: &str) -> Vec<String> {
+        users(&self.0.table(), volume)
+    }
+
+    /// Deletes a volume with its data.
+    pub fn remove_volume(&self, name: &str) -> Result<(), RemoveError> {
+        // Held until the volume has lost its name, so that no task is sent to the shim in between.
+        let table = self.0.table();
+        match users(&table, name) {
+            _ if !table.is_connected => Err(RemoveError::Failed("the node's shim does not answer".to_owned())),
+            users if users.is_empty() => self.volumes().discard(name).map_err(RemoveError::Failed),
+            users => Err(RemoveError::InUse(users)),
+        }?;
+        drop(table);
+        self.0.shim.run_job(&Job::DeleteDiscardedVolumes).map_err(RemoveError::Failed)
+    }
+}
+
+impl Container {
+    /// Where the contents of the volume at this index of its mounts are, unless the volume has options.
+    pub fn volume_dir(&self, index: usize) -> Option<PathBuf> {
+        match self.plan.description.mounts.get(index)?.source.as_str() {
+            "" => Some(Layout::of(&self.data_dir).task(self.plan.task).join(ANONYMOUS_VOLUMES).join(index.to_string())),
+            name => Volumes::of(&self.data_dir).contents(name),
+        }
+    }
+
+    pub fn is_running(&self) -> bool {
+        !self.status.state.is_terminal()
+    }
+
+    /// By Docker's names; `None` without a health check. As in Docker, a container that has ended is unhealthy.
+    pub fn health(&self) -> Option<&'static str> {
+        self.plan.health_check.as_ref().map(|_| match self.status.state {
+            _ if !self.is_running() || events::is_unhealthy(&self.status) => "unhealthy",
+            TaskState::Running => "healthy",
+            _ => "starting",
+        })
+    }
+}
+
+/// A task whose plan cannot be read may use any volume.
+fn users(table: &Table, volume: &str) -> Vec<String> {
+    let mounts = |plan: &Plan| {
+        plan.description.mounts.iter().any(|it| matches!(it.kind, MountKind::Volume(_)) && it.source == volume)
+    };
+    let live = table.entries.iter().filter(|(_, entry)| matches!(entry.stage, Stage::Sent));
+    let users = live.filter(|(_, entry)| entry.plan.as_deref().is_none_or(mounts));
+    users.map(|(id, entry)| entry.plan.as_ref().map_or_else(|| id.to_string(), |plan| plan.name.clone())).collect()
+}

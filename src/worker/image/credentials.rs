@@ -1,0 +1,168 @@
+//! Logins: from a spec's `registry_auth`, a Docker `config.json`, or a credential helper that such a file names.
+
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::error::PullError;
+use super::reference::{DOCKER_HUB, Reference};
+use super::settings::{SettingsDirs, read_json, without_scheme};
+use crate::base::sys::error::describe;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::base64;
+use crate::base::types::object::Sensitive;
+
+/// Unset fields are empty.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Login {
+    pub username: String,
+    pub password: String,
+    /// Exchanged for a token, in place of the password.
+    pub identity_token: String,
+    /// Sent to the registry as it is.
+    pub registry_token: String,
+}
+
+/// What `docker login` has stored in `config_dir` for an image's registry, in the form of a spec's `registry_auth`.
+pub fn stored_registry_auth(config_dir: &Path, image: &str) -> Result<Option<Sensitive>, PullError> {
+    let registry = Reference::parse(image).map_err(PullError::Invalid)?.registry;
+    Ok(Login::from_dir(config_dir, &registry, monotonic() + HELPER_TIMEOUT)?.map(|login| {
+        let mut auth = json!({ "username": login.username, "password": login.password });
+        auth["serveraddress"] = server_address(&registry).into();
+        for (key, token) in [("identitytoken", login.identity_token), ("registrytoken", login.registry_token)] {
+            if !token.is_empty() {
+                auth[key] = token.into();
+            }
+        }
+        Sensitive(base64::encode(auth.to_string().as_bytes()).replace('+', "-").replace('/', "_").into_bytes())
+    }))
+}
+
+impl Login {
+    /// Reads the Engine API's `X-Registry-Auth`: JSON in base64 of either alphabet. `None` if it holds no login.
+    pub fn from_spec(credentials: &Sensitive) -> Result<Option<Self>, PullError> {
+        let text = String::from_utf8_lossy(credentials.0.trim_ascii()).replace('-', "+").replace('_', "/");
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let fields = base64::decode(&text).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let login = fields.and_then(|fields| Self::from_fields(&fields));
+        let why = "the registry credentials are malformed; send them again with `--with-registry-auth`";
+        login.map(Self::if_set).ok_or_else(|| PullError::Invalid(why.to_owned()))
+    }
+
+    /// The node's own login for `host`.
+    pub fn from_node(dirs: &SettingsDirs, host: &str, deadline: Option<Instant>) -> Result<Option<Self>, PullError> {
+        let deadline = deadline.unwrap_or_else(|| monotonic() + HELPER_TIMEOUT);
+        let mut dirs = dirs.dirs.iter().chain(&dirs.docker_cli);
+        dirs.find_map(|dir| Self::from_dir(dir, host, deadline).transpose()).transpose()
+    }
+
+    /// The base64 of `USER:PASSWORD`, if there is a password.
+    pub fn basic(&self) -> Option<String> {
+        (!self.password.is_empty()).then(|| base64::encode(format!("{}:{}", self.username, self.password).as_bytes()))
+    }
+
+    /// A registry may quote what it was sent.
+    pub fn redact(&self, text: &str) -> String {
+        let secrets = [&self.basic().unwrap_or_default(), &self.identity_token, &self.registry_token, &self.password];
+        secrets.iter().filter(|it| !it.is_empty()).fold(text.to_owned(), |text, secret| text.replace(*secret, "***"))
+    }
+
+    fn from_dir(dir: &Path, host: &str, deadline: Instant) -> Result<Option<Self>, PullError> {
+        let (path, host) = (dir.join("config.json"), normal_host(host));
+        let Some(config) = read_json::<Value>(&path)? else { return Ok(None) };
+        let entries = |key: &str| {
+            let all = config[key].as_object().into_iter().flatten();
+            all.filter(|(address, _)| normal_host(address).eq_ignore_ascii_case(host)).map(|(_, entry)| entry)
+        };
+        let helper =
+            entries("credHelpers").next().unwrap_or(&config["credsStore"]).as_str().filter(|it| !it.is_empty());
+        let asked = helper.map_or(Ok(None), |helper| Self::from_helper(helper, server_address(host), deadline));
+        if let Ok(Some(login)) = asked {
+            return Ok(Some(login));
+        }
+        for entry in entries("auths") {
+            let why = || format!("{} has an `auth` for {host} that is not USER:PASSWORD in base64", path.display());
+            if let Some(login) = Self::from_fields(entry).ok_or_else(|| PullError::Local(why()))?.if_set() {
+                return Ok(Some(login));
+            }
+        }
+        asked
+    }
+
+    /// `None` if `auth` is malformed. Like Go, it ignores the case of keys.
+    fn from_fields(fields: &Value) -> Option<Self> {
+        let text = |key: &str| {
+            let found = fields.as_object().into_iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
+            found.and_then(|(_, value)| value.as_str()).unwrap_or_default().to_owned()
+        };
+        let (mut username, mut password) = (text("username"), text("password"));
+        if password.is_empty() && !text("auth").is_empty() {
+            let pair = String::from_utf8(base64::decode(text("auth").trim())?).ok()?;
+            (username, password) = pair.split_once(':').map(|(name, secret)| (name.to_owned(), secret.to_owned()))?;
+        }
+        Some(Self { username, password, identity_token: text("identitytoken"), registry_token: text("registrytoken") })
+    }
+
+    fn from_helper(helper: &str, address: &str, deadline: Instant) -> Result<Option<Self>, PullError> {
+        let program = format!("docker-credential-{helper}");
+        let failed = |why: &str| PullError::Local(format!("the credential helper {program} {why}"));
+        if helper.contains('/') {
+            return Err(failed("is not the name of a program"));
+        }
+        let mut command = Command::new(&program);
+        command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut child = command.spawn().map_err(|error| failed(&format!("cannot start: {}", describe(&error))))?;
+        let output = converse(&mut child, address, deadline);
+        let _ = child.kill().and_then(|()| child.wait());
+        let output = output.map_err(|error| failed(&format!("has failed: {}", describe(&error))))?;
+        let answer: Value = serde_json::from_slice(&output).unwrap_or_default();
+        match (answer["Username"].as_str().unwrap_or_default(), answer["Secret"].as_str().map(str::to_owned)) {
+            ("<token>", Some(identity_token)) => Ok(Self { identity_token, ..Self::default() }.if_set()),
+            (name, Some(password)) => Ok(Self { username: name.to_owned(), password, ..Self::default() }.if_set()),
+            _ if String::from_utf8_lossy(&output).contains("credentials not found") => Ok(None),
+            _ => Err(failed(&format!("gave no login; try `echo {address} | {program} get`"))),
+        }
+    }
+
+    fn if_set(self) -> Option<Self> {
+        [&self.password, &self.identity_token, &self.registry_token].iter().any(|it| !it.is_empty()).then_some(self)
+    }
+}
+
+/// Sends `address`, and returns the output once the helper has exited. An agent that it started may keep the pipe open.
+fn converse(child: &mut Child, address: &str, deadline: Instant) -> io::Result<Vec<u8>> {
+    // A helper need not read its input.
+    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(address.as_bytes()));
+    let stdout = child.stdout.take().expect("the output is piped");
+    rustix::io::ioctl_fionbio(&stdout, true)?;
+    let (mut stdout, mut output) = (stdout.take(MAX_HELPER_OUTPUT_BYTES), Vec::new());
+    while monotonic() < deadline {
+        let has_exited = child.try_wait()?.is_some();
+        match stdout.read_to_end(&mut output) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            _ if has_exited => return Ok(output),
+            _ => std::thread::sleep(Duration::from_millis(5)),
+        }
+    }
+    Err(io::Error::other("it did not answer in time"))
+}
+
+/// The keys of a config file are hosts or URLs, and Docker Hub has several.
+fn normal_host(address: &str) -> &str {
+    match without_scheme(address).split('/').next().unwrap_or_default() {
+        "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB,
+        host => host,
+    }
+}
+
+fn server_address(host: &str) -> &str {
+    if host == DOCKER_HUB { "https://index.docker.io/v1/" } else { host }
+}
+
+const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_HELPER_OUTPUT_BYTES: u64 = 1 << 20;

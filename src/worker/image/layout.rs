@@ -1,0 +1,94 @@
+//! The store's directories, and its floor of free space.
+//!
+//! | path | content |
+//! |---|---|
+//! | `records/ID.json` | an image; it exists once this file does |
+//! | `names.json` | the id for each tag and repository digest |
+//! | `layers/CHAIN/fs` | a layer, in the format of overlayfs |
+//! | `downloads/CHAIN-BLOB` | all or the beginning of a blob that is not unpacked yet |
+//! | `tmp/` | layers that are being unpacked, under a lock, and layers to delete |
+//!
+//! Each name in capitals is a digest in hexadecimal. The directories have mode 0700, because layers hold setuid programs and
+//! devices. Root owns `layers/CHAIN` whatever the image says, so the daemon can move it.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::digest::Digest;
+use crate::base::sys::time::wall_ms;
+
+pub const RECORDS: &str = "records";
+pub const NAMES: &str = "names.json";
+pub const LAYERS: &str = "layers";
+pub const DOWNLOADS: &str = "downloads";
+pub const TMP: &str = "tmp";
+pub const FILES: &str = "fs";
+/// Free space is checked after this many bytes were written.
+pub const SPACE_CHECK_BYTES: u64 = 4 << 20;
+
+/// The files of a layer: a lower directory for overlayfs.
+pub fn layer_dir(images_dir: &Path, chain_id: &Digest) -> PathBuf {
+    layer_home(images_dir, chain_id).join(FILES)
+}
+
+pub fn layer_home(images_dir: &Path, chain_id: &Digest) -> PathBuf {
+    images_dir.join(LAYERS).join(chain_id.hex())
+}
+
+pub fn record_path(images_dir: &Path, id: &Digest) -> PathBuf {
+    images_dir.join(RECORDS).join(format!("{}.json", id.hex()))
+}
+
+/// With the chain id in the name, the claim on a layer also covers its download.
+pub fn download_path(images_dir: &Path, chain_id: &Digest, blob: &Digest) -> PathBuf {
+    images_dir.join(DOWNLOADS).join(format!("{}-{}", chain_id.hex(), blob.hex()))
+}
+
+pub fn new_tmp_path(images_dir: &Path) -> PathBuf {
+    static COUNT: AtomicU64 = AtomicU64::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    images_dir.join(TMP).join(format!("{}-{}-{count}", wall_ms(), std::process::id()))
+}
+
+pub fn create(images_dir: &Path) -> io::Result<()> {
+    let create = |name| DirBuilder::new().recursive(true).mode(0o700).create(images_dir.join(name));
+    [RECORDS, LAYERS, DOWNLOADS, TMP].into_iter().try_for_each(create)
+}
+
+/// The entries of a directory; none if it cannot be read.
+pub fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// Fails if writing `more_bytes` would leave less than the floor. The rest is for the daemon, and for the tasks' logs.
+pub fn check_space(dir: &Path, more_bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    let floor_bytes = FLOOR_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 4);
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    // Some file systems report no size, or no number of inodes.
+    let message = if disk.f_blocks > 0 && free_bytes < floor_bytes.saturating_add(more_bytes) {
+        let (free, floor) = (free_bytes >> 20, floor_bytes >> 20);
+        format!("the node's disk has {free} MiB free, and the image would leave less than {floor} MiB")
+    } else if disk.f_favail < FLOOR_INODES.min(disk.f_files / 4) {
+        format!("the node's disk has only {} free inodes", disk.f_favail)
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::new(io::ErrorKind::StorageFull, message))
+}
+
+/// Whether unused images should go early: less than a tenth of the disk is free, within fixed bounds.
+pub fn is_low_on_space(dir: &Path) -> bool {
+    rustix::fs::statvfs(dir).is_ok_and(|disk| {
+        let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+        let wanted_bytes = (disk_bytes / 10).clamp(2 * FLOOR_BYTES, 10 << 30).min(disk_bytes / 2);
+        disk.f_bavail.saturating_mul(disk.f_frsize) < wanted_bytes || disk.f_favail < disk.f_files / 20
+    })
+}
+
+/// Twice the floor of logs, so that a pull stops before a log does.
+const FLOOR_BYTES: u64 = 256 << 20;
+const FLOOR_INODES: u64 = 4096;

@@ -1,0 +1,74 @@
+//! Pulls images from registries, and keeps them unpacked for overlayfs.
+//!
+//! The daemon holds the [`Store`]: it downloads, and it alone sees credentials. It has no capabilities, so it cannot create,
+//! read or delete the files of a layer. It hands that work as a [`LayerJob`] to a privileged process, which calls [`run_job`].
+//! A [`Lease`] keeps an image from being collected.
+//!
+//! Not here: sharing a pull between tasks (`container`), and mounting the layers (`oci`).
+//!
+//! Invariants: everything fetched by digest is checked against it. No entry of a layer changes a file outside that layer.
+//! An image exists once its record does, and the record is written after the layers are synced. A layer that no record
+//! names is trusted only by the daemon that had it unpacked, so a power cut leaves an image whole or absent.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `error` | why a pull or a look-up failed |
+//! | `digest` | SHA-256 digests and chain ids |
+//! | `reference` | the names of images |
+//! | `platform` | which images this machine runs |
+//! | `config` | an image's defaults for its containers |
+//! | `manifest` | indexes, manifests and configuration blobs |
+//! | `layout` | the store's directories, and its floor of free space |
+//! | `archive` | reads tar |
+//! | `layer` | writes the entries of an archive into a layer |
+//! | `job` | the privileged work: unpacking and deleting |
+//! | `settings` | mirrors, insecure registries and certificates |
+//! | `credentials` | logins from a spec, a Docker config file or a credential helper |
+//! | `challenge` | reads `WWW-Authenticate` |
+//! | `transport` | HTTP with TLS, proxies and redirects |
+//! | `registry` | authenticated requests to one repository |
+//! | `source` | a repository and its mirrors: manifests, and resolving tags |
+//! | `download` | downloads a blob, and resumes |
+//! | `store` | the images of a node, their names and leases |
+//! | `collect` | deletes unused images and leftovers |
+//! | `pull` | **pulls an image into the store** |
+//! | `fuzz` | exports for the fuzz targets |
+
+mod archive;
+mod challenge;
+mod collect;
+mod config;
+mod credentials;
+mod digest;
+mod download;
+mod error;
+pub mod fuzz;
+mod job;
+mod layer;
+mod layout;
+mod manifest;
+mod platform;
+mod pull;
+mod reference;
+mod registry;
+mod settings;
+mod source;
+mod store;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+mod transport;
+
+pub use config::ImageConfig;
+pub use credentials::stored_registry_auth;
+pub use digest::Digest;
+pub use error::PullError;
+pub use job::{LayerJob, Layers, run_job};
+pub use layout::layer_dir;
+#[cfg(test)]
+use platform::Platform;
+pub use reference::Reference;
+pub use source::{resolve, resolve_digest};
+pub use store::{Image, Lease, Store};

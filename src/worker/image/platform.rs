@@ -1,0 +1,74 @@
+//! Which images this machine runs.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::printable;
+
+/// In Go's words, as images have them: `linux`, `arm64`, `v8`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Platform {
+    pub architecture: String,
+    pub os: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variant: Option<String>,
+}
+
+impl Platform {
+    pub fn own() -> Self {
+        let architecture = match std::env::consts::ARCH {
+            "x86" => "386",
+            "powerpc64" if cfg!(target_endian = "little") => "ppc64le",
+            "loongarch64" => "loong64",
+            other => normal_architecture(other),
+        };
+        // One binary runs on several generations of ARM processors.
+        let variant = (architecture == "arm").then(|| match rustix::system::uname().machine().to_bytes() {
+            [b'a', b'r', b'm', b'v', digit, ..] => format!("v{}", char::from(*digit)),
+            _ => "v8".to_owned(),
+        });
+        Self { architecture: architecture.to_owned(), os: "linux".to_owned(), variant }
+    }
+
+    /// How well an image suits this platform: lower is better, and `None` does not run.
+    pub fn rank(&self, image: &Self) -> Option<usize> {
+        let own = self.normal();
+        let older_arm = |newest| (5..=newest).rev().map(|version| ("arm", version));
+        let fallbacks: Vec<_> = match own {
+            ("amd64", _) => vec![("386", 0)],
+            ("arm64", _) => older_arm(8).collect(),
+            ("arm", version) => older_arm(version).collect(),
+            _ => Vec::new(),
+        };
+        [own].into_iter().chain(fallbacks).position(|it| image.os == self.os && it == image.normal())
+    }
+
+    /// The architecture, and the number of its variant.
+    fn normal(&self) -> (&str, u8) {
+        let architecture = normal_architecture(&self.architecture);
+        let version = match (architecture, self.variant.as_deref().unwrap_or_default().trim_start_matches('v')) {
+            ("arm", "") => 7,
+            (_, "") | ("amd64", "1") | ("arm64", "8" | "8.0") | ("riscv64", "rva20u64") | ("ppc64le", "power8") => 0,
+            (_, version) => version.parse().unwrap_or(u8::MAX),
+        };
+        (architecture, version)
+    }
+}
+
+impl fmt::Display for Platform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let variant = self.variant.iter().filter(|it| !it.is_empty()).map(|it| format!("/{it}")).collect::<String>();
+        f.write_str(&printable(&format!("{}/{}{variant}", self.os, self.architecture)))
+    }
+}
+
+fn normal_architecture(name: &str) -> &str {
+    match name {
+        "x86_64" | "x86-64" => "amd64",
+        "aarch64" => "arm64",
+        "i386" => "386",
+        other => other,
+    }
+}

@@ -1,0 +1,225 @@
+//! Pulls an image into the store.
+//!
+//! A few threads take the layers in order. Each claims its layer, downloads it, waits for the layer below, and has it
+//! unpacked. Another pull that needs the same layer waits for the claim, and takes over if the layer is still missing then.
+//! A thread with a claim waits only for a lower layer, so there is no deadlock.
+
+use std::fs::{self, File};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, MutexGuard, OnceLock};
+use std::thread;
+use std::time::Duration;
+
+use crossbeam_channel::{RecvTimeoutError, bounded};
+
+use super::digest::{Digest, chain_id};
+use super::download::download;
+use super::error::{PullError, cannot};
+use super::job::{LayerJob, unpack_error};
+use super::layout;
+use super::manifest::Descriptor;
+use super::platform::Platform;
+use super::registry::Patience;
+use super::source::{Chosen, Source};
+use super::store::{Image, Lease, State, Store, Usage};
+use crate::base::sys::time::monotonic;
+use crate::base::types::object::Sensitive;
+use crate::worker::executor::pool::lock;
+
+impl Store {
+    /// Asks the registry what `name` stands for, and fetches what the store lacks of it.
+    ///
+    /// `progress` is called on this thread five times a second, with a text such as `1 of 3 layers, 20 of 75 MiB`. If it
+    /// returns false, the pull ends once the reads and the unpacking under way have.
+    pub fn pull(
+        &self,
+        name: &str,
+        credentials: &Sensitive,
+        progress: &dyn Fn(&str) -> bool,
+    ) -> Result<Lease, PullError> {
+        let source = Source::new(&self.settings, name, credentials, Patience::default())?;
+        let pull = Pull { store: self, source, layers: OnceLock::new(), next: 0.into(), failure: OnceLock::new() };
+        let result = thread::scope(|scope| {
+            let ((finish, finished), pull) = (bounded(1), &pull);
+            let run = move || drop(finish.send(pull.run()));
+            thread::Builder::new().name("pull".to_owned()).spawn_scoped(scope, run).map_err(cannot(START))?;
+            loop {
+                if !progress(&pull.summary()) {
+                    pull.fail(PullError::Cancelled);
+                }
+                match finished.recv_timeout(TICK) {
+                    Err(RecvTimeoutError::Timeout) => {}
+                    // The scope passes on the panic of a thread that sent nothing.
+                    result => return result.unwrap_or(Err(PullError::Cancelled)),
+                }
+            }
+        });
+        self.state().lacks_space |= result.as_ref().is_err_and(PullError::is_out_of_space);
+        result
+    }
+}
+
+struct Pull<'a> {
+    store: &'a Store,
+    source: Source,
+    /// Lowest first. Set once the manifest is known.
+    layers: OnceLock<Vec<Layer>>,
+    /// The index of the first layer that no thread has taken.
+    next: AtomicUsize,
+    /// The first error. It cancels the other threads.
+    failure: OnceLock<PullError>,
+}
+
+struct Layer {
+    id: Digest,
+    diff_id: Digest,
+    blob: Descriptor,
+    downloaded_bytes: AtomicU64,
+    /// Keeps the layer and its download from being collected.
+    usage: Arc<Usage>,
+}
+
+impl Drop for Layer {
+    fn drop(&mut self) {
+        *lock(&self.usage) = Some(monotonic());
+    }
+}
+
+impl Pull<'_> {
+    fn run(&self) -> Result<Lease, PullError> {
+        if let Some((lease, digest)) = self.stored()? {
+            return self.store.name(lease, &self.source.reference, &digest).map_err(cannot(SAVE));
+        }
+        let chosen = self.source.choose(&Platform::own())?;
+        let known = self.store.state().lease(&chosen.config.digest);
+        let lease = known.map_or_else(|| self.fetch_image(&chosen), Ok)?;
+        self.store.name(lease, &self.source.reference, &chosen.digest).map_err(cannot(SAVE))
+    }
+
+    /// Checks a name that the store has by HEAD, which Docker Hub does not count as a pull.
+    fn stored(&self) -> Result<Option<(Lease, Digest)>, PullError> {
+        let reference = &self.source.reference;
+        let Some(_held) = self.store.find(&reference.to_string()) else { return Ok(None) };
+        let digest = self.source.resolve_digest()?;
+        let pinned = format!("{}@{digest}", reference.familiar_name());
+        Ok(self.store.find(&pinned).map(|lease| (lease, digest)))
+    }
+
+    fn fetch_image(&self, chosen: &Chosen) -> Result<Lease, PullError> {
+        let blob = self.source.config(&chosen.config)?;
+        let (diff_ids, platform) = (blob.diff_ids(chosen.layers.len())?.to_vec(), blob.platform());
+        // Like Docker, leave it to the machine: it may have an emulator.
+        if Platform::own().rank(&platform).is_none() {
+            warn!("{} is built for {platform}, and this node is {}", self.source.reference, Platform::own());
+        }
+        let disk = layout::create(&self.store.dir).and_then(|()| File::open(&self.store.dir)).map_err(cannot(SAVE))?;
+        let layers = self.want(&chosen.layers, &diff_ids);
+        let layers = self.layers.get_or_init(|| layers);
+        thread::scope(|scope| {
+            for _ in 0..THREADS.min(layers.len()) {
+                let builder = thread::Builder::new().name("pull-layer".to_owned());
+                if let Err(error) = builder.spawn_scoped(scope, || self.work(layers)) {
+                    self.fail(cannot(START)(error));
+                }
+            }
+        });
+        self.failure.get().cloned().map_or(Ok(()), Err)?;
+        let state = self.store.state();
+        let layer_bytes = Vec::from_iter(layers.iter().map(|layer| state.layers[&layer.id]));
+        drop(state);
+        let image = Image {
+            id: chosen.config.digest.clone(),
+            layers: layers.iter().map(|layer| layer.id.clone()).collect(),
+            diff_ids,
+            size_bytes: layer_bytes.iter().sum(),
+            layer_bytes,
+            config: blob.config,
+            platform,
+            created: blob.created,
+            pulled_ms: 0,
+            names: Vec::new(),
+        };
+        self.store.commit(image, &disk).map_err(cannot(SAVE))
+    }
+
+    fn want(&self, blobs: &[Descriptor], diff_ids: &[Digest]) -> Vec<Layer> {
+        let (mut state, mut layers) = (self.store.state(), Vec::<Layer>::new());
+        for (blob, diff_id) in blobs.iter().cloned().zip(diff_ids.iter().cloned()) {
+            let id = chain_id(layers.last().map(|lower| &lower.id), &diff_id);
+            let usage = state.wanted.entry(id.clone()).or_default().clone();
+            layers.push(Layer { id, diff_id, blob, downloaded_bytes: 0.into(), usage });
+        }
+        layers
+    }
+
+    fn work(&self, layers: &[Layer]) {
+        while let Some((layer, lowers)) = layers.get(..=self.next.fetch_add(1, Relaxed)).and_then(<[_]>::split_last) {
+            if let Err(error) = self.provide(layer, lowers) {
+                return self.fail(error);
+            }
+        }
+    }
+
+    fn provide(&self, layer: &Layer, lowers: &[Layer]) -> Result<(), PullError> {
+        let mut state = self.wait_until(|state| !state.claimed.contains(&layer.id))?;
+        if state.layers.contains_key(&layer.id) {
+            layer.downloaded_bytes.store(layer.blob.size, Relaxed);
+            return Ok(());
+        }
+        // A directory that is not known to be whole may date from before a power cut.
+        self.store.discard(&mut state, &layer.id).map_err(cannot(SAVE))?;
+        state.claimed.insert(layer.id.clone());
+        drop(state);
+        let result = self.fetch_layer(layer, lowers);
+        let mut state = self.store.state();
+        state.claimed.remove(&layer.id);
+        self.store.changed.notify_all();
+        state.layers.insert(layer.id.clone(), result?);
+        Ok(())
+    }
+
+    /// Returns the size of the layer's files.
+    fn fetch_layer(&self, layer: &Layer, lowers: &[Layer]) -> Result<u64, PullError> {
+        let (blob, diff_id) = (layer.blob.digest.clone(), layer.diff_id.clone());
+        let path = layout::download_path(&self.store.dir, &layer.id, &blob);
+        download(&self.source, &layer.blob, &path, &layer.downloaded_bytes)?;
+        drop(self.wait_until(|state| lowers.iter().all(|lower| state.layers.contains_key(&lower.id)))?);
+        let job = LayerJob::Unpack { blob, diff_id, lowers: lowers.iter().map(|lower| lower.id.clone()).collect() };
+        // After a failure the blob stays, so a task that restarts does not download it again.
+        let size_bytes = self.store.layers.run(&job).map_err(|why| unpack_error(&layer.blob.digest, &why))?;
+        let _ = fs::remove_file(path);
+        Ok(size_bytes)
+    }
+
+    fn wait_until(&self, condition: impl Fn(&State) -> bool) -> Result<MutexGuard<'_, State>, PullError> {
+        let mut state = self.store.state();
+        loop {
+            self.source.patience.check()?;
+            if condition(&state) {
+                return Ok(state);
+            }
+            state = self.store.changed.wait_timeout(state, TICK).expect("no code panics while it holds this lock").0;
+        }
+    }
+
+    fn fail(&self, error: PullError) {
+        self.failure.get_or_init(|| error);
+        self.source.patience.is_cancelled.store(true, Relaxed);
+        self.store.changed.notify_all();
+    }
+
+    fn summary(&self) -> String {
+        let Some(layers) = self.layers.get() else { return format!("asking {}", self.source.reference.registry) };
+        let state = self.store.state();
+        let whole = layers.iter().filter(|layer| state.layers.contains_key(&layer.id)).count();
+        let mib = |bytes: fn(&Layer) -> u64| layers.iter().map(bytes).sum::<u64>().div_ceil(1 << 20);
+        let (downloaded, all) = (mib(|layer| layer.downloaded_bytes.load(Relaxed)), mib(|layer| layer.blob.size));
+        format!("{whole} of {} layers, {downloaded} of {all} MiB", layers.len())
+    }
+}
+
+const SAVE: &str = "save the image";
+const START: &str = "start a thread";
+/// It also bounds the blobs that wait on disk.
+const THREADS: usize = 6;
+const TICK: Duration = Duration::from_millis(200);

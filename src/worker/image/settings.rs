@@ -1,0 +1,166 @@
+//! Mirrors, insecure registries and certificates, from the files that Docker reads and the same under `/etc/skep`.
+//!
+//! The files are read for each pull, so a change needs no restart.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+
+use ipnet::IpNet;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::config::nullable;
+use super::error::{PullError, cannot};
+use super::layout::entries;
+use super::reference::{DOCKER_HUB, is_host, split_port};
+
+/// Where a node's settings and logins are.
+#[derive(Clone, Debug, Default)]
+pub struct SettingsDirs {
+    /// Each may hold `certs.d`, `registries.json`, `daemon.json` and `config.json`. Earlier ones come first.
+    pub dirs: Vec<PathBuf>,
+    /// The directory of the docker CLI, with a further `config.json`.
+    pub docker_cli: Option<PathBuf>,
+}
+
+impl SettingsDirs {
+    pub fn from_environment() -> Self {
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let dirs = variable("SKEP_REGISTRY_CONFIG").unwrap_or_else(|| "/etc/skep:/etc/docker".into());
+        let home = || Some(PathBuf::from(variable("HOME")?).join(".docker"));
+        let docker_cli = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
+        Self { dirs: std::env::split_paths(&dirs).collect(), docker_cli }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Settings {
+    pub dirs: SettingsDirs,
+    mirrors: BTreeMap<String, Vec<String>>,
+    insecure: Vec<String>,
+}
+
+/// A server that speaks for a registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// `HOST[:PORT]`.
+    pub host: String,
+    /// What precedes `/v2/` in a URL, without the scheme.
+    pub base: String,
+    /// Whether only plain HTTP is tried.
+    pub is_plain: bool,
+    pub is_mirror: bool,
+}
+
+#[derive(Deserialize)]
+struct SettingsFile {
+    /// Mirrors of Docker Hub.
+    #[serde(default, rename = "registry-mirrors", deserialize_with = "nullable")]
+    hub_mirrors: Vec<String>,
+    /// Mirrors of any registry. Docker lacks this key.
+    #[serde(default, deserialize_with = "nullable")]
+    mirrors: BTreeMap<String, Vec<String>>,
+    #[serde(default, rename = "insecure-registries", deserialize_with = "nullable")]
+    insecure: Vec<String>,
+}
+
+impl SettingsFile {
+    /// Docker's file has many other keys. In skep's own, an unknown one is a mistake.
+    fn of(path: &Path, keys: serde_json::Map<String, Value>) -> Result<Self, PullError> {
+        let invalid = |why| PullError::Local(format!("{}: {why}", path.display()));
+        let is_unknown =
+            |key: &&String| !["registry-mirrors", "insecure-registries", "mirrors"].contains(&key.as_str());
+        if let Some(key) = keys.keys().find(is_unknown).filter(|_| path.ends_with("registries.json")) {
+            return Err(invalid(format!(
+                "unknown key {key:.40?}; use registry-mirrors, insecure-registries or mirrors"
+            )));
+        }
+        let shape = "registry-mirrors and insecure-registries are lists of strings, and mirrors has such a list for each registry";
+        serde_json::from_value(keys.into()).map_err(|_| invalid(shape.to_owned()))
+    }
+}
+
+impl Settings {
+    pub fn read(dirs: &SettingsDirs) -> Result<Self, PullError> {
+        let mut settings = Self { dirs: dirs.clone(), ..Self::default() };
+        for path in dirs.dirs.iter().flat_map(|dir| [dir.join("registries.json"), dir.join("daemon.json")]) {
+            let Some(file) = read_json(&path)?.map(|keys| SettingsFile::of(&path, keys)).transpose()? else { continue };
+            for (registry, urls) in file.mirrors.into_iter().chain([(DOCKER_HUB.to_owned(), file.hub_mirrors)]) {
+                settings.mirrors.entry(registry).or_default().extend(urls);
+            }
+            settings.insecure.extend(file.insecure);
+        }
+        Ok(settings)
+    }
+
+    /// The mirrors of a registry, and then the registry itself.
+    pub fn endpoints(&self, registry: &str) -> Vec<Endpoint> {
+        let mirror = |url: &String| {
+            let base = without_scheme(url).trim_end_matches('/').trim_end_matches("/v2").to_owned();
+            let host = base.split('/').next().filter(|host| is_host(host)).map(str::to_owned);
+            if host.is_none() {
+                warn!("ignoring a mirror of {registry} that is not http[s]://HOST[:PORT][/PATH]");
+            }
+            Some(Endpoint { host: host?, base, is_plain: url.starts_with("http://"), is_mirror: true })
+        };
+        let host = if registry == DOCKER_HUB { "registry-1.docker.io" } else { registry }.to_owned();
+        let own = Endpoint { base: host.clone(), host, is_plain: false, is_mirror: false };
+        self.mirrors.get(registry).into_iter().flatten().filter_map(mirror).chain([own]).collect()
+    }
+
+    /// Whether `host` may have any certificate, or speak plain HTTP. The loopback may, unless it has been given a CA.
+    pub fn is_insecure(&self, host: &str) -> bool {
+        let networks = Vec::from_iter(self.insecure.iter().filter_map(|it| it.parse::<IpNet>().ok()));
+        let is_in_networks = || {
+            let mut addresses = (bare_host(host), 0).to_socket_addrs().into_iter().flatten();
+            addresses.any(|address| networks.iter().any(|network| network.contains(&address.ip())))
+        };
+        self.insecure.iter().any(|it| without_scheme(it).trim_end_matches('/').eq_ignore_ascii_case(host))
+            || (is_loopback(host) && self.certificate_files(host, "crt").is_empty())
+            || (!networks.is_empty() && is_in_networks())
+    }
+
+    /// The files of `certs.d/HOST` with this extension: `crt` for a CA, `cert` for a client's certificate.
+    pub fn certificate_files(&self, host: &str, extension: &str) -> Vec<PathBuf> {
+        let of_dir = |dir: &PathBuf| {
+            let mut files = entries(&dir.join("certs.d").join(host));
+            files.sort();
+            files
+        };
+        let files = self.dirs.dirs.iter().flat_map(of_dir);
+        files.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()
+    }
+}
+
+pub fn is_loopback(host: &str) -> bool {
+    let host = bare_host(host);
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+pub fn without_scheme(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, rest)| rest)
+}
+
+fn bare_host(host: &str) -> &str {
+    split_port(host).0.trim_matches(['[', ']'])
+}
+
+/// `None` for a file that is missing, empty, or closed to this user. An error quotes nothing of the file.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, PullError> {
+    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+    match std::fs::read(path) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => Ok(None),
+        Err(error) => Err(cannot(&format!("read {}", path.display()))(error)),
+        Ok(bytes) if bytes.trim_ascii().is_empty() => Ok(None),
+        Ok(bytes) => serde_json::from_slice(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes)).map_err(|error| {
+            let (line, column) = (error.line(), error.column());
+            PullError::Local(format!("{} is malformed at line {line}, column {column}", path.display()))
+        }),
+    }
+}
+
+/// Editors on Windows write it.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();

@@ -1,0 +1,192 @@
+//! Logins, TLS, redirects, mirrors and look-ups.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::server::WebPkiClientVerifier;
+use serde_json::json;
+
+use super::mock::{Mock, Reply, Request};
+use super::{Node, assert_fails};
+use crate::base::types::base64;
+use crate::base::types::object::Sensitive;
+use crate::worker::image::credentials::Login;
+use crate::worker::image::settings::Settings;
+use crate::worker::image::source::Source;
+use crate::worker::image::transport::provider;
+use crate::worker::image::{Digest, Platform, stored_registry_auth};
+
+fn basic() -> String {
+    format!("Basic {}", base64::encode(b"me:hunter2"))
+}
+
+/// Each token is good for two requests.
+fn with_tokens() -> impl Fn(&Request, Reply) -> Reply {
+    let served = AtomicUsize::new(0);
+    move |request, reply| {
+        let (token, sent) = (format!("t{}", served.load(SeqCst) / 2), request.header("authorization"));
+        match request.path.starts_with("/token") {
+            true if sent == basic() => Reply::new(200, json!({ "token": token })),
+            true if request.body.contains("refresh_token=mine") => Reply::new(200, json!({ "access_token": token })),
+            true => Reply::new(401, json!({ "details": format!("wrong: {sent} sesame") })),
+            false if sent == format!("Bearer {token}") => {
+                served.fetch_add(1, SeqCst);
+                reply
+            }
+            false => Reply::new(401, "").with("WWW-Authenticate", r#"Bearer realm="/token",service="s""#),
+        }
+    }
+}
+
+#[test]
+fn a_token_is_fetched_with_a_password_or_an_identity_token_and_renewed() {
+    for login in [json!({ "username": "me", "password": "hunter2" }), json!({ "identitytoken": "mine" })] {
+        let registry = Mock::new(with_tokens());
+        Node::new().pull_as(&registry.push("1", &[b"a"]), login).unwrap();
+        let asked = registry.requests("/token");
+        assert_eq!(asked.len(), 2);
+        assert!(format!("{}{}", asked[0].path, asked[0].body).contains("service=s&scope=repository%3Aapp%3Apull"));
+    }
+}
+
+#[test]
+fn a_refusal_says_what_to_do_and_quotes_no_secret() {
+    let (registry, node) = (Mock::new(with_tokens()), Node::new());
+    let name = registry.push("1", &[]);
+    assert_fails(node.pull(&name), &["Unauthorized", "--with-registry-auth"]);
+    let wrong = json!({ "username": "me", "password": "sesame" });
+    assert_fails(node.pull_as(&name, wrong), &["Unauthorized", "(wrong: Basic *** ***)"]);
+    node.configure("config.json", json!({ "credsStore": "skep-test-missing" }));
+    assert_fails(node.pull(&name), &["Unauthorized", "docker-credential-skep-test-missing cannot start"]);
+}
+
+#[test]
+fn without_a_login_in_the_spec_that_of_the_node_is_used() {
+    let registry = Mock::new(|request, reply| match request.header("authorization") == basic() {
+        true => reply,
+        false => Reply::new(401, "").with("WWW-Authenticate", "Basic realm=r"),
+    });
+    let (name, node) = (registry.push("1", &[b"a"]), Node::new());
+    let auths = json!({ format!("https://{}/v1/", registry.host): { "auth": base64::encode(b"me:hunter2") } });
+    node.configure("config.json", json!({ "auths": auths }));
+    node.pull_as(&name, json!({})).unwrap();
+    let stored = |name| stored_registry_auth(&node.store.settings.dirs[0], name).unwrap();
+    assert_eq!(Login::from_spec(&stored(&name).unwrap()).unwrap().unwrap().password, "hunter2");
+    assert!(stored("other.test/app").is_none());
+}
+
+#[test]
+fn a_redirect_keeps_the_login_only_on_the_same_server() {
+    let storage = Mock::plain();
+    storage.push("1", &[b"a"]);
+    let target = storage.host.clone();
+    let registry = Mock::new(move |request, reply| match &request.path {
+        _ if request.header("authorization") != basic() => Reply::new(401, "").with("WWW-Authenticate", "Basic"),
+        path if path.contains("blobs") => Reply::new(307, "").with("Location", format!("http://{target}{path}")),
+        path if path.ends_with("/loop") => Reply::new(302, "").with("Location", "loop"),
+        path if !path.ends_with("?moved") => Reply::new(302, "").with("Location", format!("{path}?moved")),
+        _ => reply,
+    });
+    let login = json!({ "username": "me", "password": "hunter2" });
+    Node::new().pull_as(&registry.push("1", &[b"a"]), login.clone()).unwrap();
+    assert_eq!(Vec::from_iter(storage.requests("").iter().map(|it| it.header("authorization"))), ["", ""]);
+    assert_fails(Node::new().pull_as(&registry.push("loop", &[]), login), &["redirects more than"]);
+}
+
+#[test]
+fn a_private_ca_and_a_client_certificate_come_from_certs_d() {
+    let authority = |name: &str| {
+        let mut parameters = CertificateParams::default();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap()
+    };
+    let (ca, key, plain) = (authority("ca"), KeyPair::generate().unwrap(), Mock::plain());
+    let leaf = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(ca.der().clone()).unwrap();
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider().into()).build().unwrap();
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
+    let tls = tls.unwrap().with_client_cert_verifier(clients);
+    let tls = tls.with_single_cert(vec![leaf.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into())).unwrap();
+    let challenge = format!("Bearer realm=\"http://{}/token\"", plain.host);
+    let registry = Mock::with_tls(Some(tls), move |request, reply| match request.path.ends_with("/plain") {
+        true => Reply::new(401, "").with("WWW-Authenticate", &challenge),
+        false => reply,
+    });
+    let (name, node) = (registry.push("1", &[b"a"]), Node::new());
+    let install = |file: &str, pem: String| node.configure(&format!("certs.d/{}/{file}", registry.host), pem);
+    install("ca.crt", authority("other").pem());
+    assert_fails(node.pull(&name), &["Unreachable", "unknown CA", "ca.crt"]);
+    install("ca.crt", ca.pem());
+    assert_fails(node.pull(&name), &["Unreachable"]);
+    install("client.cert", leaf.pem());
+    install("client.key", KeyPair::generate().unwrap().serialize_pem());
+    assert_fails(node.pull(&name), &["no usable key"]);
+    install("client.key", key.serialize_pem());
+    node.pull(&name).unwrap();
+    assert_fails(node.pull_as(&registry.push("plain", &[]), json!({ "password": "p" })), &["plain HTTP"]);
+    assert!(plain.requests("").is_empty());
+    install("ca.crt", authority("other").pem());
+    node.configure("daemon.json", json!({ "insecure-registries": [registry.host] }));
+    node.pull(&name).unwrap();
+}
+
+#[test]
+fn the_settings_of_docker_are_read() {
+    let node = Node::new();
+    let file = json!({ "registry-mirrors": ["https://m.test/hub/"], "insecure-registries": ["192.0.2.0/24"] });
+    node.configure("daemon.json", file);
+    let settings = Settings::read(&node.store.settings).unwrap();
+    let bases = |registry| Vec::from_iter(settings.endpoints(registry).into_iter().map(|it| it.base)).join(" ");
+    assert_eq!([bases("docker.io"), bases("r.test")], ["m.test/hub registry-1.docker.io", "r.test"]);
+    assert_eq!(["192.0.2.7:5000", "[::1]:1", "198.51.100.1"].map(|it| settings.is_insecure(it)), [true, true, false]);
+    node.configure("registries.json", "{,");
+    assert_fails(Settings::read(&node.store.settings), &["registries.json is malformed at line 1"]);
+}
+
+#[test]
+fn a_mirror_is_asked_first_and_gets_no_password() {
+    let (registry, mirror, locked, node) = (Mock::plain(), Mock::plain(), Mock::new(with_tokens()), Node::new());
+    let urls = [&locked, &mirror].map(|it| format!("http://{}", it.host));
+    node.configure("registries.json", json!({ "mirrors": { &registry.host: urls } }));
+    mirror.push("1", &[b"a"]);
+    node.pull_as(&registry.push("1", &[b"a"]), json!({ "username": "me", "password": "hunter2" })).unwrap();
+    assert!(registry.requests("").is_empty());
+    assert_eq!(locked.requests("/token")[0].header("authorization"), "");
+    node.pull(&registry.push("2", &[b"b"])).unwrap();
+}
+
+#[test]
+fn a_busy_registry_is_asked_again_unless_it_wants_a_long_pause() {
+    let count = AtomicUsize::new(0);
+    let registry = Mock::new(move |request, reply| match count.fetch_add(1, SeqCst) {
+        _ if request.path.ends_with("/limited") => Reply::new(429, "").with("Retry-After", 3600),
+        0 => Reply::new(429, "").with("Retry-After", 0),
+        1 => Reply::new(503, ""),
+        _ => reply,
+    });
+    Node::new().pull(&registry.push("1", &[b"a"])).unwrap();
+    assert_fails(Node::new().pull(&registry.push("limited", &[])), &["Unreachable", "limits the rate"]);
+    assert_eq!(registry.requests("/limited").len(), 1);
+}
+
+#[test]
+fn a_tag_is_resolved_by_head_and_a_silent_registry_is_given_up() {
+    let (registry, node) = (Mock::plain(), Node::new());
+    let source = |name: &str, ms| {
+        Source::within(&node.store.settings, name, &Sensitive::default(), Duration::from_millis(ms)).unwrap()
+    };
+    let (name, digest) = (registry.push("1", &[]), Digest::of(registry.image(&[]).to_string().as_bytes()));
+    assert_eq!(source(&name, 60_000).resolve_digest().unwrap(), digest);
+    assert_eq!(Vec::from_iter(registry.requests("").into_iter().map(|it| it.method)), ["HEAD"]);
+    let resolved = source(&name, 60_000).resolve().unwrap();
+    assert_eq!((resolved.digest, resolved.platforms), (digest, vec![Platform::own()]));
+    assert_fails(source(&format!("{name}0"), 60_000).resolve_digest(), &["NotFound"]);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let name = format!("{}/app", silent.local_addr().unwrap());
+    assert_fails(source(&name, 100).resolve_digest(), &["Unreachable", "in time"]);
+}

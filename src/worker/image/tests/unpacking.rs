@@ -1,0 +1,163 @@
+//! The privileged jobs, with ordinary and hostile archives.
+
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use super::{MODIFIED, assert_fails, entry, file, is_privileged, pax};
+use crate::worker::image::digest::chain_id;
+use crate::worker::image::{Digest, LayerJob, layer_dir, layout, run_job};
+
+struct Stack {
+    dir: TempDir,
+    layers: Vec<Digest>,
+}
+
+impl Stack {
+    fn new() -> Option<Self> {
+        let dir = tempfile::tempdir().unwrap();
+        layout::create(dir.path()).unwrap();
+        is_privileged().then_some(Self { dir, layers: Vec::new() })
+    }
+
+    fn add(&mut self, entries: &[Vec<u8>]) -> Result<PathBuf, String> {
+        self.add_blob(&entries.concat(), Digest::of(&entries.concat()))
+    }
+
+    fn add_blob(&mut self, bytes: &[u8], diff_id: Digest) -> Result<PathBuf, String> {
+        let (dir, id, blob) = (self.dir.path(), chain_id(self.layers.last(), &diff_id), Digest::of(bytes));
+        fs::write(layout::download_path(dir, &id, &blob), bytes).unwrap();
+        let result = run_job(dir, &LayerJob::Unpack { blob, diff_id, lowers: self.layers.clone() });
+        assert!(layout::entries(&dir.join(layout::TMP)).is_empty());
+        assert_eq!(layer_dir(dir, &id).exists(), result.is_ok());
+        self.layers.extend(result.is_ok().then(|| id.clone()));
+        result.map(|_| layer_dir(dir, &id))
+    }
+}
+
+fn dir(path: &str) -> Vec<u8> {
+    entry(b'5', path, 0o755, 0, b"")
+}
+
+fn xattr(path: &Path, name: &str) -> Option<Vec<u8>> {
+    let mut value = [0; 64];
+    rustix::fs::lgetxattr(path, name, &mut value).ok().map(|length| value[..length].to_vec())
+}
+
+/// The mode, the owner, and whether the time is that of the archive.
+fn metadata(path: &Path) -> (u32, u32, bool) {
+    let it = fs::symlink_metadata(path).unwrap();
+    (it.mode() & 0o7777, it.uid(), it.mtime() == MODIFIED as i64)
+}
+
+#[test]
+fn files_keep_their_metadata_and_implied_parents_inherit_theirs() {
+    let Some(mut stack) = Stack::new() else { return };
+    let capability = [&[1, 0, 0, 2, b'\n', 4][..], &[0; 14]].concat();
+    let records =
+        [("SCHILY.xattr.security.capability", &capability[..]), ("SCHILY.xattr.trusted.overlay.redirect", b"/")];
+    let entries = [
+        entry(b'5', "./", 0o700, 5, b""),
+        entry(b'5', "tmp", 0o1777, 7, b""),
+        pax(&records),
+        entry(b'0', "tmp/a", 0o4755, 8, b"a"),
+        entry(b'1', "b", 0, 0, b"tmp/a"),
+        entry(b'6', "fifo", 0o640, 9, b""),
+    ];
+    let root = stack.add(&entries).unwrap();
+    let found = ["", "tmp", "b", "fifo"].map(|path| metadata(&root.join(path)));
+    assert_eq!(found, [(0o755, 0, false), (0o1777, 7, true), (0o4755, 8, true), (0o640, 9, true)]);
+    assert_eq!(xattr(&root.join("b"), "security.capability"), Some(capability));
+    assert_eq!(xattr(&root.join("b"), "trusted.overlay.redirect"), None);
+    let root = stack.add(&[file("tmp/new/c", "")]).unwrap();
+    assert_eq!(["tmp", "tmp/new"].map(|path| metadata(&root.join(path))), [(0o1777, 7, true), (0o755, 0, false)]);
+    stack.add(&[file(".wh.tmp", "")]).unwrap();
+    assert_eq!(metadata(&stack.add(&[file("tmp/d", "")]).unwrap().join("tmp")), (0o755, 0, false));
+}
+
+#[test]
+fn a_whiteout_hides_only_the_layers_below() {
+    let Some(mut stack) = Stack::new() else { return };
+    assert!(layout::entries(&stack.add(&[file(".wh.nothing", "")]).unwrap()).is_empty());
+    let names = [".wh.gone", "a/.wh..wh..opq", ".wh.b", "b/new", "c/new", ".wh.c", "kept", ".wh.kept", "d/e/f", "d"];
+    let root = stack.add(&names.map(|name| file(name, ""))).unwrap();
+    assert!(fs::metadata(root.join("gone")).unwrap().file_type().is_char_device());
+    assert!(["a", "b", "c"].iter().all(|it| xattr(&root.join(it), "trusted.overlay.opaque") == Some(b"y".into())));
+    assert!(["b/new", "c/new", "kept", "d"].iter().all(|it| root.join(it).is_file()));
+}
+
+#[test]
+fn no_entry_changes_a_file_outside_its_layer() {
+    let Some(mut stack) = Stack::new() else { return };
+    let outside = stack.dir.path().join("out");
+    let victim = outside.join("victim");
+    fs::create_dir(&outside).unwrap();
+    fs::write(&victim, "safe").unwrap();
+    let state = || {
+        let changed =
+            [&outside, &victim].map(|it| fs::metadata(it).map(|it| (it.ctime(), it.ctime_nsec(), it.mode())).unwrap());
+        (changed, layout::entries(&outside), fs::read(&victim).unwrap(), fs::metadata(&victim).unwrap().nlink())
+    };
+    let (before, link) = (state(), |kind, path: &str, to: &str| entry(kind, path, 0o777, 9, to.as_bytes()));
+    for out in ["../../../out", outside.to_str().unwrap()] {
+        let (to_dir, to_file) = (link(b'2', "l", out), link(b'2', "l", &format!("{out}/victim")));
+        for entries in [
+            vec![file(&format!("{out}/victim"), "x")],
+            vec![link(b'1', "h", &format!("{out}/victim"))],
+            vec![to_dir.clone(), file("l/victim", "x")],
+            vec![to_dir.clone(), file("l/a/b", "x")],
+            vec![to_dir.clone(), file("l/.wh.new", "")],
+            vec![to_dir.clone(), file("l/.wh..wh..opq", "")],
+            vec![to_dir.clone(), file(".wh.l", "")],
+            vec![to_dir.clone(), link(b'1', "h", "l/victim")],
+            vec![to_dir.clone(), entry(b'5', "l", 0o777, 9, b""), file("l/victim", "x")],
+            vec![dir("l"), file("l/a", ""), to_dir.clone(), file("l/victim", "x")],
+            vec![to_file.clone(), file("l", "x")],
+            vec![to_file.clone(), entry(b'6', "l", 0o777, 9, b"")],
+            vec![to_file.clone(), link(b'1', "h", "l"), file("h", "x")],
+            vec![to_dir.clone()],
+            vec![file("l/victim", "x")],
+        ] {
+            drop(stack.add(&entries));
+            assert_eq!(state(), before);
+        }
+    }
+    assert_fails(stack.add(&[file("a/../../b", "")]), &["a/../../b", "leads out"]);
+    assert_fails(stack.add(&[file(".wh...", "")]), &["names no file"]);
+    let root = stack.add(&[dir("usr"), link(b'2', "lib", "/../usr"), file("lib/a", "")]).unwrap();
+    assert!(root.join("usr/a").is_file());
+    fs::rename(stack.dir.path().join(layout::LAYERS), layout::new_tmp_path(stack.dir.path())).unwrap();
+    run_job(stack.dir.path(), &LayerJob::DeleteDiscarded).unwrap();
+    assert_eq!((state(), layout::entries(&stack.dir.path().join(layout::TMP))), (before, vec![]));
+}
+
+#[test]
+fn every_frame_of_gzip_and_zstd_is_read_and_the_result_is_checked() {
+    let Some(mut stack) = Stack::new() else { return };
+    let archive = [file("a", &"a".repeat(600_000)), file("b", "b"), vec![0; 10_240]].concat();
+    let gzip = |bytes: &[u8]| {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(bytes).unwrap();
+        encoder.finish().unwrap()
+    };
+    for compress in [gzip, |bytes: &[u8]| zstd::encode_all(bytes, 1).unwrap()] {
+        let blob = Vec::from_iter(archive.chunks(400_000).flat_map(compress));
+        assert_eq!(fs::read(stack.add_blob(&blob, Digest::of(&archive)).unwrap().join("b")).unwrap(), b"b");
+        assert_fails(stack.add_blob(&blob, Digest::of(b"")), &["the image expects"]);
+        assert!(stack.add_blob(&blob[..blob.len() - 5], Digest::of(&archive)).is_err());
+    }
+}
+
+#[test]
+fn a_layer_that_is_being_unpacked_is_not_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let [busy, stale] = [(); 2].map(|()| layout::new_tmp_path(dir.path()));
+    [&busy, &stale].into_iter().try_for_each(fs::create_dir_all).unwrap();
+    let lock = fs::File::open(&busy).unwrap();
+    rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    run_job(dir.path(), &LayerJob::DeleteDiscarded).unwrap();
+    assert_eq!((busy.exists(), stale.exists()), (true, false));
+}

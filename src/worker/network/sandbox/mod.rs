@@ -1,0 +1,144 @@
+//! The network namespaces of built-in containers.
+//!
+//! ```text
+//!  host -- skg* ==|== gw0    a namespace for each container    eth0 ==|== br0 in the namespace of an overlay
+//! ```
+//!
+//! The host routes one address to each container, and has no bridge, so containers reach each other only on overlays and
+//! through published ports. A container without overlays calls its link to the host `eth0`.
+//!
+//! Not here: names (`dns`), and the overlays themselves (`overlay`).
+//!
+//! Invariants: all state is in the kernel, and a new [`Sandboxes`] adopts it without disturbing traffic. The host's rules
+//! exist before the first link does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use super::overlay::{Kernel, conntrack, system};
+use super::proxy::host_ports::HostPorts;
+use super::routes::{default_routes, routing_table};
+use super::state::{NetworkErrors, NetworkState, Sandbox};
+use crate::base::types::ObjectId;
+use crate::base::types::object::Protocol;
+
+pub mod addresses;
+mod host;
+mod links;
+mod rules;
+
+use host::Host;
+use links::Veth;
+pub use links::namespace_path;
+
+#[derive(Debug)]
+pub struct Sandboxes {
+    host: Host,
+    ports: HostPorts,
+    /// The links that each namespace is known to have.
+    built: BTreeMap<ObjectId, Vec<Veth>>,
+    /// The containers that UDP flows may be translated to.
+    udp_backends: BTreeSet<Ipv4Addr>,
+    /// That of the host's default routes; `None` if it must be read again.
+    mtu: Option<u32>,
+    /// The kernel may hold something.
+    is_in_use: bool,
+}
+
+impl Sandboxes {
+    /// `forwarding` is a file of its own.
+    pub fn new(forwarding: PathBuf) -> Self {
+        Self {
+            host: Host::new(forwarding),
+            ports: HostPorts::default(),
+            built: BTreeMap::new(),
+            udp_backends: BTreeSet::new(),
+            mtu: None,
+            is_in_use: false,
+        }
+    }
+
+    /// Notes a state that an earlier shim may have applied.
+    pub fn inherit(&mut self, state: &NetworkState) {
+        self.is_in_use |= !state.sandboxes.is_empty();
+    }
+
+    /// Makes the next [`Self::apply`] repair what others have deleted.
+    pub fn recheck(&mut self) {
+        self.mtu = None;
+        self.host.recheck();
+        self.built.retain(|_, links| links.iter().all(Veth::has_host_end));
+    }
+
+    /// Builds the sandboxes of the state, and removes the node's others. Returns why each task's sandbox has failed.
+    pub fn apply(&mut self, state: &NetworkState, kernel: &Kernel) -> NetworkErrors {
+        let (wanted, mut errors) = (&state.sandboxes, NetworkErrors::new());
+        if !std::mem::replace(&mut self.is_in_use, !wanted.is_empty()) && wanted.is_empty() {
+            return errors;
+        }
+        self.ports.retain(|task| wanted.contains_key(task));
+        for task in links::tasks(state.node).into_iter().filter(|task| !wanted.contains_key(task)) {
+            links::destroy(state.node, task, &self.built.remove(&task).unwrap_or_default());
+        }
+        for (task, sandbox) in wanted {
+            let opened = sandbox.gateway.map(|address| self.ports.open(*task, address, &sandbox.ports));
+            errors.extend(opened.and_then(Result::err).map(|error| (*task, error)));
+        }
+        // A port that another program has must not be translated.
+        let usable = Vec::from_iter(wanted.iter().filter(|(task, _)| !errors.contains_key(*task)));
+        let host = match wanted.is_empty() {
+            true => self.host.remove(state.node),
+            false => self.host.apply(state.node, usable.iter().map(|(_, sandbox)| *sandbox)),
+        };
+        self.move_udp_flows(state);
+        for (task, sandbox) in usable {
+            errors.extend(
+                host.clone().and_then(|()| self.build(state, *task, sandbox, kernel)).err().map(|it| (*task, it)),
+            );
+        }
+        errors
+    }
+
+    fn build(
+        &mut self,
+        state: &NetworkState,
+        task: ObjectId,
+        sandbox: &Sandbox,
+        kernel: &Kernel,
+    ) -> Result<(), String> {
+        let mut links = Vec::new();
+        // An overlay that has failed has an error of its own, and one that is gone belongs to a task that is stopping.
+        for (index, (network, address)) in sandbox.overlays.iter().enumerate() {
+            let found = state.overlays.iter().find(|it| it.id == *network).zip(kernel.container_mtu(*network));
+            links.extend(found.map(|(overlay, mtu)| Veth::to_overlay(state.node, index, overlay, *address, mtu)));
+        }
+        if let Some(address) = sandbox.gateway {
+            let name = if sandbox.overlays.is_empty() { "eth0" } else { "gw0" };
+            links.push(Veth::to_host(state.node, name, address, *self.mtu.get_or_insert_with(uplink_mtu)));
+        }
+        if self.built.get(&task) != Some(&links) {
+            links::build(state.node, task, &links)?;
+            self.built.insert(task, links);
+        }
+        Ok(())
+    }
+
+    /// A steady UDP flow would otherwise stay translated to a container that is gone.
+    fn move_udp_flows(&mut self, state: &NetworkState) {
+        let has_udp = |sandbox: &&Sandbox| sandbox.ports.iter().any(|port| port.protocol == Protocol::Udp);
+        let backends = state.sandboxes.values().filter(has_udp).filter_map(|sandbox| sandbox.gateway).collect();
+        let gone = &std::mem::replace(&mut self.udp_backends, backends) - &self.udp_backends;
+        if !gone.is_empty()
+            && let Err(error) = conntrack::delete_flows(|flow| gone.contains(&flow.backend))
+        {
+            warn!("cannot delete conntrack entries, so steady UDP flows stay with containers that are gone: {error}");
+        }
+    }
+}
+
+fn uplink_mtu() -> u32 {
+    let (table, links) = (routing_table(), system::links().unwrap_or_default());
+    let routes = default_routes(&table);
+    links.iter().filter(|link| routes.contains(&link.ifname.as_str())).map(|link| link.mtu).fold(1500, u32::min)
+}

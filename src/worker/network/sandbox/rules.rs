@@ -1,0 +1,64 @@
+//! The host's `nft` table for built-in containers. No I/O.
+
+use std::net::IpAddr;
+
+use crate::base::types::NodeId;
+use crate::worker::executor::container::{Binding, protocol_name};
+use crate::worker::network::overlay::names::{GATEWAY_PREFIX, gateway_prefix, node_tag};
+use crate::worker::network::overlay::{Chain, set, table};
+use crate::worker::network::state::Sandbox;
+
+/// With its family.
+pub fn table_name(node: NodeId) -> String {
+    format!("ip skep-{}-nat", node_tag(node))
+}
+
+/// All but the rules of [`PORTS`]. The host routes nothing from a link in `unrouted.0` to one in `unrouted.1`.
+pub fn base(node: NodeId, unrouted: (&[String], &[String])) -> String {
+    let (name, prefix) = (table_name(node), gateway_prefix(node));
+    let (from, to) = (format!("iifname \"{prefix}*\""), format!("oifname \"{prefix}*\""));
+    let guard = ["ip daddr 127.0.0.0/8", "fib saddr . iif oif missing"].map(|packet| format!("{from} {packet} drop"));
+    let mut forward = vec![
+        "ct state established,related accept".to_owned(),
+        "ct status dnat accept".to_owned(),
+        format!("{to} drop"),
+        // Such a packet would leave without being masqueraded.
+        format!("{from} ct state invalid drop"),
+    ];
+    // The rules in iptables would otherwise open the containers of an engine on this machine.
+    let engines = ["docker*", "br-*", "podman*", &format!("{GATEWAY_PREFIX}*")];
+    forward.extend(engines.map(|bridge| format!("{from} oifname \"{bridge}\" drop")));
+    if !unrouted.0.is_empty() {
+        let quoted = |links: &[String]| set(links.iter().map(|link| format!("\"{link}\"")));
+        forward.push(format!("iifname {} oifname {} drop", quoted(unrouted.0), quoted(unrouted.1)));
+    }
+    let local = format!("fib daddr type local jump {PORTS}");
+    let masquerade = vec![format!("{from} masquerade"), format!("{to} ip saddr 127.0.0.0/8 masquerade")];
+    let chains = [
+        Chain { name: "guard", hook: "filter hook prerouting priority -300", rules: guard.into() },
+        Chain {
+            name: "prerouting",
+            hook: "nat hook prerouting priority -100",
+            rules: vec![format!("ip daddr != 127.0.0.0/8 {local}")],
+        },
+        Chain { name: "output", hook: "nat hook output priority -100", rules: vec![local] },
+        Chain { name: "forward", hook: "filter hook forward priority -5", rules: forward },
+        Chain { name: "postrouting", hook: "nat hook postrouting priority 100", rules: masquerade },
+    ];
+    format!("add table {name}\nadd chain {name} {PORTS}\n{}", table(&name, &chains))
+}
+
+/// The rules of [`PORTS`] for one container.
+pub fn ports(sandbox: &Sandbox) -> impl Iterator<Item = String> {
+    sandbox.ports.iter().filter_map(|Binding { protocol, ip, port, target, .. }| {
+        let destination = match ip {
+            Some(IpAddr::V6(_)) => return None,
+            Some(ip) if !ip.is_unspecified() => format!("ip daddr {ip} "),
+            _ => String::new(),
+        };
+        Some(format!("{destination}{} dport {port} dnat to {}:{target}", protocol_name(*protocol), sandbox.gateway?))
+    })
+}
+
+/// The chain that translates published ports.
+pub const PORTS: &str = "ports";

@@ -1,0 +1,195 @@
+//! The runtime's `config.json` (OCI Runtime Specification 1.0.2), with the isolation of Docker's default.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::seccomp::Profile;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Config {
+    pub oci_version: &'static str,
+    pub root: Root,
+    pub hostname: String,
+    pub process: Process,
+    pub mounts: Vec<Mount>,
+    pub linux: Linux,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Root {
+    pub path: &'static str,
+    pub readonly: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Process {
+    pub terminal: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console_size: Option<ConsoleSize>,
+    pub user: User,
+    pub args: Vec<String>,
+    pub env: Vec<String>,
+    pub cwd: PathBuf,
+    pub capabilities: Capabilities,
+    pub rlimits: Vec<Rlimit>,
+    pub no_new_privileges: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oom_score_adj: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apparmor_profile: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ConsoleSize {
+    pub height: u16,
+    pub width: u16,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct User {
+    pub uid: u32,
+    pub gid: u32,
+    pub additional_gids: Vec<u32>,
+}
+
+/// None is inheritable or ambient, so a user other than root loses them when its program starts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Capabilities {
+    pub bounding: BTreeSet<String>,
+    pub permitted: BTreeSet<String>,
+    pub effective: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Rlimit {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub soft: u64,
+    pub hard: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Mount {
+    pub destination: PathBuf,
+    #[serde(rename = "type")]
+    pub kind: &'static str,
+    pub source: PathBuf,
+    pub options: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Linux {
+    pub sysctl: BTreeMap<String, String>,
+    pub rootfs_propagation: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seccomp: Option<Profile>,
+    namespaces: Vec<Namespace>,
+    cgroups_path: PathBuf,
+    resources: Resources,
+    masked_paths: Vec<String>,
+    readonly_paths: [&'static str; 5],
+}
+
+#[derive(Debug, Serialize)]
+struct Namespace {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<PathBuf>,
+}
+
+/// The shim writes the limits itself, so that it can say which the kernel lacks.
+#[derive(Debug, Serialize)]
+struct Resources {
+    devices: [DeviceRule; 1],
+}
+
+#[derive(Debug, Serialize)]
+struct DeviceRule {
+    allow: bool,
+    access: &'static str,
+}
+
+impl Mount {
+    /// `options` are separated by commas.
+    pub fn new(kind: &'static str, destination: impl Into<PathBuf>, options: &str) -> Self {
+        Self {
+            destination: destination.into(),
+            kind,
+            source: kind.into(),
+            options: options.split(',').map(str::to_owned).collect(),
+        }
+    }
+
+    pub fn bind(source: impl Into<PathBuf>, destination: impl Into<PathBuf>, read_only: bool) -> Self {
+        Self {
+            source: source.into(),
+            ..Self::new("bind", destination, if read_only { "rbind,rprivate,ro" } else { "rbind,rprivate" })
+        }
+    }
+
+    /// The file systems of the kernel that every container has.
+    pub fn standard() -> Vec<Self> {
+        vec![
+            Self::new("proc", "/proc", "nosuid,noexec,nodev"),
+            Self::new("tmpfs", "/dev", "nosuid,strictatime,mode=755,size=65536k"),
+            Self::new("devpts", "/dev/pts", "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620,gid=5"),
+            Self::new("sysfs", "/sys", "nosuid,noexec,nodev,ro"),
+            Self::new("cgroup", "/sys/fs/cgroup", "nosuid,noexec,nodev,ro"),
+            Self::new("mqueue", "/dev/mqueue", "nosuid,noexec,nodev"),
+            Self::new("tmpfs", "/dev/shm", "nosuid,noexec,nodev,mode=1777,size=65536k"),
+        ]
+    }
+}
+
+impl Linux {
+    /// Without a `network` namespace the container is on the host's network.
+    pub fn new(cgroup: &Path, network: Option<&Path>) -> Self {
+        let has_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+        let own = ["mount", "pid", "ipc", "uts"].into_iter().chain(has_cgroup_v2.then_some("cgroup"));
+        let joined = network.map(|path| Namespace { kind: "network", path: Some(path.to_owned()) });
+        let throttles = (0..).map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
+        let sysctl = NETWORK_SYSCTLS.into_iter().filter(|_| network.is_some());
+        Self {
+            sysctl: sysctl.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            rootfs_propagation: "rprivate",
+            seccomp: None,
+            namespaces: own.map(|kind| Namespace { kind, path: None }).chain(joined).collect(),
+            cgroups_path: cgroup.to_owned(),
+            // The runtime adds null, zero, random and terminals. A container may create device files, so this rule alone
+            // keeps it off the disks.
+            resources: Resources { devices: [DeviceRule { allow: false, access: "rwm" }] },
+            masked_paths: MASKED
+                .map(str::to_owned)
+                .into_iter()
+                .chain(throttles.take_while(|it| Path::new(it).exists()))
+                .collect(),
+            readonly_paths: ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"],
+        }
+    }
+}
+
+pub const VERSION: &str = "1.0.2";
+/// Every user may listen on low ports, and may ping.
+const NETWORK_SYSCTLS: [(&str, &str); 2] =
+    [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
+const MASKED: [&str; 12] = [
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/devices/virtual/powercap",
+    "/sys/firmware",
+];

@@ -1,0 +1,181 @@
+//! The launcher: builds the bundle in its working directory from the plan there, and executes the runtime.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, absolute};
+use std::process::Command;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTIME_STATE};
+use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
+use super::paths::{cannot, read_below};
+use super::seccomp::Profile;
+use super::{apparmor, capabilities, mounts, runtime, terminal};
+use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
+use crate::worker::executor::container::Description;
+use crate::worker::linux::user::Accounts;
+
+/// The container inherits this process's standard output and standard error.
+pub fn run(cgroup: &Path) -> Result<Infallible, String> {
+    let plan = Bundle(Path::new(".")).plan().map_err(cannot("read its plan"))?;
+    let mut command = command(&plan).map_err(cannot("prepare its input and output"))?;
+    let config = configure(&plan, cgroup)?;
+    let write = || {
+        if let Some(check) = &plan.health_check {
+            let probe = Process { args: check.argv.clone(), terminal: false, ..config.process.clone() };
+            fs::write(PROBE, serde_json::to_vec(&probe)?)?;
+        }
+        fs::write(CONFIG, serde_json::to_vec(&config)?)
+    };
+    write().map_err(cannot("write its configuration"))?;
+    Err(cannot(&format!("run {}", plan.runtime.display()))(command.exec()))
+}
+
+fn command(plan: &Plan) -> io::Result<Command> {
+    let mut command = Command::new(&plan.runtime);
+    command.arg("--root").arg(absolute(RUNTIME_STATE)?).arg("--log").arg(absolute(RUNTIME_LOG)?);
+    command.args(["--log-format", "json", "run", "--detach", "--pid-file"]).arg(absolute(PID)?);
+    if plan.description.tty {
+        command.args(["--console-socket", terminal::start_relay()?]);
+    } else if plan.description.open_stdin {
+        // The container holds both ends, so its input never ends.
+        rustix::fs::mkfifoat(rustix::fs::CWD, "stdin", rustix::fs::Mode::RWXU)?;
+        command.stdin(File::options().read(true).write(true).open("stdin")?);
+    }
+    command.arg(plan.task.to_string());
+    Ok(command)
+}
+
+fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
+    let Description {
+        entrypoint,
+        args,
+        hostname,
+        env,
+        dir,
+        user,
+        groups,
+        privileges,
+        init,
+        tty,
+        read_only,
+        mounts,
+        file_targets,
+        sysctls,
+        capability_add,
+        capability_drop,
+        ulimits,
+        oom_score_adj,
+        // The daemon has applied these.
+        image: _,
+        labels: _,
+        hosts: _,
+        dns: _,
+        // The shim and `command` apply these.
+        stop_signal: _,
+        stop_grace_ms: _,
+        limits: _,
+        log_driver: _,
+        open_stdin: _,
+    } = plan.description.clone();
+    let available = rustix::thread::capabilities(None).map_err(cannot("read the shim's capabilities"))?.permitted;
+    let capabilities = capabilities::resolve(&capability_add, &capability_drop, available)?;
+    let mut mounts = mounts::prepare(plan, &mounts)?;
+    let files = file_targets.iter().enumerate();
+    mounts.extend(
+        files.filter_map(|(index, target)| {
+            Some(Mount::bind(plan.files.as_ref()?.join(index.to_string()), target, true))
+        }),
+    );
+    let mut args = [entrypoint, args].concat();
+    if init == Some(true) {
+        mounts.push(Mount::bind(runtime::init_program()?, INIT, true));
+        args.splice(..0, [INIT.to_owned(), "--".to_owned()]);
+    }
+    let mut linux = Linux::new(cgroup, plan.network.namespace.as_deref());
+    linux.sysctl.extend(sysctls);
+    linux.seccomp = seccomp(&privileges, &capabilities)?;
+    linux.rootfs_propagation = mounts::root_propagation(&mounts).unwrap_or(linux.rootfs_propagation);
+    let profile = if privileges.apparmor == Some(Apparmor::Disabled) { None } else { apparmor::load()? };
+    let process = Process {
+        terminal: tty,
+        console_size: None,
+        user: resolve_user(Path::new(ROOTFS), &user, &groups)?,
+        args,
+        // The runtime adds the user's `HOME`.
+        env,
+        cwd: Path::new("/").join(dir),
+        capabilities: Capabilities {
+            bounding: capabilities.clone(),
+            permitted: capabilities.clone(),
+            effective: capabilities,
+        },
+        rlimits: rlimits(&ulimits),
+        no_new_privileges: privileges.no_new_privileges,
+        oom_score_adj: Some(oom_score_adj).filter(|score| *score != 0),
+        apparmor_profile: profile.map(str::to_owned),
+    };
+    let mounts = with_standard(plan, mounts).map_err(cannot("write its hosts and resolv.conf"))?;
+    Ok(Config {
+        oci_version: config::VERSION,
+        root: Root { path: ROOTFS, readonly: read_only },
+        hostname,
+        process,
+        mounts,
+        linux,
+    })
+}
+
+/// `USER` or `USER:GROUP` by the accounts of the file system at `root`.
+pub fn resolve_user(root: &Path, user: &str, groups: &[String]) -> Result<User, String> {
+    let accounts = Accounts::of_image(read_below(root, "/etc/passwd"), read_below(root, "/etc/group"));
+    let found = accounts.credentials(user, groups)?;
+    Ok(User { uid: found.uid, gid: found.gid, additional_gids: found.groups.unwrap_or_default() })
+}
+
+fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> Result<Option<Profile>, String> {
+    match &privileges.seccomp {
+        None | Some(Seccomp::Default) => Ok(Some(Profile::standard(capabilities))),
+        Some(Seccomp::Custom(json)) => Profile::custom(json, capabilities, runtime::kernel_version()).map(Some),
+        Some(Seccomp::Unconfined) => Ok(None),
+    }
+}
+
+/// Adds the mounts that every container has, unless the spec has its own there. Each comes after those that it lies in.
+fn with_standard(plan: &Plan, own: Vec<Mount>) -> io::Result<Vec<Mount>> {
+    let (mut all, hostname) = (Mount::standard(), format!("{}\n", plan.description.hostname));
+    for (name, text) in
+        [("hosts", &plan.network.hosts), ("hostname", &hostname), ("resolv.conf", &plan.network.resolv_conf)]
+    {
+        fs::write(name, text)?;
+        all.push(Mount::bind(absolute(name)?, Path::new("/etc").join(name), plan.description.read_only));
+    }
+    let has_own = |path: &Path| own.iter().any(|mount| mount.destination == path);
+    all.retain(|it| !(has_own(&it.destination) || it.destination.starts_with("/dev") && has_own(Path::new("/dev"))));
+    all.extend(own);
+    all.sort_by_key(|mount| mount.destination.components().count());
+    Ok(all)
+}
+
+/// Images count on many open files, as Docker gives them. The other limits are those of a process task.
+fn rlimits(ulimits: &[Ulimit]) -> Vec<Rlimit> {
+    let open_files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(MAX_OPEN_FILES);
+    let mut limits = vec![Rlimit { kind: "RLIMIT_NOFILE".to_owned(), soft: open_files, hard: open_files }];
+    for Ulimit { name, soft, hard } in ulimits {
+        let kind = format!("RLIMIT_{}", name.to_ascii_uppercase());
+        // A negative number means no limit.
+        let [soft, hard] = [*soft, *hard].map(|value| value.try_into().unwrap_or(u64::MAX));
+        limits.retain(|limit| limit.kind != kind);
+        limits.push(Rlimit { kind, soft, hard });
+    }
+    limits
+}
+
+/// Where Docker has it.
+const INIT: &str = "/sbin/docker-init";
+/// Some programs allocate or loop by this limit, and hang if it is a billion.
+const MAX_OPEN_FILES: u64 = 1 << 20;

@@ -1,0 +1,44 @@
+//! Builds containers from unpacked images, and starts them with an installed OCI runtime.
+//!
+//! The work needs root and may block, so it runs in short-lived children of the shim (`helper`). The launcher of a
+//! container mounts in a mount namespace of its own, and then executes the runtime. The runtime leaves the container's first
+//! process to the shim, and exits.
+//!
+//! Not here: images (`image`), networks (`network`), and the life of a task (`shim`).
+//!
+//! Invariants: nothing is mounted in the host's namespace, so no mount outlives its container. A path that an image or a
+//! volume controls is resolved only below its root.
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `bundle` | the files of one container, and the plan that it is built from |
+//! | `paths` | opens and reads below a root that is not trusted |
+//! | `capabilities` | the capabilities of a container |
+//! | `syscalls` | the allowed system calls |
+//! | `seccomp` | the default filter, and Docker's format of profiles |
+//! | `apparmor` | the default profile |
+//! | `config` | the runtime's `config.json` |
+//! | `runtime` | chooses crun or runc |
+//! | `volumes` | named volumes, and the options of the `local` driver |
+//! | `mounts` | the root file system, and what is mounted into it |
+//! | `terminal` | the terminal of a container |
+//! | `launch` | **starts a container** |
+//! | `exec` | runs a further program in a container |
+//! | `helper` | the entry of those children, and the jobs that the daemon gives them |
+
+pub mod apparmor;
+pub mod bundle;
+pub mod capabilities;
+mod config;
+pub mod exec;
+pub mod helper;
+mod launch;
+mod mounts;
+mod paths;
+pub mod runtime;
+mod seccomp;
+mod syscalls;
+mod terminal;
+pub mod volumes;

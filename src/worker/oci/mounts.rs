@@ -1,0 +1,191 @@
+//! Mounts the root file system of a container, and prepares what the runtime mounts into it.
+//!
+//! The caller is a launcher, whose working directory is the bundle.
+
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::CWD;
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
+
+use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITABLE};
+use super::paths::{cannot, open_below, path_of};
+use super::volumes::{self, Volumes};
+use super::{config, runtime};
+use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, VolumeOptions};
+use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
+use crate::worker::image::layer_dir;
+use crate::worker::linux::spawn;
+
+/// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
+pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, String> {
+    let failed = |mount: &Mount, why| format!("mount {}: {why}", mount.target);
+    // A copy that is made now stays a peer of the host's mount, when all others stop propagating.
+    let mut shared = BTreeMap::new();
+    for (index, mount) in
+        mounts.iter().enumerate().filter(|(_, it)| !(is_docker_socket(it) && plan.api_socket.is_some()))
+    {
+        if let MountKind::Bind(options) = &mount.kind {
+            shared.extend(
+                open_source(&mount.source, options).map_err(|why| failed(mount, why))?.map(|tree| (index, tree)),
+            );
+        }
+    }
+    spawn::unshare_mounts().map_err(cannot("create a mount namespace"))?;
+    rustix::mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM)
+        .map_err(cannot("create a mount namespace"))?;
+    mount_root(plan).map_err(|error| {
+        let is_unsupported = matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NODEV));
+        let hint = "; it needs overlayfs, and a data directory on a local file system such as ext4, XFS or Btrfs";
+        cannot("mount the image")(error) + if is_unsupported { hint } else { "" }
+    })?;
+    let mut convert = |index: usize, mount: &Mount| match (&mount.kind, &plan.api_socket) {
+        (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, mount.read_only)),
+        (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).map_err(cannot("share it")),
+        (MountKind::Volume(options), _) => {
+            Ok(config::Mount::bind(volume(index, mount, options)?, &mount.target, mount.read_only))
+        }
+        (MountKind::Tmpfs(options), _) => Ok(config::Mount::new(
+            "tmpfs",
+            &mount.target,
+            &format!("noexec,nosuid,nodev,{}", tmpfs_options(mount, options)),
+        )),
+        (MountKind::Npipe | MountKind::Cluster, _) => Err("its type is not supported".to_owned()),
+    };
+    mounts.iter().enumerate().map(|(index, mount)| convert(index, mount).map_err(|why| failed(mount, why))).collect()
+}
+
+/// A bind mount propagates no further than the container's root does.
+pub fn root_propagation(mounts: &[config::Mount]) -> Option<&'static str> {
+    let is_used = |word: &&str| mounts.iter().flat_map(|mount| &mount.options).any(|it| it == word || *it == word[1..]);
+    ["rshared", "rslave"].into_iter().find(is_used)
+}
+
+fn mount_root(plan: &Plan) -> io::Result<()> {
+    let (upper, work, empty) = (format!("{WRITABLE}/upper"), format!("{WRITABLE}/work"), format!("{WRITABLE}/empty"));
+    [&upper, &work, &empty, ROOTFS].into_iter().try_for_each(fs::create_dir_all)?;
+    // Mount options end at 4 KiB, which 128 layers fit into only as descriptors.
+    let layers = plan.layers.iter().rev().map(|layer| layer_dir(&Path::new(DATA_DIR).join(IMAGES_DIR), layer));
+    let layers =
+        layers.chain(plan.layers.is_empty().then(|| empty.into())).map(|dir| File::open(dir).map(OwnedFd::from));
+    let layers = layers.collect::<io::Result<Vec<_>>>()?;
+    // The upper directory is the container's `/`.
+    let top = fs::metadata(path_of(&layers[0]))?;
+    std::os::unix::fs::chown(&upper, Some(top.uid()), Some(top.gid()))?;
+    fs::set_permissions(&upper, top.permissions())?;
+    // Many programs look for this file to learn that they are in a container.
+    File::create(Path::new(&upper).join(".dockerenv"))?;
+    let lower = Vec::from_iter(layers.iter().map(|layer| path_of(layer).display().to_string())).join(":");
+    // Without `volatile`, the end of each container would sync the whole disk.
+    let volatile = if runtime::kernel_version() >= (5, 10) { ",volatile" } else { "" };
+    let options = CString::new(format!("lowerdir={lower},upperdir={upper},workdir={work},index=off{volatile}"))?;
+    rustix::mount::mount("overlay", ROOTFS, "overlay", MountFlags::empty(), options.as_c_str())?;
+    // Docker adds this link, so images lack it. One that has its own keeps that.
+    let _ =
+        open_below(Path::new(ROOTFS), Path::new("/etc")).map(|etc| rustix::fs::symlinkat("/proc/mounts", etc, "mtab"));
+    Ok(())
+}
+
+/// Checks or creates the source of a bind mount. Returns a copy of its mounts if they must propagate back to the host.
+fn open_source(source: &str, options: &BindOptions) -> Result<Option<OwnedFd>, String> {
+    match fs::metadata(source) {
+        _ if !source.starts_with('/') => return Err(format!("the source {source:?} is not an absolute path")),
+        Err(_) if options.create_mountpoint => {
+            fs::create_dir_all(source).map_err(cannot(&format!("create {source}")))?
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(format!("bind source path does not exist: {source}"));
+        }
+        Err(error) => return Err(cannot(&format!("use {source}"))(error)),
+        Ok(_) => {}
+    }
+    let is_shared = matches!(options.propagation, MountPropagation::Shared | MountPropagation::Rshared)
+        && Path::new(source).is_dir();
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
+    is_shared.then(|| rustix::mount::open_tree(CWD, source, flags)).transpose().map_err(cannot("share it"))
+}
+
+fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<OwnedFd>) -> io::Result<config::Mount> {
+    let mut source = PathBuf::from(&mount.source);
+    if let Some(tree) = shared {
+        source = own_directory("mounts", index)?;
+        rustix::mount::move_mount(tree, "", CWD, &source, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    }
+    // A private copy of the host's root would keep every file system and namespace that the host unmounts later.
+    let holds_host_mounts = ["/", "/run", "/var/run"].iter().any(|path| source == Path::new(path));
+    let propagation = match options.propagation {
+        MountPropagation::Rprivate if holds_host_mounts => "rslave",
+        MountPropagation::Rprivate => "rprivate",
+        MountPropagation::Private => "private",
+        MountPropagation::Rshared => "rshared",
+        MountPropagation::Shared => "shared",
+        MountPropagation::Rslave => "rslave",
+        MountPropagation::Slave => "slave",
+    };
+    let is_deep =
+        options.read_only_force_recursive || !options.read_only_non_recursive && runtime::kernel_version() >= (5, 12);
+    let access = match (mount.read_only, is_deep) {
+        (false, _) => "",
+        (true, false) => ",ro",
+        (true, true) => ",ro,rro",
+    };
+    let kind = if options.non_recursive { "bind" } else { "rbind" };
+    Ok(config::Mount { source, ..config::Mount::new("bind", &mount.target, &format!("{kind},{propagation}{access}")) })
+}
+
+/// Returns the path that has the volume's contents.
+fn volume(index: usize, mount: &Mount, wanted: &VolumeOptions) -> Result<PathBuf, String> {
+    let (all, name) = (Volumes::of(Path::new(DATA_DIR)), &mount.source);
+    let named = (!name.is_empty()).then(|| all.open(name, wanted)).transpose()?;
+    let options =
+        named.as_ref().map_or_else(|| volumes::options_of(wanted), |(volume, _)| Ok(volume.options.clone()))?;
+    let (contents, staging) = match (&named, options.is_empty()) {
+        (Some(_), true) => {
+            let dir = all.dir(name)?;
+            (
+                fs::create_dir_all(dir.join(volumes::DATA)).and_then(|()| dir.join(volumes::DATA).canonicalize()),
+                Some(dir.join("_copy")),
+            )
+        }
+        _ => (own_directory(ANONYMOUS_VOLUMES, index), None),
+    };
+    let contents = contents.map_err(cannot("create the volume"))?;
+    if !options.is_empty() {
+        volumes::mount(&options, &contents)?;
+    }
+    if !wanted.subpath.is_empty() {
+        return subpath(index, &contents, &wanted.subpath)
+            .map_err(cannot(&format!("use the subpath {}", wanted.subpath)));
+    }
+    // No process runs in the image yet, so the path stays what it was resolved to.
+    if !wanted.no_copy
+        && let Ok(source) = open_below(Path::new(ROOTFS), Path::new(&mount.target))
+    {
+        let copied =
+            fs::read_link(path_of(&source)).and_then(|source| volumes::copy_up(&source, &contents, staging.as_deref()));
+        copied.map_err(cannot("copy the image's files into the empty volume (volume-nocopy skips that)"))?;
+    }
+    Ok(contents)
+}
+
+/// Mounts it by its descriptor, because another container may change the volume's links at any time.
+fn subpath(index: usize, volume: &Path, path: &str) -> io::Result<PathBuf> {
+    let (found, mut point) = (open_below(volume, Path::new(path))?, own_directory("mounts", index)?);
+    if !path_of(&found).is_dir() {
+        point.push("file");
+        File::create(&point)?;
+    }
+    rustix::mount::mount_bind_recursive(path_of(&found), &point)?;
+    Ok(point)
+}
+
+fn own_directory(parent: &str, index: usize) -> io::Result<PathBuf> {
+    let dir = std::path::absolute(format!("{parent}/{index}"))?;
+    fs::create_dir_all(&dir).map(|()| dir)
+}

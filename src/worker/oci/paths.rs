@@ -1,0 +1,63 @@
+//! Opens and reads below the root of an image or a volume, whose symbolic links are not trusted.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
+
+use crate::base::sys::error::describe;
+
+/// Resolves `path` as if `root` were `/`. The descriptor only names the file, so no device or FIFO is opened.
+pub fn open_below(root: &Path, path: &Path) -> io::Result<OwnedFd> {
+    let (root, resolve) = (File::open(root)?, ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS);
+    let open = || rustix::fs::openat2(&root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve);
+    // The kernel asks for a retry if any mount or rename on the machine coincides with a `..`.
+    let mut attempts = std::iter::repeat_with(open).take(100);
+    Ok(attempts.find(|opened| !matches!(opened, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN))?)
+}
+
+/// A path that leads to an open file.
+pub fn path_of(descriptor: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
+}
+
+/// The beginning of a regular file; empty if there is none.
+pub fn read_below(root: &Path, path: &str) -> String {
+    let read = || {
+        let (found, mut bytes) = (open_below(root, Path::new(path))?, Vec::new());
+        if fs::metadata(path_of(&found))?.is_file() {
+            File::open(path_of(&found))?.take(MAX_TEXT_BYTES).read_to_end(&mut bytes)?;
+        }
+        io::Result::Ok(bytes)
+    };
+    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
+}
+
+/// Turns an error into `cannot ATTEMPT: why`.
+pub fn cannot<E: Into<io::Error>>(attempt: &str) -> impl Fn(E) -> String {
+    move |error| format!("cannot {attempt}: {}", describe(&error.into()))
+}
+
+const MAX_TEXT_BYTES: u64 = 16 << 20;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_does_not_lead_out_of_the_root_and_a_fifo_is_not_opened() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("root");
+        fs::create_dir(&root).unwrap();
+        fs::write(dir.path().join("file"), "outside").unwrap();
+        fs::write(root.join("file"), "inside").unwrap();
+        std::os::unix::fs::symlink("../file", root.join("up")).unwrap();
+        std::os::unix::fs::symlink(dir.path().join("file"), root.join("absolute")).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, root.join("fifo"), Mode::RWXU).unwrap();
+        assert_eq!(["/up", "/absolute", "/fifo"].map(|path| read_below(&root, path)), ["inside", "", ""]);
+    }
+}

@@ -1,0 +1,105 @@
+//! Chooses the OCI runtime: crun if it can start a container on this machine, else runc.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use rustix::mount::{MountFlags, MountPropagationFlags};
+
+use super::bundle::{Bundle, CONFIG, ROOTFS, RUNTIME_STATE};
+use super::config::{self, Config, Linux, Mount, Process, Root};
+use super::paths::cannot;
+use crate::worker::linux::{programs, spawn};
+
+/// The runtime that is tried first.
+pub fn installed() -> Option<PathBuf> {
+    programs::find("crun").or_else(|_| programs::find("runc")).ok()
+}
+
+/// Says what this machine lacks to run containers, and which package has it.
+pub fn check_requirements() -> Result<(), String> {
+    if !rustix::process::geteuid().is_root() {
+        return Err("built-in containers need root".to_owned());
+    }
+    installed().ok_or("built-in containers need a runtime: install the package crun or runc")?;
+    for (program, package) in [("ip", "iproute2"), ("nft", "nftables")] {
+        programs::find(program)
+            .map_err(|_| format!("built-in containers need `{program}`: install the package {package}"))?;
+    }
+    // For `openat2`.
+    if kernel_version() < (5, 6) {
+        return Err("built-in containers need Linux 5.6 or newer".to_owned());
+    }
+    Ok(())
+}
+
+pub fn kernel_version() -> (u32, u32) {
+    super::seccomp::version(&rustix::system::uname().release().to_string_lossy())
+}
+
+/// The static program that `--init` puts in front of a container's command.
+pub fn init_program() -> Result<PathBuf, String> {
+    let found = ["tini-static", "catatonit", "docker-init"].into_iter().find_map(|name| programs::find(name).ok());
+    found.ok_or_else(|| "--init needs the package catatonit or tini on the node".to_owned())
+}
+
+/// For a helper process in a bundle. The runtime makes sure that the pid is still the container's.
+pub fn kill(signal: i32) -> Result<(), String> {
+    let run = || {
+        let plan = Bundle(Path::new(".")).plan()?;
+        let mut command = Command::new(plan.runtime);
+        command.arg("--root").arg(std::path::absolute(RUNTIME_STATE)?);
+        let output =
+            command.args(["kill", &plan.task.to_string(), &signal.to_string()]).stdin(Stdio::null()).output()?;
+        succeeded(&output)
+    };
+    run().map_err(cannot("send the signal"))
+}
+
+/// For a helper process in the shim's directory. crun refuses some layouts of cgroups.
+pub fn choose() -> Result<PathBuf, String> {
+    check_requirements()?;
+    let runc = programs::find("runc");
+    let Ok(crun) = programs::find("crun") else { return runc.map_err(|error| error.to_string()) };
+    match try_start(&crun) {
+        Ok(()) => Ok(crun),
+        Err(error) => {
+            runc.map_err(|_| format!("crun cannot start a container on this node: {error}; install the package runc"))
+        }
+    }
+}
+
+/// Runs the runtime's own `--version` in a container whose root is the host's.
+fn try_start(runtime: &Path) -> io::Result<()> {
+    spawn::unshare_mounts()?;
+    rustix::mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)?;
+    // Only this process sees the tmpfs, so the trial leaves no file and needs no free space.
+    rustix::mount::mount("trial", "tasks", "tmpfs", MountFlags::empty(), None)?;
+    std::env::set_current_dir("tasks")?;
+    fs::create_dir(ROOTFS)?;
+    rustix::mount::mount_bind_recursive("/", ROOTFS)?;
+    let (name, args) =
+        (format!("skep-trial-{}", std::process::id()), vec![runtime.display().to_string(), "--version".to_owned()]);
+    let config = Config {
+        oci_version: config::VERSION,
+        root: Root { path: ROOTFS, readonly: true },
+        hostname: "trial".to_owned(),
+        process: Process { args, cwd: "/".into(), ..Process::default() },
+        // `/proc` and `/dev`. A second sysfs cannot be mounted on top of the host's.
+        mounts: Mount::standard().into_iter().take(3).collect(),
+        linux: Linux::new(&Path::new("/").join(&name), None),
+    };
+    fs::write(CONFIG, serde_json::to_vec(&config)?)?;
+    let state = std::path::absolute("state")?;
+    let output = Command::new(runtime).arg("--root").arg(state).args(["run", &name]).stdin(Stdio::null()).output()?;
+    succeeded(&output)
+}
+
+fn succeeded(output: &Output) -> io::Result<()> {
+    output
+        .status
+        .success()
+        .then_some(())
+        .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
+}

@@ -1,0 +1,287 @@
+//! The named volumes of built-in containers.
+//!
+//! ```text
+//! <data-dir>/volumes/NAME/  volume.json  labels and options
+//!                           _data/       the contents, unless the options name another file system
+//! ```
+//!
+//! Only [`Volumes::discard`] leads to the deletion of a volume's contents.
+
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::net::ToSocketAddrs as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::mount::MountFlags;
+use serde::{Deserialize, Serialize};
+
+use super::bundle::VOLUMES_DIR;
+use super::paths::cannot;
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
+use crate::base::sys::time::wall_ms;
+use crate::base::sys::tree;
+use crate::base::types::object::VolumeOptions;
+use crate::worker::executor::volumes::difference;
+use crate::worker::linux::programs;
+
+/// The file of a volume. A new field needs a default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Volume {
+    pub created_ms: u64,
+    pub labels: BTreeMap<String, String>,
+    pub options: BTreeMap<String, String>,
+}
+
+/// The directory of the volumes.
+#[derive(Clone, Debug)]
+pub struct Volumes(PathBuf);
+
+impl Volumes {
+    pub fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join(VOLUMES_DIR))
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let mut names = Vec::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok()));
+        names.retain(|name| self.dir(name).is_ok());
+        names.sort();
+        names
+    }
+
+    /// Takes the names that Docker takes, so no name is a path.
+    pub fn dir(&self, name: &str) -> Result<PathBuf, String> {
+        let is_valid = name.len() <= 255
+            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+        let hint = "use letters, digits and `_.-`, or `type=bind` for a path";
+        is_valid.then(|| self.0.join(name)).ok_or_else(|| format!("{name:.80?} is no name for a volume: {hint}"))
+    }
+
+    /// Where the contents of a volume without options are.
+    pub fn contents(&self, name: &str) -> Option<PathBuf> {
+        self.dir(name).ok().map(|dir| dir.join(DATA))
+    }
+
+    /// `None` if there is no such volume. A directory that an operator has put there is a volume without options.
+    pub fn find(&self, name: &str) -> Result<Option<Volume>, String> {
+        let dir = self.dir(name)?;
+        match fs::read(dir.join(FILE)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(dir.join(DATA).exists().then(Volume::default)),
+            read => read.map_err(cannot(&format!("read {}", dir.join(FILE).display()))),
+        }
+    }
+
+    /// Finds or creates a volume. Other launchers wait for it until the returned file is dropped.
+    pub fn open(&self, name: &str, wanted: &VolumeOptions) -> Result<(Volume, File), String> {
+        let (dir, attempt) = (self.dir(name)?, format!("create volume {name}"));
+        let lock = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+            let lock = File::open(&dir)?;
+            rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive)?;
+            io::Result::Ok(lock)
+        };
+        let (lock, options) = (lock().map_err(cannot(&attempt))?, options_of(wanted)?);
+        let volume = match self.find(name)? {
+            Some(found) if options.is_empty() || options == found.options => found,
+            Some(found) => {
+                let (has, wants) = difference(&found.options, &options);
+                return Err(format!(
+                    "volume {name} exists on the node with {has}, and the service asks for {wants}; give the volume a \
+                     new name, or delete the directory {VOLUMES_DIR}/{name} in the node's data directory, with any data in it"
+                ));
+            }
+            None => {
+                let volume = Volume { created_ms: wall_ms(), labels: wanted.labels.clone(), options };
+                self.create(&dir, &volume).map_err(cannot(&attempt))?;
+                volume
+            }
+        };
+        Ok((volume, lock))
+    }
+
+    /// Takes a volume's name away, which needs no capabilities. [`Self::delete_discarded`] then deletes it.
+    pub fn discard(&self, name: &str) -> Result<(), String> {
+        let discarded = self.0.join(format!("{DISCARDED}{:016x}", OsEntropy.next_u64()));
+        fs::rename(self.dir(name)?, discarded).map_err(cannot(&format!("remove volume {name}")))
+    }
+
+    pub fn delete_discarded(&self) -> Result<(), String> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let mut discarded = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DISCARDED));
+        discarded
+            .try_for_each(|entry| tree::remove(&entry.path()).map(drop))
+            .map_err(cannot("delete the volume's data"))
+    }
+
+    /// Durable, because a database that syncs its files does not sync the directories above them.
+    fn create(&self, dir: &Path, volume: &Volume) -> io::Result<()> {
+        let temporary = dir.join(FILE).with_extension("new");
+        let mut file = File::create(&temporary)?;
+        file.write_all(&serde_json::to_vec(volume)?)?;
+        file.sync_all()?;
+        fs::rename(temporary, dir.join(FILE))?;
+        fs::create_dir(dir.join(DATA))?;
+        [dir, &self.0, &self.0.join("..")].iter().try_for_each(|dir| File::open(dir)?.sync_all())
+    }
+}
+
+/// The options of the `local` driver, which is the only one.
+pub fn options_of(volume: &VolumeOptions) -> Result<BTreeMap<String, String>, String> {
+    let driver = volume.driver.clone().unwrap_or_default();
+    if !["", "local"].contains(&driver.name.as_str()) {
+        return Err(format!("the volume driver {:.80} is a plugin, which needs a node with Docker", driver.name));
+    }
+    if let Some(key) = driver.options.keys().find(|key| !["type", "device", "o"].contains(&key.as_str())) {
+        return Err(format!("the local volume driver has no option {key:.40?}; it takes type, device and o"));
+    }
+    match ["type", "device"].into_iter().find(|key| !driver.options.is_empty() && !driver.options.contains_key(*key)) {
+        Some(key) => Err(format!("the options of a volume need `{key}` too")),
+        None => Ok(driver.options),
+    }
+}
+
+/// Mounts the file system that a volume's options name. An error leaves out `o`, which may hold a password.
+pub fn mount(options: &BTreeMap<String, String>, target: &Path) -> Result<(), String> {
+    let [kind, device, words] = ["type", "device", "o"].map(|key| options.get(key).map_or("", String::as_str));
+    let (flags, data) = mount_arguments(kind, device, words, |host| {
+        let mut addresses =
+            (host.trim_matches(['[', ']']), 0).to_socket_addrs().map_err(cannot(&format!("resolve {host:.80}")))?;
+        addresses.next().map(|address| address.ip().to_string()).ok_or_else(|| format!("{host:.80} has no address"))
+    })?;
+    let mount = || {
+        rustix::mount::mount(device, target, kind, flags, CString::new(data)?.as_c_str())?;
+        // A new bind mount ignores all other flags.
+        if flags.contains(MountFlags::BIND) && !(flags - MountFlags::BIND - MountFlags::REC).is_empty() {
+            rustix::mount::mount_remount(target, flags, "")?;
+        }
+        io::Result::Ok(())
+    };
+    mount().map_err(cannot(&format!("mount {device:.200} as {kind:.40}")))
+}
+
+/// Splits `o` into flags and data. The kernel resolves no host names, so `addr` must become an address.
+fn mount_arguments(
+    kind: &str,
+    device: &str,
+    words: &str,
+    resolve: impl Fn(&str) -> Result<String, String>,
+) -> Result<(MountFlags, String), String> {
+    let (mut flags, mut data) = (MountFlags::empty(), Vec::new());
+    let mut server = match kind {
+        "nfs" | "nfs4" => device.split_once(":/").map(|(host, _)| host),
+        "cifs" | "smb3" => device.strip_prefix("//").and_then(|rest| rest.split('/').next()),
+        _ => None,
+    };
+    // An empty word stays: CIFS writes a comma in a password as two.
+    for word in words.split_terminator(',').filter(|word| !DEFAULT_WORDS.contains(word)) {
+        match (FLAGS.iter().find(|(name, _)| *name == word), word.strip_prefix("addr=")) {
+            (Some((_, flag)), _) => flags |= *flag,
+            (None, Some(host)) => server = Some(host),
+            (None, None) => data.push(word.to_owned()),
+        }
+    }
+    data.extend(
+        server.filter(|host| !host.is_empty()).map(resolve).transpose()?.map(|address| format!("addr={address}")),
+    );
+    Ok((flags, data.join(",")))
+}
+
+/// Gives an empty volume the files, the owner and the mode of the image's directory `source`.
+///
+/// With `staging`, a path on the volume's file system, a copy that is cut short leaves the volume empty.
+pub fn copy_up(source: &Path, volume: &Path, staging: Option<&Path>) -> io::Result<()> {
+    let is_empty = |dir| fs::read_dir(dir).map(|mut entries| entries.next().is_none());
+    let (wanted, found) = (fs::metadata(source)?, fs::metadata(volume)?);
+    if !wanted.is_dir() || !is_empty(volume)? {
+        return Ok(());
+    }
+    // An NFS server may refuse even a change to the same owner.
+    if (wanted.uid(), wanted.gid(), wanted.mode()) != (found.uid(), found.gid(), found.mode()) {
+        std::os::unix::fs::chown(volume, Some(wanted.uid()), Some(wanted.gid()))?;
+        fs::set_permissions(volume, wanted.permissions())?;
+    }
+    if is_empty(source)? {
+        return Ok(());
+    }
+    let Some(staging) = staging else { return copy(source, volume) };
+    tree::remove(staging)?;
+    copy(source, staging).inspect_err(|_| drop(tree::remove(staging)))?;
+    rustix::fs::syncfs(File::open(staging)?)?;
+    // The directory itself stays, because a running container may have mounted it.
+    for entry in fs::read_dir(staging)?.collect::<io::Result<Vec<_>>>()? {
+        fs::rename(entry.path(), volume.join(entry.file_name()))?;
+    }
+    fs::remove_dir(staging)
+}
+
+fn copy(source: &Path, target: &Path) -> io::Result<()> {
+    let output = Command::new(programs::find("cp")?).arg("-a").arg(source.join(".")).arg(target).output()?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    output
+        .status
+        .success()
+        .then_some(())
+        .ok_or_else(|| io::Error::other(message.lines().next().unwrap_or("`cp` was killed")))
+}
+
+pub const DATA: &str = "_data";
+/// No volume's name begins with a dot.
+const DISCARDED: &str = ".discarded-";
+const FILE: &str = "volume.json";
+const DEFAULT_WORDS: [&str; 8] = ["defaults", "rw", "suid", "dev", "exec", "async", "atime", "diratime"];
+const FLAGS: [(&str, MountFlags); 12] = [
+    ("bind", MountFlags::BIND),
+    ("rbind", MountFlags::BIND.union(MountFlags::REC)),
+    ("ro", MountFlags::RDONLY),
+    ("nosuid", MountFlags::NOSUID),
+    ("nodev", MountFlags::NODEV),
+    ("noexec", MountFlags::NOEXEC),
+    ("sync", MountFlags::SYNCHRONOUS),
+    ("dirsync", MountFlags::DIRSYNC),
+    ("noatime", MountFlags::NOATIME),
+    ("nodiratime", MountFlags::NODIRATIME),
+    ("relatime", MountFlags::RELATIME),
+    ("strictatime", MountFlags::STRICTATIME),
+];
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::object::Driver;
+
+    #[test]
+    fn the_server_of_a_network_file_system_becomes_an_address() {
+        let check = |kind, device, words| mount_arguments(kind, device, words, |host| Ok(format!("<{host}>"))).unwrap();
+        assert_eq!(
+            check("nfs", ":/export", "addr=nas,ro,nfsvers=4"),
+            (MountFlags::RDONLY, "nfsvers=4,addr=<nas>".to_owned())
+        );
+        assert_eq!(check("nfs4", "nas:/export", "").1, "addr=<nas>");
+        assert_eq!(check("cifs", "//nas/share", "rw,password=a,,b").1, "password=a,,b,addr=<nas>");
+        assert_eq!(check("none", "/srv", "bind"), (MountFlags::BIND, String::new()));
+    }
+
+    #[test]
+    fn a_volume_keeps_its_options_and_refuses_others_without_showing_a_password() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |name: &str, options: &[(&str, &str)]| {
+            let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let wanted =
+                VolumeOptions { driver: Some(Driver { name: String::new(), options }), ..VolumeOptions::default() };
+            Volumes::of(dir.path()).open(name, &wanted).map(|(volume, _)| volume.options.len())
+        };
+        assert_eq!(open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=one")]), Ok(3));
+        assert_eq!(open("db", &[]), Ok(3));
+        let error = open("db", &[("type", "cifs"), ("device", "//a/b"), ("o", "password=two")]).unwrap_err();
+        assert!(error.contains("o=password=***") && !error.contains("two"), "{error}");
+        assert!(open("../db", &[]).is_err());
+        assert_eq!(Volumes::of(dir.path()).names(), ["db"]);
+    }
+}

@@ -1,0 +1,211 @@
+//! What a built-in container adds to the life of a task.
+//!
+//! The shim starts a launcher (`oci`), which becomes the runtime. When that exits, the container's first process has become a
+//! child of the shim, and is the task's main process from then on.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use mio::Token;
+
+use super::{ADOPTION_POLL, Adoption, Context, Phase, Task, descriptors};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::process::signal_number;
+use crate::worker::executor::health::HealthCheck;
+use crate::worker::executor::spec::DEFAULT_PATH;
+use crate::worker::linux::cgroup::Cgroup;
+use crate::worker::linux::pid_file::{self, Role, Slot};
+use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
+use crate::worker::linux::spawn::{self, Environment};
+use crate::worker::linux::{budget, directories};
+use crate::worker::network::connections::ConnectionScanner;
+use crate::worker::oci::bundle::{Bundle, HELPER_ARGUMENT, OWN_BINARY, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE};
+use crate::worker::oci::helper::DISK_FULL;
+use crate::worker::shim::layout::cannot_write;
+use crate::worker::shim::output::Output;
+use crate::worker::shim::prepare;
+use crate::worker::shim::record::{ContainerRecord, Exit, StopCause};
+use crate::worker::shim::spec::ContainerSpec;
+
+impl Task {
+    pub fn start_container(spec: &ContainerSpec, token: Token, context: &mut Context) -> Self {
+        let mut task = Self::new(spec.plan.task, token, context);
+        task.claim =
+            context.descriptors.claim(descriptors(spec.rotation.is_some(), false, spec.plan.health_check.is_some()));
+        match task.start_launcher(spec) {
+            Ok(launcher) => {
+                context.children.insert(launcher.pid, task.id);
+                task.phase = Phase::Launching { launcher, kill_at: monotonic() + LAUNCH_TIMEOUT };
+            }
+            Err(error) => task.reject(error, context),
+        }
+        task.save();
+        task
+    }
+
+    fn start_launcher(&mut self, spec: &ContainerSpec) -> Result<ProcessId, String> {
+        let (plan, record) = (&spec.plan, &mut self.record);
+        let unwritable = |error| cannot_write("write the task's record", &error);
+        record.container = Some(ContainerRecord {
+            id: plan.container_id.clone(),
+            drain_ms: spec.drain_ms,
+            mounts_api: plan.api_socket.is_some(),
+            ..ContainerRecord::default()
+        });
+        fs::create_dir(&self.dir).and_then(|()| Bundle(&self.dir).save_plan(plan)).map_err(unwritable)?;
+        self.claim.as_ref().ok_or_else(budget::exhausted)?;
+        let variables = [("PATH", DEFAULT_PATH.to_owned()), (TASK_ID_VARIABLE, self.id.to_string())];
+        let variables = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value)));
+        let environment =
+            Environment { variables, dir: fs::canonicalize(&self.dir).map_err(unwritable)?, ..Environment::default() };
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let (runtime, state, id) =
+            (text(&plan.runtime), text(&environment.dir.join(RUNTIME_STATE)), self.id.to_string());
+        let argv = [&runtime, "--root", &state, "exec", "--process", PROBE, &id].map(str::to_owned).into();
+        record.health_check =
+            plan.health_check.clone().map(|check| (HealthCheck { argv, ..check }, environment.clone()));
+        (record.stop_signal, record.stop_grace_ms) =
+            (signal_number(&plan.description.stop_signal)?, plan.description.stop_grace_ms);
+        (record.rotation, record.status.ports) = (spec.rotation, spec.ports.clone());
+        let cgroup_path;
+        (record.cgroup, cgroup_path) = Cgroup::of_container(self.id);
+        record.save(&self.dir).and_then(|()| record.reserve_space(&self.dir)).map_err(unwritable)?;
+
+        let warnings = spec.warnings.iter().cloned().chain(Cgroup::limit(&cgroup_path, &plan.description.limits));
+        record.limits_warning = Vec::from_iter(warnings).join("; ");
+        record.set_state(TaskState::Starting, "starting", String::new());
+        let slot = Slot::open(&self.dir, Role::Main).map_err(unwritable)?;
+        let streams;
+        (self.output, streams) =
+            prepare::streams(spec.rotation, &self.dir, &environment.credentials).map_err(unwritable)?;
+        let argv = [OWN_BINARY, HELPER_ARGUMENT, "launch", &text(&cgroup_path)].map(str::to_owned);
+        let pid = spawn::spawn(&argv, &environment, &Cgroup::default(), streams, Some(slot))?;
+        Ok(procfs::stat(pid).map_or(ProcessId { pid, start_ticks: 0 }, |stat| stat.id))
+    }
+
+    /// Takes over a container whose start the last shim did not see to its end.
+    pub(super) fn recover_launch(&mut self, context: &mut Context) {
+        self.record.set_state(TaskState::Starting, "starting", String::new());
+        match pid_file::read(&self.dir, Role::Main).and_then(ProcessId::stat) {
+            Some(stat) => {
+                context.children.extend((stat.parent == procfs::own_pid()).then_some((stat.id.pid, self.id)));
+                self.phase = Phase::Launching { launcher: stat.id, kill_at: monotonic() + LAUNCH_TIMEOUT };
+            }
+            None => self.on_launched(Exit::Unknown, context),
+        }
+    }
+
+    pub(super) fn watch_launcher(
+        &mut self,
+        launcher: ProcessId,
+        kill_at: Instant,
+        now: Instant,
+        context: &mut Context,
+    ) {
+        if !context.children.contains_key(&launcher.pid) && !launcher.is_alive() {
+            self.on_launched(Exit::Unknown, context);
+        } else if now >= kill_at {
+            spawn::kill(launcher.pid, libc::SIGKILL);
+            self.phase = Phase::Launching { launcher, kill_at: now + ADOPTION_POLL };
+        }
+    }
+
+    /// The launcher, or the runtime that it became, has ended.
+    pub(super) fn on_launched(&mut self, exit: Exit, context: &mut Context) {
+        let bundle = Bundle(&self.dir);
+        let Some(container) = &mut self.record.container else { return };
+        self.phase = Phase::Exited;
+        let Some(pid) = bundle.pid(PID).filter(|_| matches!(exit, Exit::Code(0) | Exit::Unknown)) else {
+            let why = bundle.error().unwrap_or_else(|| explain(exit));
+            container.rejection =
+                self.record.stop_cause.is_none().then(|| format!("cannot start the container: {why}"));
+            // The runtime may have left a process in the cgroup.
+            self.adoption = Some(Adoption::default());
+            return;
+        };
+        let is_own = |pid: &i32| exit != Exit::Unknown || procfs::task_of(*pid) == Some(self.id);
+        container.relay = bundle.pid(RELAY).filter(is_own).and_then(procfs::stat).map(|stat| stat.id);
+        // While no shim ran, the number may have gone to another process.
+        let is_first =
+            |stat: &procfs::Stat| stat.parent == procfs::own_pid() || self.record.cgroup.processes().contains(&pid);
+        self.record.process = procfs::stat(pid).filter(is_first).map(|stat| stat.id);
+        self.record.exit = context.early_exits.remove(&pid).filter(|_| self.record.process.is_none());
+        self.set_started(pid);
+        self.save();
+        self.watch(context);
+    }
+
+    /// A killed shim took with it the socket that the container has mounted.
+    pub(super) fn stop_if_socket_is_lost(&mut self, context: &mut Context) {
+        if self.adoption.is_some() && self.record.container.as_ref().is_some_and(|it| it.mounts_api) {
+            self.stop(StopCause::SocketLost, monotonic(), context);
+        }
+    }
+
+    pub const fn is_launching(&self) -> bool {
+        matches!(self.phase, Phase::Launching { .. })
+    }
+
+    /// The processes of the task that may be children of the shim without being known as such.
+    pub fn spared_processes(&self) -> Vec<i32> {
+        match self.is_launching() {
+            true => [PID, RELAY].iter().filter_map(|file| Bundle(&self.dir).pid(file)).collect(),
+            false => Vec::from_iter(self.relay().map(|relay| relay.pid)),
+        }
+    }
+
+    /// Whether the relay of a container that has exited still has output to copy. It gets a limited time for that.
+    pub fn awaits_relay(&mut self, now: Instant) -> bool {
+        if self.relay().is_some() && now < *self.relay_deadline.get_or_insert(now + RELAY_TIMEOUT) {
+            self.output.iter_mut().for_each(|output: &mut Output| {
+                output.set_readable();
+                output.pump(now);
+            });
+            return true;
+        }
+        self.record.container.iter_mut().for_each(|container| container.relay = None);
+        false
+    }
+
+    fn relay(&self) -> Option<ProcessId> {
+        self.record.container.as_ref()?.relay.filter(|relay| relay.is_alive())
+    }
+
+    /// For the connections in the container's own network namespace. `None` for a task on the host's network.
+    pub(super) fn own_scanner(&self) -> Option<ConnectionScanner> {
+        let namespace = format!("/proc/{}/ns/net", self.record.container.as_ref().and(self.record.process)?.pid);
+        let is_own = fs::read_link(&namespace).ok()? != fs::read_link("/proc/self/ns/net").ok()?;
+        File::open(namespace).ok().filter(|_| is_own).map(ConnectionScanner::of_namespace)
+    }
+
+    /// Does what the runtime's `delete` would, once the processes and the cgroups are gone.
+    pub(super) fn release_container(&self, context: &mut Context) {
+        // A loss of power may have emptied the record.
+        if Bundle(&self.dir).exists() {
+            directories::remove_tree(&self.dir.join(RUNTIME_STATE).join(self.id.to_string()));
+            context.discard(&self.dir.join(WRITABLE), &format!("{}.{WRITABLE}", self.id));
+        }
+    }
+}
+
+fn explain(exit: Exit) -> String {
+    match exit {
+        Exit::Code(code) if code == i32::from(DISK_FULL) => "the disk of the node's data directory is full".to_owned(),
+        Exit::Signal(libc::SIGKILL) => {
+            "its start was killed, or has hung, as on a volume whose server does not answer".to_owned()
+        }
+        Exit::Unknown => "the node's shim ended meanwhile".to_owned(),
+        exit => format!("the runtime has failed, perhaps on a full disk: {exit}"),
+    }
+}
+
+/// A start may copy a large directory into a volume.
+const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a start may go on after the order to stop, so that a program that has begun gets its grace period.
+pub(super) const LAUNCH_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A probe through the runtime costs ten times as much as a process, so a starting container is probed less often.
+pub(super) const PROBE_PAUSE: Duration = Duration::from_millis(250);

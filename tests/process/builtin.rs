@@ -1,0 +1,340 @@
+//! Containers without an engine, and pinned tags. The host's dockerd makes the images, and is what they are compared with.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::engine::{self, Host, IMAGE};
+use super::needs;
+use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, run_to_end};
+use super::workloads::{is_alive, pids, run_on, shim_pid, signal};
+
+/// A host with a registry that has [`IMAGE`]. The first node's containers are built in.
+struct Site {
+    /// Before `host`, which must outlive it.
+    swarm: Swarm,
+    host: Host,
+}
+
+impl Site {
+    fn start() -> Option<Self> {
+        if !engine::is_possible() || !["runc", "nft", "docker-registry", "catatonit"].into_iter().all(needs::tool) {
+            return None;
+        }
+        let mut site = Self { swarm: Swarm::empty(), host: Host::start() };
+        site.host.sh(&format!("ip address add {ADDRESS}/32 dev lo"));
+        let config = site.host.path().join("registry.yml");
+        let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", site.host.path().display());
+        std::fs::write(&config, format!("version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nstorage: {storage}\nhttp: {{addr: '127.0.0.1:5000'}}\n"))
+            .unwrap();
+        site.host.spawn("docker-registry", &["serve", config.to_str().unwrap()]);
+        eventually("the registry listens", || site.host.inside(|| TcpStream::connect("127.0.0.1:5000").ok()));
+        site.push(&[]);
+        site.swarm.join(|manager| {
+            manager.wrapper = site.host.wrapper();
+            manager.addr = format!("{ADDRESS}:4242");
+            manager.arguments = vec!["--containers".to_owned(), "builtin".to_owned()];
+        });
+        Some(site)
+    }
+
+    /// Adds the node `m2`, which uses the host's engine.
+    fn add_engine_node(&mut self) {
+        self.swarm.join(|manager| {
+            self.host.configure(manager);
+            manager.addr = format!("{ADDRESS}:4243");
+        });
+    }
+
+    /// Replaces [`IMAGE`] in the registry.
+    fn push(&self, changes: &[&str]) {
+        self.host.import(IMAGE, changes);
+        self.host.docker(&format!("push -q {IMAGE}"));
+    }
+
+    fn node(&mut self) -> &mut Manager {
+        &mut self.swarm.managers[0]
+    }
+
+    /// Runs skep in the host, where it reaches the registry and resolves tags.
+    #[track_caller]
+    fn run(&self, line: &str) -> Ended {
+        let mut command = self.host.command(env!("CARGO_BIN_EXE_skep"));
+        command.env_remove("SKEP_RESOLVE_IMAGE").env("SKEP_SOCKET", self.swarm.managers[0].socket());
+        run_line(command, line, b"")
+    }
+
+    #[track_caller]
+    fn create(&self, flags: &str, script: &str) -> Ended {
+        self.run(&format!("service create -q {flags} {IMAGE} sh -c {}", shlex::try_quote(script).unwrap()))
+    }
+
+    /// Runs the docker command on the first node's socket.
+    #[track_caller]
+    fn docker(&self, line: &str, input: &[u8]) -> Ended {
+        let mut command = self.host.docker_command();
+        command.env("DOCKER_HOST", format!("unix://{}/docker.sock", self.swarm.managers[0].dir.display()));
+        run_line(command, line, input)
+    }
+
+    #[track_caller]
+    fn tasks(&self, filter: &str) -> Vec<Value> {
+        serde_json::from_value(run_on(&self.swarm.managers[0], &format!("--json service ps {filter}")).json()).unwrap()
+    }
+
+    #[track_caller]
+    fn await_running(&self, service: &str, count: usize) -> Vec<Value> {
+        eventually(&format!("{count} tasks of {service} run"), || {
+            Some(self.tasks(&format!("{service} -f state=running"))).filter(|tasks| tasks.len() == count)
+        })
+    }
+
+    fn get(&self, port: u16) -> Option<String> {
+        self.host.inside(|| {
+            let (mut stream, mut answer) = (TcpStream::connect((ADDRESS, port)).ok()?, String::new());
+            stream.set_read_timeout(Some(PATIENCE)).ok()?;
+            stream.write_all(b"GET / HTTP/1.0\r\n\r\n").and_then(|()| stream.read_to_string(&mut answer)).ok()?;
+            Some(answer.split_once("\r\n\r\n")?.1.trim().to_owned())
+        })
+    }
+
+    /// Waits until the host has nothing of these tasks.
+    #[track_caller]
+    fn await_clean(&self, tasks: &[Value]) {
+        let script = "ip -o link | grep -o ' sk[gp][0-9a-f]*' || true; nft list tables | grep nat | grep skep || true
+            grep -e /shim/ -e netns/skep- /proc/mounts || true; find /run -name 'skep-task-*'";
+        eventually("no link, table, mount or secret is left", || self.host.sh(script).is_empty().then_some(()));
+        for task in tasks {
+            let name = format!("skep-task-{}", task["id"].as_str().unwrap());
+            let cgroups = ["", "pids", "memory"].map(|it| Path::new("/sys/fs/cgroup").join(it).join(&name));
+            eventually("no cgroup is left", || cgroups.iter().all(|dir| !dir.exists()).then_some(()));
+        }
+    }
+}
+
+#[track_caller]
+fn run_line(mut command: Command, line: &str, input: &[u8]) -> Ended {
+    command.args(shlex::split(line).unwrap()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    run_to_end(command, input)
+}
+
+const ADDRESS: &str = "10.90.0.1";
+const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
+const SERVER: &str = "hostname >/www/index.html; trap exit TERM; httpd -f -h /www & wait";
+
+/// Prints what a container sees of itself. Docker 20.10 masks fewer paths in `/proc` and `/sys`, so those are left out.
+const INTROSPECTION: &str = r#"
+    id; pwd; umask; [ "$(hostname)" = "$HOSTNAME" ] && grep -c "$HOSTNAME" /etc/hosts /etc/hostname
+    env | grep -v -e ^HOSTNAME= -e ^SHLVL= | sort
+    grep -e ^Cap -e ^NoNewPrivs -e ^Seccomp: /proc/self/status
+    awk '{ split($4, options, ","); print $2, ($3 ~ /^(proc|sysfs|tmpfs|devpts|mqueue)$/ ? $3 : "other"), options[1] }' /proc/mounts |
+        grep -v -e '^/sys/[^ ]' -e ^/proc/interrupts | sort
+    ls /dev; df -k /dev/shm | awk 'NR == 2 { print $2 }'; ls -ld /. /tmp | cut -c1-10; [ $$ = 1 ] && echo first; [ -t 1 ] && echo terminal
+    cat /proc/self/oom_score_adj /proc/sys/net/core/somaxconn /proc/sys/net/ipv4/ip_unprivileged_port_start
+    cd /sys/fs/cgroup; cat memory.max pids.max cpu.max memory/memory.limit_in_bytes pids/pids.max cpu/cpu.cfs_quota_us 2>/dev/null
+    for attempt in 'unshare -U true' 'mount -t tmpfs t /www' 'touch /x' 'chown 5 /tmp' 'sysctl -w kernel.domainname=x' \
+        'mknod /dev/disk b 7 0' 'head -c0 /dev/disk' 'ping -c1 127.0.0.1' 'ip link set lo mtu 9000' 'hostname x'; do
+        $attempt >/dev/null 2>&1 && echo "may $attempt" || echo "may not $attempt"
+    done
+"#;
+
+#[test]
+fn a_container_sees_the_same_as_on_docker() {
+    let Some(mut site) = Site::start() else { return };
+    site.add_engine_node();
+    site.push(&["ENV A=image B=image", "WORKDIR /made/up", "VOLUME /anonymous", "USER 0"]);
+    site.node().skep_with_input(b"hunter2", &["secret", "create", "key", "-"]).ok();
+    let bound = site.host.path().join("image").display().to_string();
+    let table = [
+        (String::new(), "grep SigBlk /proc/self/status; trap 'echo caught' TERM; kill $$"),
+        ("-u 7:8 --group 9 -w /tmp -e A=own -e B --read-only --init --tty".to_owned(), ""),
+        ("--cap-drop ALL --cap-add NET_ADMIN --cap-add SYS_ADMIN --sysctl net.core.somaxconn=77".to_owned(), ""),
+        (
+            "--limit-memory 32M --limit-pids 50 --limit-cpu 0.5 --ulimit nofile=99:100".to_owned(),
+            "ulimit -n; ulimit -Hn",
+        ),
+        (
+            "--hostname own --host db:10.1.2.3 --dns 10.9.9.9 --dns-search test --dns-option ndots:2".to_owned(),
+            "hostname; grep db /etc/hosts; grep '^[a-z]' /etc/resolv.conf | sort",
+        ),
+        (
+            format!(
+                "--secret source=key,uid=7,mode=0400 --mount type=tmpfs,dst=/t,tmpfs-size=1M,tmpfs-mode=700 \
+                 --mount src=data,dst=/bin --mount src=empty,dst=/www,volume-nocopy --mount type=bind,src={bound},dst=/b,ro"
+            ),
+            "stat -c '%u %a %n' /run/secrets/key /t /bin /www; cat /run/secrets/key; ls /bin/sh /b/bin/sh",
+        ),
+    ];
+    for (number, (flags, further)) in table.iter().enumerate() {
+        let script = format!("{INTROSPECTION}{further}\necho end");
+        site.create(&format!("--name s{number} --mode global-job --restart-condition none {flags}"), &script).ok();
+        let seen = ["m1", "m2"].map(|node| {
+            let task = site.tasks(&format!("s{number} -f node={node}")).remove(0);
+            let output = site.run(&format!("task logs --raw {}", task["id"].as_str().unwrap()));
+            output.stdout + &output.stderr
+        });
+        assert!(seen[1].trim_end().ends_with("end"), "{}", seen[1]);
+        assert_eq!(seen[0], seen[1], "with {flags:?}\nbuilt in:\n{}\non Docker:\n{}", seen[0], seen[1]);
+    }
+}
+
+#[test]
+fn containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing() {
+    let Some(mut site) = Site::start() else { return };
+    site.run("network create net").ok();
+    let check = "--health-cmd 'echo >>/tmp/probes' --health-interval 100ms";
+    let flags = format!("--name web --network net --hostname web -p 8080:80 --stop-grace-period 20s {check}");
+    site.create(&flags, SERVER).ok();
+    site.create("--name direct --hostname direct -p mode=host,published=8081,target=80", SERVER).ok();
+    site.create("--name client --network net --mode replicated-job", "wget -qO- web && wget -qO- 10.90.0.1:8081").ok();
+    assert_eq!(site.run("service logs --raw client").ok(), "web\ndirect");
+    let before = site.tasks("web direct");
+    let answers = |site: &Site| [8080, 8081].map(|port| eventually("the port answers", || site.get(port)));
+    assert_eq!(answers(&site), ["web", "direct"]);
+
+    let web = pids(&site.tasks("web"))[0];
+    let probes = || std::fs::read(format!("/proc/{web}/root/tmp/probes")).unwrap().len();
+    site.node().kill();
+    let count = probes();
+    eventually("health checks go on without the daemon", || (probes() > count + 2).then_some(()));
+    assert_eq!(answers(&site), ["web", "direct"]);
+    site.node().start();
+    let shim = shim_pid(site.node()).unwrap();
+    signal(shim, Signal::KILL);
+    eventually("a new shim runs", || shim_pid(site.node()).filter(|pid| *pid != shim));
+    assert_eq!(answers(&site), ["web", "direct"]);
+    assert_eq!(pids(&site.tasks("web direct")), pids(&before));
+
+    // The shim is killed while containers start.
+    site.run("service scale -d web=6").ok();
+    eventually("a start is under way", || {
+        (site.tasks("web -f state=starting").len() > 1)
+            .then_some(())
+            .or_else(|| (site.tasks("web -f state=running").len() > 1).then_some(()))
+    });
+    signal(shim_pid(site.node()).unwrap(), Signal::KILL);
+    let running = site.await_running("web", 6);
+    let all = site.tasks("web direct client");
+    site.run("service rm web direct client").ok();
+    eventually("the processes have ended", || pids(&running).into_iter().all(|pid| !is_alive(pid)).then_some(()));
+    site.await_clean(&all);
+}
+
+#[test]
+fn a_task_that_cannot_run_says_why() {
+    let Some(site) = Site::start() else { return };
+    for (number, (flags, image, command, why)) in [
+        ("", "127.0.0.1:5000/missing", "true", "cannot pull 127.0.0.1:5000/missing"),
+        ("", IMAGE, "nothing", "not found"),
+        ("-u stranger", IMAGE, "true", "is not in the image's /etc/passwd"),
+        ("--log-driver fluentd", IMAGE, "true", "the log driver fluentd needs a node with Docker"),
+        ("--mount src=v,dst=/v,volume-driver=rexray", IMAGE, "true", "the volume driver rexray is a plugin"),
+        ("--mount type=bind,src=/missing,dst=/v", IMAGE, "true", "bind source path does not exist: /missing"),
+        ("--limit-memory 16M", IMAGE, "dd if=/dev/zero of=/dev/null bs=256M", "out of memory"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        site.run(&format!("service create -d --name s{number} --restart-condition none {flags} {image} {command}"))
+            .ok();
+        let error = eventually("the task has an error", || {
+            Some(site.tasks(&format!("s{number}")).pop()?["error"].as_str()?.to_owned()).filter(|it| !it.is_empty())
+        });
+        assert!(error.contains(why), "{flags} {image} {command}: {error}");
+    }
+    site.await_clean(&site.tasks("s0 s1 s2 s3 s4 s5 s6"));
+}
+
+#[test]
+fn the_docker_command_reaches_into_containers() {
+    let Some(site) = Site::start() else { return };
+    let docker = |line: &str| site.docker(line, b"");
+    let script = format!(
+        "echo out; echo err >&2; trap 'echo usr1' USR1; trap exit TERM; {}",
+        "while :; do sleep 1 & wait; done"
+    );
+    docker(&format!(
+        "service create -q --name app --group 9 --health-cmd true --restart-condition none --mount src=data,dst=/data {IMAGE} sh -c {}",
+        shlex::try_quote(&script).unwrap()
+    ))
+    .ok();
+    assert!(
+        docker("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} app").ok().contains(":latest@sha256:")
+    );
+    let id = docker("ps -q -f label=com.docker.swarm.service.name=app -f health=healthy").ok();
+    assert_eq!(docker(&format!("inspect -f {{{{.State.Pid}}}} {id}")).ok(), site.tasks("app")[0]["pid"].to_string());
+    let logs = docker(&format!("logs {id}"));
+    assert_eq!([logs.stdout, logs.stderr], ["out\n", "err\n"]);
+
+    let ended = site.docker(
+        &format!("exec -i -u 7 -w /tmp -e A=b {id} sh -c 'cat; echo $A $PWD $(id -u) $(id -G) $(umask) >&2; exit 3'"),
+        b"in",
+    );
+    assert_eq!((ended.code, ended.stdout.as_str(), ended.stderr.as_str()), (Some(3), "in", "b /tmp 7 0 9 0022\n"));
+    assert_eq!(docker(&format!("exec -t {id} tty")).ok().trim(), "/dev/pts/0");
+    assert_eq!(docker(&format!("exec {id} nothing")).code, Some(127));
+    let stats = docker(&format!("stats --no-stream --format '{{{{.MemUsage}}}} {{{{.PIDs}}}}' {id}")).ok();
+    assert!(!stats.starts_with("0B") && !stats.ends_with(" 0"), "{stats}");
+    assert_eq!(docker("images --format {{.Repository}}").ok(), IMAGE);
+    assert!(docker(&format!("run {IMAGE} true")).stderr.contains("needs a container engine"));
+    assert!(docker("volume rm data").stderr.contains("volume is in use"));
+
+    docker(&format!("kill -s USR1 {id}")).ok();
+    eventually("the signal arrives", || docker(&format!("logs --tail 1 {id}")).ok().contains("usr1").then_some(()));
+    docker(&format!("kill {id}")).ok();
+    assert!(docker("ps -a --format {{.Status}}").ok().starts_with("Exited (137)"));
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    let events = docker(&format!("events --since 1 --until {now} -f type=container --format {{{{.Action}}}}")).ok();
+    assert_eq!(events.replace('\n', ", "), "create, start, health_status: healthy, kill, kill, die");
+    assert_eq!([docker("volume rm data").ok(), docker("volume ls -q").ok()], ["data", ""]);
+    assert_eq!(std::fs::read_dir(site.swarm.managers[0].dir.join("volumes")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_deploy_replaces_tasks_only_if_the_tag_has_a_new_image() {
+    let Some(mut site) = Site::start() else { return };
+    site.add_engine_node();
+    let file = site.host.path().join("stack.yml");
+    let service =
+        |mode| format!("{{image: '{IMAGE}', command: [sh, -c, 'echo $$V; {IDLE}'], networks: [host], deploy: {mode}}}");
+    let app = service("{mode: global, update_config: {monitor: 1ms, parallelism: 0}}");
+    let job = format!("{{image: '{IMAGE}', command: 'true', networks: [host], deploy: {{mode: global-job}}}}");
+    // Two nodes of one host cannot both have the same overlay.
+    let networks = "networks: {host: {external: true}}";
+    std::fs::write(&file, format!("version: '3.8'\nservices: {{app: {app}}}\n{networks}\n")).unwrap();
+    let jobs = site.host.path().join("jobs.yml");
+    std::fs::write(&jobs, format!("services: {{job: {job}}}\n")).unwrap();
+    let deploy =
+        |flags: &str| site.run(&format!("stack deploy -q -c {} -c {} {flags} s", file.display(), jobs.display()));
+    let ids = || Vec::from_iter(site.tasks("s_app s_job").into_iter().map(|task| task["id"].clone()));
+    deploy("--resolve-image never").ok();
+    let first = ids();
+    deploy("").ok();
+    assert!(site.run("service inspect s_app").ok().contains(":latest@sha256:"));
+    assert_eq!(site.run("--json service ls").json()[0]["image"], format!("{IMAGE}:latest"));
+    site.docker(&format!("stack deploy -c {} s", file.display()), b"").ok();
+    deploy("").ok();
+    assert_eq!(ids(), first);
+
+    site.push(&["ENV V=new"]);
+    let said = deploy("--resolve-image changed").ok();
+    assert_eq!(said, "keep   service s_app\nkeep   service s_job");
+    assert_eq!(ids(), first);
+    deploy("").ok();
+    assert_eq!(site.run("service logs --raw s_app").ok().matches("new").count(), 2);
+
+    // Without the registry, a deploy keeps the digest, and both nodes restart their tasks.
+    let (second, running) = (ids(), site.await_running("s_app", 2));
+    site.host.sh("nft add table ip cut; nft add chain ip cut in '{ type filter hook input priority 0; }'
+        nft add rule ip cut in tcp dport 5000 drop");
+    assert!(deploy("").stderr.contains("cannot look up the digest"));
+    assert_eq!(ids(), second);
+    pids(&running).into_iter().for_each(|pid| signal(pid, Signal::KILL));
+    eventually("both are replaced", || {
+        site.await_running("s_app", 2).iter().all(|it| !second.contains(&it["id"])).then_some(())
+    });
+}
