@@ -321,4 +321,100 @@ its_removal_keeps_the_data() {
     [ ! -e /etc/systemd/system/skep.service ] && [ -e /var/lib/skep/node.json ]
 }
 
+# The guest's own registry, for the checks without an engine.
+REGISTRY=localhost:5000
+own_docker() { curl -fsS --unix-socket /var/lib/skep/docker.sock "localhost$1"; }
+# job NAME FLAGS SCRIPT: runs the script once in a container, and waits until it has ended.
+job() {
+    # shellcheck disable=SC2086
+    create "$1" -d --restart-condition none $2 $REGISTRY/nginx sh -c "$3"
+    eventually holds '.[0].state | test("complete|failed|rejected")' service ps "$1"
+}
+
+nginx_answers_without_an_engine() {
+    systemctl stop docker.socket docker containerd
+    dpkg --purge --force-depends docker.io podman containerd
+    rm -f /run/docker.sock
+    nft flush ruleset
+    sysctl -w net.ipv4.ip_forward=0
+    printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/docker-registry}}\nhttp: {addr: "127.0.0.1:5000"}\n' \
+        >/etc/docker/registry/config.yml
+    systemctl restart docker-registry
+    eventually curl -fs $REGISTRY/v2/
+    ./push-image http://$REGISTRY nginx:latest image
+    ./skep install
+    says 'built-in containers' skep doctor
+    skep network create net
+    create web -p 80:80 --network net --mount src=data,dst=/data --stop-signal QUIT \
+        --health-cmd 'wget -qO- 127.0.0.1' --health-interval 10s --health-start-period 5m \
+        $REGISTRY/nginx sh -c 'echo start >>/data/starts; exec nginx -c /etc/nginx.conf'
+    says 'on ' curl -sm 30 127.0.0.1
+    job client '--network net' 'wget -qO- web'
+    says 'on ' skep service logs client
+    says 'containers run with /usr/bin/crun' journalctl -u skep
+}
+
+containers_are_limited_and_confined() {
+    job memory '--limit-memory 32M' 'busybox tail /dev/zero'
+    says 'out of memory' skep service ps --json memory
+    job forks '--limit-pids 3' 'for i in 1 2 3 4 5; do sleep 9 & done; wait'
+    says "can't fork" skep service logs forks
+    job seen '--limit-cpu 0.5 --init' 'busybox cat /sys/fs/cgroup/cpu.max /proc/self/attr/current /proc/self/status
+        busybox mknod /dev/disk b 254 0; busybox head -c1 /dev/disk'
+    for line in '50000 100000' 'skep-container-1 .enforce' 'Seccomp:.2' 'CapEff:.0*a80425fb' 'disk: Operation not permitted'; do
+        says "$line" skep service logs seen
+    done
+    web=$(own_docker /containers/json | jq -r '.[0].Id')
+    says '^ *[1-9]' eval "own_docker '/containers/$web/stats?stream=0' | jq .memory_stats.usage"
+    says '^nobody' docker -H unix:///var/lib/skep/docker.sock exec -tu nobody "$web" busybox id -un
+    skep service rm client memory forks seen
+}
+
+an_upgrade_restarts_no_container() {
+    before=$(pids)
+    { cat skep && echo other; } >newer
+    chmod +x newer
+    ./newer install
+    eventually cmp "/proc/$(main_pid skep-shim)/exe" newer
+    [ "$(pids)" = "$before" ]
+    says 'on ' curl -sm 30 127.0.0.1
+}
+
+# a_pull_reaches_its download|unpacking|end
+a_pull_reaches_its() {
+    rm -rf large && cp -a image large && mkdir large/files
+    head -c 60M /dev/urandom | split -b 30K - large/files/
+    (cd large && sha256sum files/* >sums)
+    ./push-image http://$REGISTRY large:latest large
+    sync
+    create large -d --mode replicated-job $REGISTRY/large sh -c 'busybox sha256sum -cs sums && echo whole || echo damaged; sleep 5'
+    has_reached() {
+        case $1 in
+            download) find /var/lib/skep/images -newer large/sums -type f -size +1M | grep . ;;
+            unpacking) find /var/lib/skep/images -path '*/files/ab' -cnewer large/sums | grep . ;;
+            end) holds '.[0].state | test("starting|running|complete")' service ps large ;;
+        esac
+    }
+    until has_reached "$1"; do sleep 0.05; done
+}
+
+the_image_is_whole_or_absent() {
+    eventually holds 'any(.state == "complete")' service ps large
+    says whole skep service logs large
+    not says damaged skep service logs large
+    skep service rm large
+}
+
+nginx_is_back_with_its_volume() {
+    eventually says 'on ' curl -sm 30 127.0.0.1
+    (($(wc -l </var/lib/skep/volumes/data/_data/starts) > 1))
+}
+
+a_purge_leaves_nothing_of_the_containers() {
+    skep uninstall --purge --yes
+    ln -s /bin/true /usr/local/bin/docker
+    hash -r
+    not says . leftovers
+}
+
 "$@"

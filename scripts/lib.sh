@@ -121,5 +121,12 @@ start_dockerd() {
         --cgroup-parent "/$2" --exec-opt native.cgroupdriver=cgroupfs >>"$1/dockerd.log" 2>&1 </dev/null &
 }
 
+# start_registry DIRECTORY ADDRESS [CERTIFICATE KEY]: starts Debian's docker-registry, and leaves its pid in $!.
+start_registry() {
+    printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: "%s"}}\nhttp: {addr: "%s"%s}\n' \
+        "$1/registry" "$2" "${3:+, tls: {certificate: $3, key: $4\}}" >"$1/registry.yml"
+    docker-registry serve "$1/registry.yml" >>"$1/registry.log" 2>&1 </dev/null &
+}
+
 # remove_cgroup CGROUP: removes the cgroups that dockerd leaves behind.
 remove_cgroup() { find /sys/fs/cgroup -depth -type d \( -name "$1" -o -path "*/$1/*" \) -delete 2>/dev/null || true; }
