@@ -96,6 +96,7 @@
 //! | `consensus/backup` | the file that holds a whole swarm: written as a stream, sealed, checked |
 //! | `consensus/raft` | agreement: tikv/raft-rs wrapped in a machine; membership, proposals, reads, snapshots |
 //! | `transport/net` | sockets, TLS, frames, peers, routing by call and role; knows no service |
+//! | `transport/stream` | connections of their own for exec, forwarded ports and blobs, on blocking threads |
 //! | `transport/client` | a blocking caller for the command line, for joining, and for embedders |
 //! | `worker/executor` | the `Executor` trait, and what all executors share: health, status, files, draining |
 //! | `worker/linux` | processes, cgroups, users, `/proc`, the directories of tasks |
@@ -106,12 +107,14 @@
 //! | `worker/process` | the executor for the image `host` |
 //! | `worker/container` | the built-in executor for containers |
 //! | `worker/docker` | the executor for containers on the node's Docker or Podman engine |
+//! | `worker/helper` | the shim's short-lived children: privileged jobs, and exec, ports and usage in any task |
 //! | `worker/tasks` | a node's task manager: follows its assignments and reports its tasks |
 //! | `worker/agent` | keeps a node's identity alive: certificate, roots, role; talks to the managers for a worker |
 //! | `manager/term` | the services of a leader: what each is told and may ask for |
 //! | `manager/controller` | the loops of a leader over services and tasks: their trait, and the machine that runs them |
 //! | `manager/constraint` | placement constraints |
 //! | `manager/settings` | what a service's spec means: defaults, `skep.` labels, equality in effect |
+//! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
 //! | `manager/scheduler` | gives pending tasks to nodes |
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |

@@ -15,6 +15,7 @@ const LAYERED: &[&str] = &[
     "worker/network",
     "worker/image",
     "worker/oci",
+    "worker/helper",
     "worker/shim",
     "worker/container",
     "front/cli",

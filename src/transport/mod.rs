@@ -2,3 +2,4 @@
 
 pub mod client;
 pub mod net;
+pub(crate) mod stream;

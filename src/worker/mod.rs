@@ -4,6 +4,7 @@ pub mod agent;
 pub(crate) mod container;
 pub mod docker;
 pub mod executor;
+pub(crate) mod helper;
 pub(crate) mod image;
 pub(crate) mod linux;
 pub(crate) mod network;

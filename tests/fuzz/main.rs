@@ -204,7 +204,7 @@ macro_rules! tests {
 }
 
 tests! {
-    frame request answer hello ping raft_message http
+    frame request answer hello ping raft_message http stream
     entry member_entry snapshot_stream
     raft_step
     log_headers log_records log_sealed log_segment snapshot_file
@@ -212,7 +212,7 @@ tests! {
     issue
     backup
     docker_http docker_spec
-    image_text image_json image_tar
+    image_text image_json image_tar image_saved
 }
 
 /// Nothing here builds the program for cargo-fuzz, which needs another compiler.

@@ -36,6 +36,11 @@ impl<R: BufRead> Body<R> {
         Body { reader, state, line: Vec::new() }
     }
 
+    /// The connection, after a response that has upgraded it.
+    pub fn into_inner(self) -> R {
+        self.reader
+    }
+
     /// Reads the rest of the body. A declared length above `limit_bytes` is refused without reading.
     pub fn read_all(&mut self, limit_bytes: usize) -> io::Result<Vec<u8>> {
         if matches!(self.state, State::Data { left, .. } if left > limit_bytes as u64) {

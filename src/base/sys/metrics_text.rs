@@ -27,7 +27,8 @@ pub(super) fn write_successor(text: &mut String, family: &str, samples: &[(Strin
     }
 }
 
-fn write_family<'a>(
+/// Writes nothing without samples.
+pub(crate) fn write_family<'a>(
     text: &mut String,
     family: &str,
     kind: &str,
@@ -68,6 +69,8 @@ const HELP: &[(&str, &str)] = &[
     ("skep_disk_free_bytes", "Free space on the log's file system."),
     ("skep_disk_level", "0: there is room; 1: almost full; 2: full, or the log is lost."),
     ("skep_disk_reserve_bytes", "Space reserved for a segment and a snapshot."),
+    ("skep_image_blobs_missing", "Blobs of pushed images that this manager has yet to fetch."),
+    ("skep_manager_streams", "Connections for exec, forwarded ports, usage and images that this manager serves."),
     ("skep_net_connections", "Open connections, by class."),
     ("skep_net_dials_total", "Outgoing connection attempts, by result."),
     ("skep_net_dropped_raft_total", "Raft messages dropped before they were sent, by lane."),
@@ -82,6 +85,7 @@ const HELP: &[(&str, &str)] = &[
     ("skep_net_sent_frames_total", "Frames sent."),
     ("skep_net_slow_readers_total", "Connections closed because the other side read too slowly."),
     ("skep_net_system_calls_total", "System calls on sockets."),
+    ("skep_node_streams", "Sessions of exec and forwarded connections in this node's tasks."),
     ("skep_node_task_starts_total", "Tasks that this node has asked an executor to start."),
     ("skep_node_tasks", "This node's tasks, by state."),
     ("skep_node_unreachable_peers", "Nodes that do not answer this node on overlays or task ports."),
@@ -127,6 +131,12 @@ const HELP: &[(&str, &str)] = &[
     ("skep_store_objects", "Stored objects, by kind."),
     ("skep_store_revision", "The store's current revision."),
     ("skep_streams", "Open streams, such as watches."),
+    ("skep_task_cpu_seconds_total", "Processor time of a running task."),
+    ("skep_task_memory_bytes", "Memory of a running task, without the page cache that is reclaimed first."),
+    ("skep_task_memory_limit_bytes", "The memory limit of a running task that has one."),
+    ("skep_task_restarts", "Restarts of a running task's slot since its template last changed."),
+    ("skep_task_usage_omitted", "1 if the swarm has too many tasks for a series each."),
+    ("skep_task_usage_up", "1 if a node has said what its tasks use."),
     ("skep_tasks", "Tasks of the swarm, with their history, by state."),
     ("skep_wal_batches_total", "Batches written to the log."),
     ("skep_wal_bytes_total", "Bytes written to the log."),

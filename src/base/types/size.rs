@@ -40,6 +40,15 @@ fn parse(text: &str) -> Result<u64, SizeError> {
     }
 }
 
+/// With four significant digits: `23.54GiB`.
+pub(crate) fn binary_size(bytes: u64) -> String {
+    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let power = bytes.checked_ilog(1024).unwrap_or(0);
+    let value = bytes as f64 / 1024_u64.pow(power) as f64;
+    let scale = 10_f64.powi(3 - (value as u64).checked_ilog10().unwrap_or(0) as i32);
+    format!("{}{}", (value * scale).round() / scale, units[power as usize])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

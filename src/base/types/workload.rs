@@ -21,7 +21,9 @@ pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;
 pub(crate) mod process;
+pub(crate) mod pushed;
 pub(crate) mod status;
+pub(crate) mod stream;
 pub(crate) mod wire;
 
 /// The image that means: run the command as a process on the node.
@@ -146,6 +148,11 @@ impl Task {
     /// Docker's full name of a task: `SERVICE.SLOT.ID`.
     pub fn full_name(&self) -> String {
         format!("{}.{}.{}", self.service_annotations.name, self.slot_name(), self.id)
+    }
+
+    /// The id under which the Docker API shows a process as a container: its own in hexadecimal, twice.
+    pub(crate) fn process_container_id(&self) -> String {
+        format!("{0:032x}{0:032x}", { self.id.0 })
     }
 
     /// Whether it is meant to run, now or after a wait.

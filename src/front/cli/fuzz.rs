@@ -1,4 +1,4 @@
-//! For `tests/fuzz`: what reads words of the command line, and requests to the Docker API.
+//! For `tests/fuzz`: what reads words of the command line, requests to the Docker API, images and streams.
 
 use clap::Parser as _;
 
@@ -6,9 +6,14 @@ pub use super::common::advertise::{check as address, choose as advertised};
 pub use super::common::exit::show_write_id;
 pub use super::common::parse::*;
 pub use crate::front::docker_api::fuzz as docker_api;
+pub use crate::worker::image::fuzz as image;
 
 /// Whether these words, the program's name first, are a command line.
 pub fn command_line(words: &[&str]) -> bool {
     super::grammar::Cli::try_parse_from(words).is_ok()
 }
-pub use crate::worker::image::fuzz as image;
+
+/// Reads the body of a message on a stream, and encodes it again.
+pub fn stream_message(body: &[u8]) -> Option<Vec<u8>> {
+    bincode::serialize(&crate::transport::stream::decode(body).ok()?).ok()
+}

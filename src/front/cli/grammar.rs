@@ -24,7 +24,11 @@ use super::swarm::resources::{DataCommand, ExtensionCommand, ResourceCommand};
 use super::swarm::tokens::TokenCommand;
 use super::swarm::unlock::UnlockKeyCommand;
 use super::swarm::watch::WatchArgs;
+use super::workload::image::ImageCommand;
 use super::workload::network::NetworkCommand;
+use super::workload::reach::exec::ExecArgs;
+use super::workload::reach::forward::ForwardArgs;
+use super::workload::reach::top::TopArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::StackCommand;
 
@@ -88,6 +92,15 @@ pub enum Command {
     /// Manage stacks: services that are deployed together from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Run a command in a task on any node; exits with the command's code, and 125 if skep fails
+    Exec(ExecArgs),
+    /// Forward local ports to TCP ports of a task
+    PortForward(ForwardArgs),
+    /// Show what the tasks use of processor and memory
+    Top(TopArgs),
+    /// Manage the images that the swarm holds without a registry
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Manage overlay networks
     #[command(subcommand)]
     Network(NetworkCommand),
@@ -155,4 +168,24 @@ pub enum Command {
     },
     /// Print the version
     Version,
+    /// Join standard input and output to the control socket; `--socket ssh://` runs this on the other machine
+    #[command(hide = true)]
+    DialStdio,
+}
+
+impl Command {
+    /// Whether it works on this machine's files, processes or sockets, so that `--socket ssh://` would mislead.
+    pub const fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::Install(_)
+                | Self::Uninstall(_)
+                | Self::Run(_)
+                | Self::Recover(_)
+                | Self::Doctor
+                | Self::Debug(_)
+                | Self::Bench(_)
+                | Self::DialStdio
+        )
+    }
 }

@@ -31,7 +31,7 @@
 //! |---|---|
 //! | `common` | what the commands share |
 //! | `daemon` | `run`, `shim`, `shutdown`, `install` |
-//! | `workload` | `service`, `task`, `network`, `stack` |
+//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `exec`, `port-forward`, `top` |
 //! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `bench` | `bench` |
@@ -66,6 +66,7 @@ use common::{escape, journal, unlock_key};
 pub use daemon::lifecycle::{Daemon, Options, Stopped};
 use grammar::{Cli, Command};
 use recovery::args::DebugCommand;
+use workload::reach::exec;
 use workload::service::CommandError;
 
 /// The binary: reads the process's arguments, does what they say, and gives the exit code.
@@ -73,7 +74,7 @@ pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // Before the grammar is built, which would add milliseconds to the start of each container.
     if arguments.get(1).is_some_and(|word| word == oci::bundle::HELPER_ARGUMENT) {
-        return oci::helper::main(&arguments[2..]);
+        return crate::worker::helper::main(&arguments[2..]);
     }
     // `run` reads its log through a map.
     if let Err(error) = crate::consensus::wal::report_media_errors() {
@@ -81,10 +82,20 @@ pub fn main() -> ExitCode {
     }
     let cli = match Cli::read(&arguments) {
         Ok(cli) => cli,
-        Err(error) => return not_parsed(&error, &arguments).into(),
+        Err(error) => {
+            let exit = not_parsed(&error, &arguments);
+            return if exit == Exit::Usage && is_exec(&arguments) { exec::FAILED.into() } else { exit.into() };
+        }
     };
     let json = cli.common.json;
     review::warnings(&arguments).iter().for_each(|warning| output::warn(json, warning));
+    if let Command::Exec(args) = &cli.command {
+        let ended = exec::run(&cli.common, args, Output::new(Box::new(std::io::stdout()), json));
+        return ExitCode::from(ended.unwrap_or_else(|(failure, code)| {
+            complain(&failure.into(), json);
+            code
+        }));
+    }
     match dispatch(&cli) {
         Ok(exit) => exit.into(),
         Err(error) => {
@@ -105,7 +116,15 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         let mut context = CommandContext::open(common, output())?;
         run(&mut context).and_then(|exit| context.out.flush().and(Ok(exit)))
     };
+    if command.is_local() {
+        common::context::require_local(common)?;
+    }
     let ended = match command {
+        Command::Exec(_) => unreachable!("it has exit codes of its own, so `main` runs it"),
+        Command::PortForward(args) => connected(&|context| workload::reach::forward::run(context, args)),
+        Command::Top(args) => connected(&|context| workload::reach::top::run(context, args)),
+        Command::Image(command) => workload::image::image(common, command, output()),
+        Command::DialStdio => daemon::dial_stdio::run(common),
         Command::Run(args) => daemon::start::run_node(common, args),
         Command::Shim(args) => daemon::shim::run(common, args),
         Command::Install(args) => offline(&|out| daemon::install::install(common, args, out)),
@@ -154,6 +173,12 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::Version => offline(&version),
     };
     Ok(ended?)
+}
+
+/// Whether a command line that cannot be parsed is one of `skep exec`.
+fn is_exec(arguments: &[OsString]) -> bool {
+    let matches = Cli::command().ignore_errors(true).try_get_matches_from(arguments);
+    matches.is_ok_and(|matches| matches.subcommand_name() == Some("exec"))
 }
 
 fn completions(shell: clap_complete::Shell, out: &mut Output) -> Ended {

@@ -12,14 +12,15 @@ use zeroize::Zeroizing;
 use super::engine::{self, Engine};
 use super::error::{ApiError, Result};
 use super::exchange::{Call, Hijacker, Reply, Sink};
-use super::routes::builtin::{self, Execs};
+use super::routes::exec::Execs;
+use super::routes::{builtin, remote};
 use super::version::ApiVersion;
 use super::{read_only, routes};
 use crate::base::http::{self, Body, Framing, Request, Response};
 use crate::base::sys::limits::{allow_open_files, is_kept_back};
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::workload::docker_socket::READ_ONLY_MARK;
+use crate::base::types::workload::docker_socket::{LOCAL_ONLY_HEADER, READ_ONLY_MARK};
 use crate::transport::client::Client;
 use crate::worker::container::ContainerHandle;
 use crate::worker::docker::Discovery;
@@ -50,6 +51,7 @@ pub(crate) struct Options {
     /// Set on a node that runs its containers without an engine.
     pub builtin: Option<ContainerHandle>,
     pub(super) execs: Execs,
+    refuses_exec: bool,
     /// These are the options of a read-only connection.
     pub is_read_only: bool,
 }
@@ -68,7 +70,20 @@ impl Options {
             Containers::Engine(discovery) => (Some(discovery), None),
             Containers::Builtin(handle) => (None, Some(handle)),
         };
-        Self { control_socket, admits_group, engine, builtin, execs: Execs::default(), is_read_only: false }
+        Self {
+            control_socket,
+            admits_group,
+            engine,
+            builtin,
+            execs: Execs::default(),
+            refuses_exec: false,
+            is_read_only: false,
+        }
+    }
+
+    /// In the containers of this node.
+    pub fn refusing_exec(self, refuses_exec: bool) -> Self {
+        Self { refuses_exec, ..self }
     }
 
     /// The answer to a request for the engine on a node that has none.
@@ -199,7 +214,16 @@ impl Connection {
         if self.options.is_read_only {
             read_only::check_route(&request.method, &path)?;
         }
-        let own = self.options.builtin.as_ref().and_then(|_| builtin::find(&request.method, &path));
+        let is_local = request.headers.get(LOCAL_ONLY_HEADER).is_some();
+        let remote =
+            (!is_local).then(|| remote::find(&self.options, &mut self.client, &request.method, &path)).flatten();
+        let is_exec = request.method == "POST" && path.trim_end_matches('/').ends_with("/exec");
+        if is_exec && remote.is_none() && self.options.refuses_exec {
+            return Err(ApiError::new(403, "this node runs with --no-exec"));
+        }
+        let own = remote.as_ref().map(|(handler, task)| (*handler, task.as_str()));
+        let own = own.or_else(|| self.options.execs.route(&request.method, &path));
+        let own = own.or_else(|| self.options.builtin.as_ref().and_then(|_| builtin::find(&request.method, &path)));
         let Some((handler, id)) = own.or_else(|| routes::find(&request.method, &path)) else {
             let engine = Engine::find(&self.options).ok_or_else(|| self.options.missing(&request.method, &path))?;
             return Ok(Next::PassThrough(engine, request, Zeroizing::default()));

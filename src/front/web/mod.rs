@@ -1,7 +1,7 @@
 //! The status page of `skep run --ui`: Raft and the swarm, live and read-only.
 //!
 //! The `net` thread reads the head of a request for `/` or `/ui/...` and hands over the socket. The `web` thread answers
-//! each request on a thread of its own, up to a limit. The page polls two JSON documents, which come from the node's own
+//! each request on a thread of its own, up to a limit. The page polls three JSON documents, which come from the node's own
 //! control socket.
 //!
 //! | file | job |

@@ -1,7 +1,6 @@
 //! Answers the requests that the `net` thread hands over.
 
 use std::io::{self, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +15,8 @@ use crate::base::sys::limits::is_kept_back;
 use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::bounded;
 use crate::base::sys::thread;
-use crate::base::sys::time::{Instant, monotonic};
-use crate::transport::client::{Client, ClientError};
+use crate::base::sys::time::monotonic;
+use crate::transport::client::{Client, ClientError, UsageSampler};
 use crate::transport::net::{PageRequest, Pages};
 
 /// Starts the `web` thread for the node with this control socket. It ends when the result and its clones are dropped.
@@ -26,7 +25,14 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
     let mut sampler = Sampler::default();
     let raft = source(socket.to_owned(), move |client| sampler.sample(client));
     let swarm = source(socket.to_owned(), |client| client.overview(OVERVIEW_TIMEOUT));
+    let mut readings = UsageSampler::default();
+    let usage = source(socket.to_owned(), move |client| {
+        let report = readings.sample(client, &[], true, (OVERVIEW_TIMEOUT, USAGE_LIFETIME))?;
+        let (services, nodes) = (report.sums(|task| &task.service), report.sums(|task| &task.node));
+        Ok(serde_json::json!({ "services": services, "nodes": nodes }))
+    });
     let site = Arc::new(Site {
+        usage: Cache::new(|cost| (cost * REST_FACTOR).clamp(USAGE_LIFETIME, OVERVIEW_TIMEOUT), usage),
         raft: Cache::new(|_| RAFT_LIFETIME, raft),
         swarm: Cache::new(|cost| (cost * REST_FACTOR).clamp(SWARM_LIFETIME, OVERVIEW_TIMEOUT), swarm),
     });
@@ -49,22 +55,25 @@ pub(crate) fn start(socket: &Path) -> io::Result<Pages> {
 struct Site {
     raft: Cache,
     swarm: Cache,
+    usage: Cache,
 }
 
 impl Site {
-    fn answer(&self, PageRequest { mut socket, path, wants_body }: PageRequest) {
+    fn answer(&self, mut request: PageRequest) {
+        let (path, wants_body) = (request.path.clone(), request.wants_body);
         let fixed = |status, text: &'static str| Document { status, body: Bytes::from_static(text.as_bytes()) };
         let (content_type, document) = match (path.as_str(), FILES.iter().find(|(name, ..)| *name == path)) {
             (_, Some((_, content_type, text))) => (*content_type, fixed(200, text)),
             ("/ui/raft.json", _) => (JSON, self.raft.get()),
             ("/ui/swarm.json", _) => (JSON, self.swarm.get()),
+            ("/ui/usage.json", _) => (JSON, self.usage.get()),
             _ => (TEXT, fixed(404, "not found\n")),
         };
         let deadline = monotonic() + SEND_TIMEOUT;
         let mut send = || {
             let mut bytes = head(document.status, content_type, document.body.len())?;
             bytes.extend_from_slice(if wants_body { &document.body[..] } else { &[] });
-            write_by(deadline, &mut socket, &bytes)
+            request.write_by(deadline, &bytes)
         };
         if let Err(error) = send() {
             debug!("a browser did not take {path:.80}: {error}");
@@ -91,21 +100,6 @@ fn head(status: u16, content_type: &str, length: usize) -> io::Result<Vec<u8>> {
         .with("Connection", "close")
         .write(&mut bytes)?;
     Ok(bytes)
-}
-
-/// A timeout for each write would let a reader that takes a byte at a time keep the thread.
-fn write_by(deadline: Instant, socket: &mut TcpStream, mut bytes: &[u8]) -> io::Result<()> {
-    socket.set_nonblocking(false)?;
-    while !bytes.is_empty() {
-        let left = Some(deadline.since(monotonic())).filter(|left| !left.is_zero()).ok_or(io::ErrorKind::TimedOut)?;
-        socket.set_write_timeout(Some(left))?;
-        match socket.write(bytes) {
-            Ok(written) => bytes = &bytes[written..],
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }
 
 /// Makes documents by asking the node. A refusal becomes a 503 with its message, which the page shows.
@@ -156,5 +150,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(30);
 const RAFT_LIFETIME: Duration = Duration::from_millis(200);
 const SWARM_LIFETIME: Duration = Duration::from_millis(400);
+/// Also how long a node may take.
+const USAGE_LIFETIME: Duration = Duration::from_secs(2);
 /// A summary is kept this many times as long as it took, so a large swarm spends at most a tenth of a core on it.
 const REST_FACTOR: u32 = 10;

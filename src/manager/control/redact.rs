@@ -10,6 +10,7 @@ use crate::base::types::object::{
     CaSettings, Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation, Runtime, Secret, SecretSpec, Sensitive,
     TaskSpec, Token,
 };
+use crate::base::types::workload::pushed;
 
 /// A copy of `object` without anything that must stay inside the managers.
 pub fn redact(object: &Object) -> Object {
@@ -46,7 +47,11 @@ pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
 
 /// Whether the swarm made the object for itself: such objects are in no list and no watch.
 pub fn is_internal(object: &Object) -> bool {
-    matches!(object, Object::Secret(secret) if secret.internal)
+    match object {
+        Object::Secret(secret) => secret.internal,
+        Object::Resource(resource) => resource.kind_bytes() == pushed::KIND.as_bytes(),
+        _ => false,
+    }
 }
 
 /// Bytes of the stored encoding that [`redact`] leaves out, about.

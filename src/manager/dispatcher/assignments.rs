@@ -22,6 +22,7 @@ use crate::base::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
 use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::controller::Changed;
+use crate::manager::images::names;
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
 #[derive(Debug)]
@@ -331,11 +332,9 @@ impl Stream {
         let mut files =
             before.map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files);
         if is_changed {
+            let whole = (is_new && may_start).then(|| names::labelled(state, docker_socket::guarded(task.clone())));
             let (desired_state, state, timestamp) = progress;
-            let (executor, task) = (
-                task.spec.executor().to_owned(),
-                (is_new && may_start).then(|| Box::new(docker_socket::guarded(task.clone()))),
-            );
+            let (executor, task) = (task.spec.executor().to_owned(), whole.map(Box::new));
             self.push(&Assignment::Task(AssignedTask { id, executor, desired_state, state, timestamp, task }));
         }
         if !may_start {

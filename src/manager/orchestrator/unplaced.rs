@@ -80,7 +80,7 @@ impl<'s, 'a> Excused<'s, 'a> {
             load
         });
         load.claim(old, &old.assigned_generic_resources, -1);
-        let fits = Needs::of(new.task).obstacle(node, load).is_none();
+        let fits = Needs::of(view.state, new.task).obstacle(node, load).is_none();
         load.claim(old, &old.assigned_generic_resources, 1);
         fits
     }

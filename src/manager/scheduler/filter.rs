@@ -6,16 +6,18 @@ use super::load::{NodeLoad, host_ports, reservations};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Task};
 use crate::base::types::workload::capabilities::ExecutorState;
-use crate::base::types::workload::docker_socket;
+use crate::base::types::workload::{docker_socket, stream};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::images::names;
 
 /// What a task needs of a node.
 #[derive(Debug)]
 pub struct Needs<'a> {
     task: &'a Task,
     constraints: Vec<Constraint>,
+    is_image_pushed: bool,
 }
 
 /// The first thing that keeps a task off a node.
@@ -32,7 +34,7 @@ pub enum Obstacle<'a> {
     Drained,
     NoExecutor(&'a str),
     ExecutorUnavailable(&'a str),
-    /// The node's version of skep does not know this label.
+    /// The node's version of skep does not know this label or feature.
     Outdated(&'static str),
     Memory {
         free: i64,
@@ -52,8 +54,9 @@ pub enum Obstacle<'a> {
 }
 
 impl<'a> Needs<'a> {
-    pub fn of(task: &'a Task) -> Self {
-        Self { task, constraints: Constraint::of(&task.spec) }
+    pub fn of(state: &State, task: &'a Task) -> Self {
+        let is_image_pushed = names::digest_of(state, &task.spec).is_some();
+        Self { task, constraints: Constraint::of(&task.spec), is_image_pushed }
     }
 
     /// The nodes to consider: the task's own if it was made for one, else all.
@@ -96,6 +99,10 @@ impl<'a> Needs<'a> {
     }
 
     fn outdated(&self, node: &Node) -> Option<Obstacle<'_>> {
+        // An older node would ask a registry for the name.
+        if self.is_image_pushed && node.description.feature_level() < Some(stream::LEVEL) {
+            return Some(Obstacle::Outdated("pushed images"));
+        }
         let is_outdated = docker_socket::is_read_only(&self.task.service_annotations.labels)
             && node.description.feature_level().is_none_or(|level| level < docker_socket::LEVEL);
         is_outdated.then_some(Obstacle::Outdated(docker_socket::LABEL))

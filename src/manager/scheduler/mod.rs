@@ -216,7 +216,7 @@ impl<'a> Round<'a, '_> {
     }
 
     fn no_node(&self, task: &Task) -> String {
-        let needs = Needs::of(task);
+        let needs = Needs::of(self.state, task);
         let obstacles = needs.nodes(self.state).filter_map(|node| needs.obstacle(node, self.loads.of(node.id)));
         let kinds: BTreeSet<&str> = obstacles.map(|obstacle| obstacle.kind()).collect();
         format!("no suitable node ({})", Vec::from_iter(kinds).join("; "))

@@ -55,7 +55,7 @@ pub(super) fn place_quickly(
     if task.node_id.is_some() || task.spec.placement.as_ref().is_some_and(|it| !it.preferences.is_empty()) {
         return None;
     }
-    let (needs, service) = (Needs::of(task), task.service_id);
+    let (needs, service) = (Needs::of(state, task), task.service_id);
     let is_fresh = |id: &NodeId| loads.of(*id).replicas(service) == 0 && !loads.of(*id).is_failing(service, now_ms);
     let node = loads
         .least_loaded()
@@ -87,7 +87,7 @@ impl<'a> Placer<'a> {
         let preferences = task.spec.placement.iter().flat_map(|placement| &placement.preferences);
         let preferences = preferences.filter_map(|text| Key::of_preference(text)).collect();
         let mut placer =
-            Self { state, task, needs: Needs::of(task), preferences, now_ms, former, root: Branch::default() };
+            Self { state, task, needs: Needs::of(state, task), preferences, now_ms, former, root: Branch::default() };
         for node in placer.needs.nodes(state) {
             placer.offer(node, loads, loads.of(node.id).replicas(task.service_id), None);
         }

@@ -8,6 +8,7 @@ use super::exposure::TaskPortClients;
 use crate::base::types::object::GenericResource;
 use crate::transport::net::Pages;
 use crate::worker::executor::Executor;
+use crate::worker::tasks::StreamOptions;
 
 /// How a node runs tasks. The default runs none.
 #[derive(Clone, Default)]
@@ -25,6 +26,7 @@ pub struct Options {
     pub(crate) task_port_clients: Option<TaskPortClients>,
     /// The range from which the executors allocate ports for tasks; `None` for the default range.
     pub(crate) task_ports: Option<RangeInclusive<u16>>,
+    pub(crate) streams: StreamOptions,
     /// Answers the requests for the status page.
     pub(crate) pages: Option<Pages>,
     /// The advertise address was detected rather than configured. A worker then lets the managers choose its address.

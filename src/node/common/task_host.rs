@@ -82,8 +82,10 @@ impl TaskHost {
             data_dir: config.data_dir.clone(),
             listen_ip: addresses.task_ip,
             exposure: addresses.exposure,
+            manager: Default::default(),
         };
-        let start = || TaskManager::start(&node, fields, options.executors.clone(), Box::new(uplink.clone()), metrics);
+        let (executors, connector) = (options.executors.clone(), Box::new(uplink.clone()));
+        let start = || TaskManager::start(&node, fields, executors, connector, options.streams, metrics);
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         Ok(Self { description, manager, uplink })
     }

@@ -7,6 +7,7 @@ use super::replace::NEXT_LOG;
 use super::retired::RETIRED;
 use super::{HARMLESS, NODE_FILE, OURS};
 use crate::base::sys::tree;
+use crate::manager::images::blobs::BLOBS_DIR;
 use crate::worker::oci::bundle::{IMAGES_DIR, VOLUMES_DIR};
 
 /// Returns a warning for each entry that is not deleted. Also removes the directory, if it is then empty and not a
@@ -32,7 +33,8 @@ pub fn purge(dir: &Path) -> Vec<String> {
 fn is_ours(name: &str, has_node: bool) -> bool {
     let name = name.strip_prefix('.').and_then(|it| it.strip_suffix(".new")).unwrap_or(name);
     let is_log = name == NEXT_LOG || [RETIRED, "raft.before-recover-"].iter().any(|start| name.starts_with(start));
-    if is_log || OURS.contains(&name) || ["containers", "networks", IMAGES_DIR, VOLUMES_DIR].contains(&name) {
+    if is_log || OURS.contains(&name) || ["containers", "networks", BLOBS_DIR, IMAGES_DIR, VOLUMES_DIR].contains(&name)
+    {
         has_node
     } else {
         HARMLESS.contains(&name)

@@ -45,6 +45,8 @@ impl DataDir {
             Err(error) => return Err(error),
         };
         self.disk.sync_dir(&self.path)?;
+        // A worker may have only the images of its own tasks. What stays only takes space.
+        let _ = crate::base::sys::tree::remove(&self.path.join(crate::manager::images::blobs::BLOBS_DIR));
         // This log is never written again, so free the disk space reserved for it.
         wal::abandon_reserve(self.disk.as_ref(), &aside);
         self.forget_between(&aside);

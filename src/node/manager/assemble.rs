@@ -14,7 +14,7 @@ use super::monitor::Monitor;
 use super::pace::{Pace, WritePacer};
 use super::workloads::Workloads;
 use super::{Manager, Running};
-use super::{controllers, key_manager, leader, queries, snapshots, space};
+use super::{controllers, key_manager, leader, queries, snapshots, space, streams};
 use crate::base::pki;
 use crate::base::pki::seal::DataKey;
 use crate::base::sys::entropy::{Entropy, OsEntropy};
@@ -59,6 +59,10 @@ use crate::worker::agent::run::{self as agent_run, Agent, Observer};
 const WORK_QUEUE: usize = 1024;
 /// The capacity of the net thread's completion queue.
 const NET_QUEUE: usize = 1 << 13;
+/// Connections and scrapes that `net` has handed over, and that have no thread yet.
+const STREAM_QUEUE: usize = 512;
+const SCRAPE_QUEUE: usize = 16;
+
 /// How long a new manager without state waits for a leader before it dials the other managers itself.
 const DIAL_PEERS_AFTER_MS: u64 = 5000;
 
@@ -76,6 +80,7 @@ pub struct Starter<'a> {
     net: NetHandle<Completion>,
     net_parts: Option<(net::Config, NodeHandler, NetInbox<Completion>)>,
     net_thread: Option<Thread>,
+    stream_inputs: Option<streams::Inputs>,
     listen: std::net::SocketAddr,
 }
 
@@ -108,6 +113,10 @@ impl<'a> Starter<'a> {
         })?;
         let (net, mut net_inbox) = net::channel(NET_QUEUE, &metrics).map_err(internal)?;
         net_inbox.pages.clone_from(&context.pages);
+        let (streams, handovers) = bounded(STREAM_QUEUE, metrics.queue("streams"));
+        let scrapes = context.sockets.http.as_ref().map(|_| bounded(SCRAPE_QUEUE, Gauge::default())).unzip();
+        (net_inbox.streams, net_inbox.scrapes) = (Some(streams), scrapes.0);
+        let stream_inputs = Some(streams::Inputs { credentials: credentials.clone(), handovers, scrapes: scrapes.1 });
         let parts = Parts {
             identity: identity.clone(),
             raft: raft.clone(),
@@ -146,6 +155,7 @@ impl<'a> Starter<'a> {
             net,
             net_parts,
             net_thread: None,
+            stream_inputs,
             listen: addr,
         })
     }
@@ -245,6 +255,14 @@ impl<'a> Starter<'a> {
         if self.context.sockets.http.is_some() {
             workloads.monitor = Monitor::start(store.clone()).map_err(internal)?;
         }
+        let parts = streams::Parts {
+            store: store.clone(),
+            net: self.net.clone(),
+            own: self.context.own.clone(),
+            rendezvous: workloads.rendezvous.clone(),
+            inputs: self.stream_inputs.take().ok_or_else(|| internal("streams are served already"))?,
+        };
+        streams::spawn(parts, dir.path(), &self.metrics).map_err(internal)?;
         let outlet: Arc<dyn Outlet> = Arc::new(EventSink {
             net: self.net.clone(),
             snapshots: snapshot_jobs.clone(),

@@ -73,6 +73,8 @@ pub enum Completion {
     TurnedAway(Status),
     /// An in-process request.
     Ask(Ask),
+    /// Records for the assignments of nodes, from a thread that serves a stream.
+    AskNodes(super::streams::Ask),
     /// Close everything.
     Shutdown,
 }

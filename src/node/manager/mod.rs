@@ -8,6 +8,7 @@
 //! | `router`, `workloads` | route requests to `control`, `ca` and `dispatcher` |
 //! | `queries` | answers reads of services and tasks, off the `net` thread |
 //! | `monitor` | computes the metrics of services and tasks, off the `net` thread |
+//! | `streams` | exec, forwarded ports, usage and blobs, on threads of their own |
 //! | `event_sink` | passes events from raft, log and apply to the other threads |
 //! | `leader`, `controllers` | run the leader's loops for one term |
 //! | `snapshots`, `pace` | write, send and fetch snapshots, at a limited rate |
@@ -33,6 +34,7 @@ mod router;
 mod snapshots;
 mod space;
 mod stale_lineage;
+mod streams;
 mod workloads;
 
 use std::net::SocketAddr;

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::leader::LeaderHandle;
 use super::monitor::Monitor;
+use super::streams::Rendezvous;
 use crate::base::codec::envelope;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::api::Call;
@@ -35,6 +36,7 @@ pub struct Workloads {
     /// Woken when a task status is queued.
     pub controllers: Option<LeaderHandle>,
     pub monitor: Monitor,
+    pub rendezvous: Rendezvous,
     /// This manager's own tasks.
     tasks: Option<TaskHost>,
     assignments: SharedAssignments,
@@ -122,6 +124,10 @@ impl Workloads {
                         _ => return Err(Status::new(Code::PermissionDenied, "a node can shut down only itself")),
                     },
                     NodeCall::Logs { .. } => Step::Elsewhere,
+                    NodeCall::Usage { request, result } => {
+                        self.rendezvous.deliver_usage(request, node()?, result);
+                        Step::Answer(Bytes::new())
+                    }
                     // Run a ReadIndex round first. A lagging manager would omit a new task from the assignments, and
                     // the node would stop that task.
                     NodeCall::Assignments | NodeCall::Confirm { .. } if !confirmed => Step::Barrier,

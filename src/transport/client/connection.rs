@@ -10,13 +10,14 @@ use std::time::Duration;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::local::connect_unix;
-use super::{ClientError, TlsTarget};
+use super::{ClientError, SshTarget, TlsTarget};
 use crate::base::codec::frame::{self, FrameKind, HEADER, Header};
 use crate::base::codec::request::Ping;
 use crate::base::pki;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::limits::MAX_FRAME_BYTES;
 use crate::base::types::{Code, Status};
+use crate::transport::stream::Stream;
 
 /// One connection: frames in, frames out. Answers pings by itself.
 pub struct Connection {
@@ -102,9 +103,40 @@ impl Transport for rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream
 impl Connection {
     /// Connects to the control socket at `path`.
     pub(super) fn local(path: &Path, deadline: Instant) -> Result<Self, ClientError> {
-        let stream = connect_unix(path, deadline.since(monotonic())).map_err(|error| cannot_reach(path, &error))?;
+        let stream = connect_control_socket(path, deadline.since(monotonic()))?;
         let transport = Box::new(Timed { socket: stream, deadline: None });
         Ok(Self::over(transport, format!("the manager at {}", path.display()), false))
+    }
+
+    /// Connects to the control socket of another machine. Without a deadline, `ssh` may ask a person.
+    pub(super) fn ssh(target: &SshTarget, deadline: Option<Instant>) -> Result<Self, ClientError> {
+        let transport = Timed { socket: target.connect(deadline).map_err(ClientError::Unreachable)?, deadline: None };
+        Ok(Self::over(Box::new(transport), format!("the manager on {}", target.destination), false))
+    }
+
+    /// Turns a connection without TLS into a stream, after it has asked for one.
+    pub(super) fn into_stream(self) -> Result<Stream, ClientError> {
+        let socket = self.socket().try_clone_to_owned().map_err(|error| self.lost(&error))?;
+        SockRef::from(&socket).set_write_timeout(None).map_err(|error| self.lost(&error))?;
+        Ok(Stream::new(socket, None, self.received))
+    }
+
+    /// Opens a stream over TLS.
+    pub(super) fn tls_stream(target: &TlsTarget, deadline: Instant) -> Result<Stream, ClientError> {
+        let mut config = (*target.config).clone();
+        config.alpn_protocols = vec![pki::tls::STREAM_PROTOCOL.to_vec()];
+        let (session, Timed { socket, .. }) =
+            secure(&TlsTarget { config: config.into(), ..target.clone() }, deadline, false)?.into_parts();
+        let is_expected = matches!(
+            pki::classify(session.peer_certificates(), wall_ms()),
+            pki::Class::Valid(identity) if target.expected.is_none_or(|node| node == identity.node_id)
+        );
+        if !is_expected || session.alpn_protocol() != Some(pki::tls::STREAM_PROTOCOL) {
+            let message = format!("{}: another node answers at this address", target.addr);
+            return Err(ClientError::Unreachable(Status::new(Code::Unauthenticated, message)));
+        }
+        socket.set_write_timeout(None).map_err(|error| handshake_failed(&target.addr, &error, false))?;
+        Ok(Stream::new(socket, Some(session.into()), Vec::new()))
     }
 
     /// Connects over TLS and completes the handshake.
@@ -113,15 +145,7 @@ impl Connection {
     }
 
     fn handshake(target: &TlsTarget, deadline: Instant, compares_clocks: bool) -> Result<Self, ClientError> {
-        let handshake_failed = |error| handshake_failed(&target.addr, &error, compares_clocks);
-        let socket = Timed { socket: dial(&target.addr, deadline)?, deadline: Some(deadline) };
-        socket.socket.set_nodelay(true).map_err(handshake_failed)?;
-        let session = rustls::ClientConnection::new(target.config.clone(), target.server_name.clone())
-            .map_err(|error| ClientError::Unreachable(Status::new(Code::Internal, error.to_string())))?;
-        let mut stream = rustls::StreamOwned::new(session, socket);
-        while stream.conn.is_handshaking() {
-            stream.conn.complete_io(&mut stream.sock).map_err(handshake_failed)?;
-        }
+        let stream = secure(target, deadline, compares_clocks)?;
         pki::check_protocol(stream.conn.alpn_protocol())
             .map_err(|error| ClientError::Unreachable(prefixed(&target.addr, error.into())))?;
         Ok(Self::over(Box::new(stream), target.addr.clone(), compares_clocks))
@@ -257,10 +281,32 @@ impl Connection {
     }
 }
 
+/// Dials, and completes the TLS handshake.
+fn secure(
+    target: &TlsTarget,
+    deadline: Instant,
+    compares_clocks: bool,
+) -> Result<rustls::StreamOwned<rustls::ClientConnection, Timed<TcpStream>>, ClientError> {
+    let handshake_failed = |error| handshake_failed(&target.addr, &error, compares_clocks);
+    let socket = Timed { socket: dial(&target.addr, deadline)?, deadline: Some(deadline) };
+    socket.socket.set_nodelay(true).map_err(handshake_failed)?;
+    let session = rustls::ClientConnection::new(target.config.clone(), target.server_name.clone())
+        .map_err(|error| ClientError::Unreachable(Status::new(Code::Internal, error.to_string())))?;
+    let mut stream = rustls::StreamOwned::new(session, socket);
+    while stream.conn.is_handshaking() {
+        stream.conn.complete_io(&mut stream.sock).map_err(handshake_failed)?;
+    }
+    Ok(stream)
+}
+
 /// Builds the status for a timeout.
 fn silent(peer: &str) -> Status {
     Status::new(Code::DeadlineExceeded, format!("{peer} did not answer in time"))
         .with_hint("wait longer with --timeout, or ask another manager")
+}
+
+pub(crate) fn connect_control_socket(path: &Path, timeout: Duration) -> Result<UnixStream, ClientError> {
+    connect_unix(path, timeout).map_err(|error| cannot_reach(path, &error))
 }
 
 fn cannot_reach(path: &Path, error: &io::Error) -> ClientError {

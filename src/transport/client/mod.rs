@@ -45,6 +45,7 @@ mod backup;
 mod connection;
 mod departure;
 mod error;
+mod images;
 mod local;
 mod logs;
 mod networks;
@@ -52,16 +53,23 @@ mod overview;
 mod root;
 mod services;
 mod session;
+mod ssh;
+mod streams;
+mod usage;
 mod watch;
 
 pub(crate) use assignments::AssignmentStream;
 pub use backup::Backup;
 pub use connection::Connection;
+pub(crate) use connection::connect_control_socket;
 pub use error::ClientError;
 pub use local::connect_unix;
 pub use logs::{LogEvent, LogOptions, Logs};
 pub use root::{given_root, own_root};
 pub use session::Session;
+pub(crate) use ssh::SshTarget;
+pub(crate) use streams::{Dialer, of_manager};
+pub(crate) use usage::{Figures, GroupFigures, UsageReport, UsageSampler};
 pub use watch::Watch;
 
 /// A client of one manager. It reconnects when its connection breaks.
@@ -116,12 +124,21 @@ pub struct TlsTarget {
 enum Target {
     Local(PathBuf),
     Tls(Box<TlsTarget>),
+    Ssh(SshTarget),
 }
 
 impl Client {
     /// Connects to the control socket at `path`. Fails at once when nobody listens there.
     pub fn local(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
         Self::connect(Target::Local(path.to_owned()), timeout)
+    }
+
+    /// Connects to the control socket of another machine. `ssh` may ask for a password, which has no timeout.
+    pub(crate) fn ssh(target: SshTarget, timeout: Duration) -> Result<Self, ClientError> {
+        let mut connection = Connection::ssh(&target, None)?;
+        let target = Target::Ssh(target);
+        let hello = target.read_hello(&mut connection, monotonic() + timeout)?;
+        Ok(Self::connected(target, connection, hello))
     }
 
     /// Connects over the network.
@@ -330,8 +347,12 @@ impl Client {
 
     fn connect(target: Target, timeout: Duration) -> Result<Self, ClientError> {
         let (connection, hello) = target.connect(monotonic() + timeout)?;
+        Ok(Self::connected(target, connection, hello))
+    }
+
+    fn connected(target: Target, connection: Connection, hello: Hello) -> Self {
         let (revision, recent_until) = (hello.revision, monotonic() + RECENT);
-        Ok(Self { target, connection: Some(connection), hello, revision, recent_until })
+        Self { target, connection: Some(connection), hello, revision, recent_until }
     }
 
     /// Records a new hello and its revision.
@@ -417,7 +438,12 @@ impl Target {
         let mut connection = match self {
             Self::Local(path) => Connection::local(path, deadline)?,
             Self::Tls(target) => Connection::tls(target, deadline)?,
+            Self::Ssh(target) => Connection::ssh(target, Some(deadline))?,
         };
+        self.read_hello(&mut connection, deadline).map(|hello| (connection, hello))
+    }
+
+    fn read_hello(&self, connection: &mut Connection, deadline: Instant) -> Result<Hello, ClientError> {
         if let Self::Tls(target) = self
             && let Some(hello) = &target.hello
         {
@@ -431,7 +457,7 @@ impl Target {
             _ => return Err(ClientError::garbled("a first frame that is not a hello")),
         };
         let expected = match self {
-            Self::Local(_) => None,
+            Self::Local(_) | Self::Ssh(_) => None,
             Self::Tls(target) => target.expected,
         };
         match expected {
@@ -439,7 +465,7 @@ impl Target {
                 let message = format!("{} is node {}, not {expected}", connection.peer(), hello.node_id);
                 Err(ClientError::Refused(Status::new(Code::Unauthenticated, message)))
             }
-            _ => Ok((connection, hello)),
+            _ => Ok(hello),
         }
     }
 }

@@ -11,7 +11,7 @@ use rustls::ServerConnection;
 
 use super::connection::{Connection, Entry, Stage, token};
 use super::handler::{ConnectionId, Handler};
-use super::http::{Exchange, Parsed, Step, is_page, reason};
+use super::http::{Exchange, Pages, Parsed, Step, is_page, reason};
 use super::link::{Link, Socket};
 use super::meters::{Class, Malformed};
 use super::run::{HTTP, LISTEN, Net, Timer, UNIX};
@@ -326,8 +326,16 @@ impl<H: Handler> Net<H> {
             Step::Answer(parsed) => parsed,
         };
         let (status, content_type, body) = match parsed {
-            Parsed::Get(path) if self.inbox.pages.is_some() && is_page(&path) => return self.hand_over(id, path),
-            Parsed::Get(path) => self.handler.http(&path),
+            Parsed::Get(path) if self.inbox.pages.is_some() && is_page(&path) => {
+                return self.hand_over(id, self.inbox.pages.clone(), path, String::new());
+            }
+            Parsed::Get(path) => match (self.handler.http(&path), &self.inbox.scrapes) {
+                // With that queue full, the handler's part is the whole answer.
+                ((200, _, text), Some(scrapes)) if path == "/metrics" && scrapes.len() < scrapes.capacity() => {
+                    return self.hand_over(id, Some(scrapes.clone()), path, text);
+                }
+                (answer, _) => answer,
+            },
             Parsed::Refused(status) => {
                 self.meters.malformed(Malformed::Http).add(1);
                 (status, "text/plain", format!("{}\n", reason(status)))
@@ -346,13 +354,13 @@ impl<H: Handler> Net<H> {
         self.take_http(id);
     }
 
-    /// Gives a request to the thread of the status page. If its queue is full, the connection is closed.
-    fn hand_over(&mut self, id: ConnectionId, path: String) {
+    /// Gives a request to another thread. If its queue is full, the connection is closed.
+    fn hand_over(&mut self, id: ConnectionId, to: Option<Pages>, path: String, text: String) {
         if let Some(mut exchange) = self.take_http(id)
             && self.inbox.poll.registry().deregister(&mut exchange.socket).is_ok()
-            && let Some(pages) = &self.inbox.pages
+            && let Some(pages) = to
         {
-            let _ = pages.try_send(exchange.into_page_request(path));
+            let _ = pages.try_send(exchange.into_page_request(path, text));
         }
     }
 

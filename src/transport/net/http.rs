@@ -4,13 +4,15 @@
 //! A request for the status page is only read here: another thread gets its socket and answers.
 
 use std::io::{self, Read, Write};
+use std::time::Duration;
 
 use mio::net::TcpStream;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
 use crate::base::sys::queue::Sender;
-use crate::base::sys::time::{Instant, wall_ms};
+use crate::base::sys::time::{Instant, monotonic, wall_ms};
 
 /// The maximum size of a request head, in bytes.
 const HEAD: usize = 8 << 10;
@@ -20,7 +22,7 @@ const LINES: usize = 64;
 /// The queue of status page requests (`/` and `/ui/...`).
 pub(crate) type Pages = Sender<PageRequest>;
 
-/// A request for the status page, whose head has been read.
+/// A request for the status page or the metrics, whose head has been read.
 #[derive(Debug)]
 pub(crate) struct PageRequest {
     /// The client's socket, in non-blocking mode.
@@ -28,6 +30,34 @@ pub(crate) struct PageRequest {
     pub path: String,
     /// False for `HEAD`.
     pub wants_body: bool,
+    /// For `/metrics`: the part of the answer that the handler has made.
+    pub text: String,
+}
+
+impl PageRequest {
+    /// Answers with its text and `more`. A client that has not taken it all after `timeout` gets a part.
+    pub fn respond(mut self, content_type: &str, more: &str, timeout: Duration) {
+        let bytes = response(200, content_type, &(std::mem::take(&mut self.text) + more), self.wants_body);
+        if let Err(error) = self.write_by(monotonic() + timeout, &bytes) {
+            debug!("a client did not take {:.80}: {error}", self.path);
+        }
+    }
+
+    /// A timeout for each write would let a reader that takes a byte at a time keep the thread.
+    pub fn write_by(&mut self, deadline: Instant, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            match self.socket.write(bytes) {
+                Ok(written) => bytes = &bytes[written..],
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && monotonic() < deadline => {
+                    let left = Timespec::try_from(deadline.since(monotonic())).ok();
+                    // The next write tells what became of the wait.
+                    let _ = poll(&mut [PollFd::new(&self.socket, PollFlags::OUT)], left.as_ref());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn is_page(path: &str) -> bool {
@@ -97,20 +127,12 @@ impl Exchange {
 
     /// Sets the answer; [`Exchange::step`] sends it.
     pub(super) fn answer(&mut self, status: u16, content_type: &str, body: &str) {
-        let allow = if status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
-        self.answer = format!(
-            "HTTP/1.1 {status} {}\r\n{}Content-Type: {content_type}\r\nContent-Length: {}\r\n{allow}Connection: close\r\n\r\n{}",
-            reason(status),
-            date_header(wall_ms()).unwrap_or_default(),
-            body.len(),
-            if self.wants_body() { body } else { "" },
-        )
-        .into_bytes();
+        self.answer = response(status, content_type, body, self.wants_body());
         self.head = Vec::new();
     }
 
-    pub(super) fn into_page_request(self, path: String) -> PageRequest {
-        PageRequest { wants_body: self.wants_body(), socket: self.socket.into(), path }
+    pub(super) fn into_page_request(self, path: String, text: String) -> PageRequest {
+        PageRequest { wants_body: self.wants_body(), socket: self.socket.into(), path, text }
     }
 
     fn wants_body(&self) -> bool {
@@ -142,6 +164,18 @@ impl Exchange {
         }
         Ok(Step::Wait)
     }
+}
+
+fn response(status: u16, content_type: &str, body: &str, wants_body: bool) -> Vec<u8> {
+    let allow = if status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
+    format!(
+            "HTTP/1.1 {status} {}\r\n{}Content-Type: {content_type}\r\nContent-Length: {}\r\n{allow}Connection: close\r\n\r\n{}",
+            reason(status),
+            date_header(wall_ms()).unwrap_or_default(),
+            body.len(),
+            if wants_body { body } else { "" },
+        )
+        .into_bytes()
 }
 
 /// Reads a request head.

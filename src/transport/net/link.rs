@@ -274,6 +274,10 @@ impl Link {
         };
     }
 
+    pub(super) fn into_parts(self) -> (Socket, Option<rustls::Connection>) {
+        (self.socket, self.tls.map(|tls| *tls))
+    }
+
     pub(super) fn deregister(&mut self, registry: &Registry) {
         // Closing the socket also deregisters it, so an error is harmless.
         let _ = registry.deregister(&mut self.socket);

@@ -38,6 +38,9 @@
 //! where [`handler::Handler::admits_expired`] allows it, an expired manager is a peer for a few seconds at a time. It
 //! exchanges Raft messages, and can request nothing but a certificate.
 //!
+//! A connection that asks for a stream (`transport::stream`) leaves the loop once its caller is accepted: on TLS by the
+//! protocol name in its handshake, and on the local socket by a hello with that name.
+//!
 //! A connection that violates the framing gets an `Error` with the reason on stream 0, and is closed after it has had
 //! time to read it.
 //!
@@ -121,3 +124,4 @@ mod tests;
 
 pub(crate) use http::{PageRequest, Pages};
 pub use run::{Config, Credentials, Limits, NetHandle, NetInbox, channel, spawn};
+pub(crate) use session::{Handover, Handovers};

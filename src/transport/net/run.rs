@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token, Waker};
+use rustls::pki_types::CertificateDer;
 
 use super::accept::Listeners;
 use super::calls::OutgoingCall;
@@ -78,6 +79,13 @@ impl Credentials {
     pub fn replace(&self, settings: LinkSettings) {
         *self.0.settings.write().unwrap_or_else(PoisonError::into_inner) = settings;
         self.0.changes.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Whether a handshake with these certificates would still succeed. They are verified only if the settings were
+    /// replaced since the call that set `checked`.
+    pub(crate) fn still_trusts(&self, checked: &mut Option<u64>, peer: &[CertificateDer<'_>]) -> bool {
+        let changes = self.changes();
+        checked.replace(changes) == Some(changes) || self.settings().check(peer).is_ok()
     }
 
     pub(super) fn settings(&self) -> LinkSettings {
@@ -267,6 +275,10 @@ pub struct NetInbox<C> {
     pub(super) poll: Poll,
     /// The queue of the status page's thread, if the node has one.
     pub(crate) pages: Option<super::Pages>,
+    /// The queue of the thread that completes `/metrics` with what takes too long for this one.
+    pub(crate) scrapes: Option<super::Pages>,
+    /// The queue of the thread that serves streams, if the node has one.
+    pub(crate) streams: Option<super::Handovers>,
     completions: Receiver<C>,
     urgent: Receiver<(NodeId, Bytes)>,
     appends: Receiver<(NodeId, Bytes)>,
@@ -287,6 +299,8 @@ pub fn channel<C>(capacity: usize, metrics: &Metrics) -> io::Result<(NetHandle<C
     let inbox = NetInbox {
         poll,
         pages: None,
+        scrapes: None,
+        streams: None,
         completions: completions_in,
         urgent: urgent_in,
         appends: appends_in,

@@ -25,11 +25,13 @@ use crate::base::types::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
 use crate::base::types::{Caller, NodeId, RaftId, Role, Standing};
 
 mod end;
+mod handover;
 mod handshake;
 mod pings;
 mod streams;
 mod trust;
 
+pub(crate) use handover::{Handover, Handovers};
 use handshake::{demoted, removed, unknown};
 
 /// The most reads of one connection in one iteration of the loop, so that an endless sender cannot starve the others.
@@ -77,6 +79,9 @@ impl<H: Handler> Net<H> {
             if must_send {
                 self.mark_dirty(id);
             }
+            if secured && self.is_tls_stream(id) {
+                return self.hand_over_tls(id, &plain[..received.plain]);
+            }
             if secured {
                 self.secured(id);
                 self.settle();
@@ -112,6 +117,9 @@ impl<H: Handler> Net<H> {
             match connection.link.parser.next(&mut input, limit) {
                 Ok(Some((header, body))) => {
                     self.meters.received_frames.add(1);
+                    if self.asks_for_stream(id, header, &body) {
+                        return self.hand_over_stream(id, Caller::Local, input);
+                    }
                     self.frame(id, header, body);
                     self.settle();
                 }

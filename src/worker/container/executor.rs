@@ -16,7 +16,8 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::network::Overlay;
-use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route, image};
+use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
+use crate::worker::executor::access::Helpers;
 use crate::worker::executor::pool::{Limits, Pool};
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
@@ -101,6 +102,10 @@ impl Executor for ContainerExecutor {
         }
     }
 
+    fn helpers(&self) -> Option<Helpers> {
+        Some(self.shim.helpers())
+    }
+
     /// The shim removes the containers and networks of a node that leaves.
     fn detach(&self, detach: Detach) {
         if let Some(shared) = self.shared.get() {
@@ -145,10 +150,8 @@ fn advance(shared: &Arc<Shared>, launch: Arc<Launch>, starts: &Pool) {
         Some(Entry { stage: Stage::Fetching(_, fetch), .. }) => fetch.clone(),
         _ => return,
     };
-    let fetch = known.map_or_else(
-        || start::check(&launch.task).map(|spec| shared.images.fetch(spec, image::is_restart(&launch.task))),
-        Ok,
-    );
+    let fetch =
+        known.map_or_else(|| start::check(&launch.task).map(|spec| shared.images.fetch(&launch.task, spec)), Ok);
     let mut table = shared.table();
     let Some(entry) = table.entries.get_mut(&id).filter(|entry| matches!(entry.stage, Stage::Fetching(..))) else {
         return;

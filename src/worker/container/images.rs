@@ -1,18 +1,20 @@
 //! Gets images for tasks. Tasks that need the same image at the same time share one pull.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
-use crate::base::types::object::{ContainerSpec, Sensitive};
+use crate::base::types::object::{ContainerSpec, Sensitive, Task};
 use crate::base::types::workload::image::{self, without_digest};
+use crate::base::types::workload::pushed;
+use crate::worker::executor::NodeInfo;
+use crate::worker::executor::access::ManagerSlot;
 use crate::worker::executor::pool::{Limits, Pool, lock};
-use crate::worker::image::{LayerJob, Layers, Lease, Store};
+use crate::worker::image::{LayerJob, Layers, Lease, Pushed, Store};
 use crate::worker::oci::bundle::IMAGES_DIR;
-use crate::worker::oci::helper::Job;
+use crate::worker::oci::job::Job;
 use crate::worker::shim::ShimHandle;
 
 pub struct Images {
@@ -21,6 +23,7 @@ pub struct Images {
     /// A pull has failed for lack of space, so unused images should be deleted now.
     pub lacks_space: AtomicBool,
     fetches: Mutex<Vec<Weak<Fetch>>>,
+    manager: ManagerSlot,
     /// Woken when a fetch has news.
     wake: Wake,
 }
@@ -29,6 +32,8 @@ pub struct Images {
 pub struct Fetch {
     name: String,
     credentials: Sensitive,
+    /// The digest of an image that comes from the managers.
+    pushed: Option<String>,
     progress: Mutex<Progress>,
 }
 
@@ -40,9 +45,10 @@ pub enum Progress {
 }
 
 impl Images {
-    pub fn new(data_dir: &Path, shim: ShimHandle, wake: Wake) -> Self {
+    pub fn new(node: &NodeInfo, shim: ShimHandle, wake: Wake) -> Self {
         Self {
-            store: Store::new(data_dir.join(IMAGES_DIR), Box::new(shim)),
+            store: Store::new(node.data_dir.join(IMAGES_DIR), Box::new(shim)),
+            manager: node.manager.clone(),
             pool: Pool::new("pull", PULLS),
             lacks_space: AtomicBool::new(false),
             fetches: Mutex::default(),
@@ -51,22 +57,26 @@ impl Images {
     }
 
     /// Does not wait. The registry is asked unless the node has the image, and it is pinned or its task is a restart.
-    pub fn fetch(self: &Arc<Self>, spec: &ContainerSpec, is_restart: bool) -> Arc<Fetch> {
+    pub fn fetch(self: &Arc<Self>, task: &Task, spec: &ContainerSpec) -> Arc<Fetch> {
+        let pushed = pushed::digest_of(task).map(str::to_owned);
         let new = |progress| {
             Arc::new(Fetch {
                 name: spec.image.clone(),
                 credentials: spec.registry_auth.clone(),
+                pushed: pushed.clone(),
                 progress: Mutex::new(progress),
             })
         };
-        if (is_restart || image::is_pinned(&spec.image))
+        if (image::is_restart(task) || image::is_pinned(&spec.image))
             && let Some(image) = self.store.find(&spec.image)
         {
             return new(Progress::Done(Ok(Arc::new(image))));
         }
         let mut fetches = lock(&self.fetches);
         fetches.retain(|fetch| fetch.upgrade().is_some_and(|fetch| matches!(fetch.progress(), Progress::Pulling(_))));
-        let is_same = |fetch: &Arc<Fetch>| fetch.name == spec.image && fetch.credentials == spec.registry_auth;
+        let is_same = |fetch: &Arc<Fetch>| {
+            fetch.name == spec.image && fetch.credentials == spec.registry_auth && fetch.pushed == pushed
+        };
         if let Some(fetch) = fetches.iter().filter_map(Weak::upgrade).find(is_same) {
             return fetch;
         }
@@ -78,7 +88,9 @@ impl Images {
     }
 
     fn pull(&self, fetch: &Weak<Fetch>) {
-        let Some((name, credentials)) = fetch.upgrade().map(|it| (it.name.clone(), it.credentials.clone())) else {
+        let Some((name, credentials, pushed)) =
+            fetch.upgrade().map(|it| (it.name.clone(), it.credentials.clone(), it.pushed.clone()))
+        else {
             return;
         };
         let publish = |progress| {
@@ -86,17 +98,22 @@ impl Images {
             self.wake.wake();
         };
         let shown = Mutex::new(monotonic());
-        let pulled = self.store.pull(&name, &credentials, &|text| {
+        let progress = |text: &str| {
             let mut shown = lock(&shown);
             if monotonic().since(*shown) >= PROGRESS_INTERVAL {
                 *shown = monotonic();
                 publish(Progress::Pulling(format!("pulling {}: {text}", without_digest(&name))));
             }
             fetch.strong_count() > 0
-        });
+        };
+        let pulled = match &pushed {
+            Some(digest) => Pushed::new(self.manager.clone(), digest)
+                .and_then(|source| self.store.pull_pushed(&name, source, &progress)),
+            None => self.store.pull(&name, &credentials, &progress),
+        };
         self.lacks_space.fetch_or(pulled.as_ref().is_err_and(|error| error.is_out_of_space()), Ordering::Relaxed);
         // The node's copy of a tag serves while the registry does not.
-        let pulled = pulled.or_else(|error| self.store.find(&name).ok_or(error));
+        let pulled = pulled.or_else(|error| self.store.find(&name).filter(|_| pushed.is_none()).ok_or(error));
         publish(Progress::Done(
             pulled.map(Arc::new).map_err(|error| format!("cannot pull {}: {error}", without_digest(&name))),
         ));

@@ -23,7 +23,7 @@ use crate::worker::executor::volumes::STACK_LABEL;
 use crate::worker::executor::{Launch, read_only_socket};
 use crate::worker::image::Image;
 use crate::worker::oci::bundle::Plan;
-use crate::worker::oci::helper::Job;
+use crate::worker::oci::job::Job;
 use crate::worker::oci::volumes::{self, Volumes};
 use crate::worker::shim::{self, Answer, ApiTarget, Call, Needs, Reservation, layout};
 

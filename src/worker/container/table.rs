@@ -90,7 +90,7 @@ impl Shared {
         Ok(Self {
             node: node.clone(),
             api_socket,
-            images: Arc::new(Images::new(&node.data_dir, shim.clone(), wake_tasks.clone())),
+            images: Arc::new(Images::new(node, shim.clone(), wake_tasks.clone())),
             networks: Networks::new(node, shim.clone()),
             shim,
             runtime: Mutex::default(),

@@ -1,7 +1,6 @@
 //! What the node's Docker API can see of the built-in containers, and do with them.
 
-use std::io::{self, BufReader};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,13 +11,12 @@ use crate::base::types::object::{MountKind, TaskState};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{LogPage, LogPosition};
 use crate::base::types::{NodeId, ObjectId};
+use crate::worker::executor::access::Helpers;
 use crate::worker::executor::events::ContainerEvent;
 use crate::worker::executor::status::Status;
 use crate::worker::image::Image;
-use crate::worker::linux::usage::Usage;
 use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Plan};
-use crate::worker::oci::exec::ExecSpec;
-use crate::worker::oci::helper::Job;
+use crate::worker::oci::job::Job;
 use crate::worker::oci::volumes::Volumes;
 use crate::worker::shim::layout::Layout;
 
@@ -97,14 +95,8 @@ impl ContainerView {
         self.0.shim.run_job(&Job::Signal(plan.task, signal))
     }
 
-    pub fn usage(&self, task: ObjectId) -> Result<Usage, String> {
-        self.0.shim.run_job(&Job::Usage(task))
-    }
-
-    /// The connection carries the messages of [`crate::worker::oci::exec`].
-    pub fn exec(&self, task: ObjectId, spec: ExecSpec) -> Result<BufReader<UnixStream>, String> {
-        let job = Job::Exec(task, spec);
-        self.0.shim.with_shim(|| self.0.shim.open_job(&job))
+    pub fn helpers(&self) -> Helpers {
+        self.0.shim.helpers()
     }
 
     pub fn images(&self) -> Vec<Image> {

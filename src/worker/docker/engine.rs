@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::base::http::{Body, Query, Request, Response, encode_path};
+use crate::base::http::{Body, ChunkedWriter, Query, Request, Response, encode_path};
 use crate::base::sys::error::describe;
 use crate::transport::client::connect_unix;
 
@@ -69,13 +69,7 @@ const MAX_LABEL_BYTES: usize = 2 << 10;
 impl Engine {
     /// Asks the engine at `socket` for its version.
     pub fn connect(socket: &Path) -> Result<Self, EngineError> {
-        let mut engine = Self {
-            socket: socket.to_owned(),
-            name: String::new(),
-            is_podman: false,
-            api_minor: 0,
-            info: Info::default(),
-        };
+        let mut engine = Self::unversioned(socket);
         let version = json(engine.send(Request::new("GET", "/version"), None, PING_TIMEOUT)?.0)?;
         let minor = version["ApiVersion"].as_str().and_then(|text| text.strip_prefix("1.")?.parse().ok());
         engine.api_minor = minor.filter(|minor| *minor >= OLDEST_API_MINOR).ok_or_else(|| EngineError::Refused {
@@ -86,6 +80,11 @@ impl Engine {
         let product = if engine.is_podman { "Podman" } else { "Docker" };
         engine.name = format!("{product} {:.40}", text(&version["Version"]));
         Ok(engine)
+    }
+
+    /// An engine that is asked in its newest version. It saves the request for the version, for which Docker runs programs.
+    pub fn unversioned(socket: &Path) -> Self {
+        Self { socket: socket.to_owned(), name: String::new(), is_podman: false, api_minor: 0, info: Info::default() }
     }
 
     pub fn ping(&self) -> Result<(), EngineError> {
@@ -106,7 +105,7 @@ impl Engine {
         body: Option<&Value>,
         timeout: Duration,
     ) -> Result<(Stream, UnixStream), EngineError> {
-        request.target.insert_str(0, &format!("/v1.{}", self.api_minor.min(NEWEST_API_MINOR)));
+        request.target.insert_str(0, &self.prefix());
         self.send(request, body, timeout)
     }
 
@@ -153,6 +152,37 @@ impl Engine {
         if_found(self.call("DELETE", &format!("/containers/{}?force=1&v=1", encode_path(container)), None)).map(drop)
     }
 
+    /// Makes a request after whose head the connection carries raw bytes both ways, for any time.
+    pub fn hijack(&self, target: &str, body: &Value) -> Result<BufReader<UnixStream>, EngineError> {
+        let request = Request::new("POST", target).with("Upgrade", "tcp");
+        let (stream, socket) = self.open(request, Some(body), CALL_TIMEOUT)?;
+        socket.set_read_timeout(None).and_then(|()| socket.set_write_timeout(None))?;
+        Ok(stream.into_inner())
+    }
+
+    /// Posts a body that `write` produces, and returns the answer. If `write` fails, the engine sees a cut-off body.
+    pub fn upload(
+        &self,
+        target: &str,
+        write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    ) -> Result<Stream, EngineError> {
+        let socket = connect_unix(&self.socket, PING_TIMEOUT)?;
+        socket.set_read_timeout(Some(UPLOAD_TIMEOUT)).and_then(|()| socket.set_write_timeout(Some(UPLOAD_TIMEOUT)))?;
+        let request = Request::new("POST", self.prefix() + target);
+        let request = request.with("Host", "docker").with("Connection", "close").with("Transfer-Encoding", "chunked");
+        request.with("Content-Type", "application/x-tar").write(&mut &socket)?;
+        let mut body = ChunkedWriter::new(&socket);
+        match write(&mut body).and_then(|()| body.finish()) {
+            // An engine that takes no more says why.
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
+            _ => read_response(socket, "POST").map(|(stream, _)| stream),
+        }
+    }
+
+    fn prefix(&self) -> String {
+        if self.api_minor == 0 { String::new() } else { format!("/v1.{}", self.api_minor.min(NEWEST_API_MINOR)) }
+    }
+
     fn send(
         &self,
         request: Request,
@@ -162,29 +192,16 @@ impl Engine {
         let mut socket = connect_unix(&self.socket, timeout.min(PING_TIMEOUT))?;
         socket.set_read_timeout(Some(timeout))?;
         let body = body.map(Value::to_string).unwrap_or_default();
-        let mut request = request.with("Host", "docker").with("Connection", "close").with("Content-Length", body.len());
+        let connection = if request.headers.get("Upgrade").is_some() { "Upgrade" } else { "close" };
+        let mut request =
+            request.with("Host", "docker").with("Connection", connection).with("Content-Length", body.len());
         if !body.is_empty() {
             request = request.with("Content-Type", "application/json");
         }
         let mut bytes = Vec::new();
         request.write(&mut bytes)?;
         socket.write_all(&[&bytes, body.as_bytes()].concat())?;
-        let mut reader = BufReader::new(socket);
-        let response = Response::read(&mut reader)?;
-        if response.headers.get("Server").is_some_and(|server| server.starts_with("skep/")) {
-            return Err(EngineError::Unreachable("it is the socket of a skep node".to_owned()));
-        }
-        // Only now, so that a request that hangs has one descriptor.
-        let socket = reader.get_ref().try_clone()?;
-        let mut stream = Body::new(reader, response.framing(&request.method)?);
-        if response.status < 400 {
-            return Ok((stream, socket));
-        }
-        let bytes = stream.read_all(MAX_BODY_BYTES)?;
-        let message = serde_json::from_slice::<Value>(&bytes).ok().map(|answer| text(&answer["message"]));
-        let message = message.unwrap_or_else(|| String::from_utf8_lossy(&bytes).trim().to_owned());
-        let message = if message.is_empty() { format!("the engine answers {}", response.status) } else { message };
-        Err(EngineError::Refused { status: response.status, message })
+        read_response(socket, &request.method)
     }
 }
 
@@ -241,6 +258,25 @@ pub fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
+fn read_response(socket: UnixStream, method: &str) -> Result<(Stream, UnixStream), EngineError> {
+    let mut reader = BufReader::new(socket);
+    let response = Response::read(&mut reader)?;
+    if response.headers.get("Server").is_some_and(|server| server.starts_with("skep/")) {
+        return Err(EngineError::Unreachable("it is the socket of a skep node".to_owned()));
+    }
+    // Only now, so that a request that hangs has one descriptor.
+    let socket = reader.get_ref().try_clone()?;
+    let mut stream = Body::new(reader, response.framing(method)?);
+    if response.status < 400 {
+        return Ok((stream, socket));
+    }
+    let bytes = stream.read_all(MAX_BODY_BYTES)?;
+    let message = serde_json::from_slice::<Value>(&bytes).ok().map(|answer| text(&answer["message"]));
+    let message = message.unwrap_or_else(|| String::from_utf8_lossy(&bytes).trim().to_owned());
+    let message = if message.is_empty() { format!("the engine answers {}", response.status) } else { message };
+    Err(EngineError::Refused { status: response.status, message })
+}
+
 fn json(mut stream: Stream) -> Result<Value, EngineError> {
     let bytes = stream.read_all(MAX_BODY_BYTES)?;
     if bytes.trim_ascii().is_empty() {
@@ -256,4 +292,6 @@ const NEWEST_API_MINOR: u32 = 47;
 pub const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// A create may copy a large directory into a volume.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// An engine unpacks a whole image before it answers.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_BODY_BYTES: usize = 64 << 20;

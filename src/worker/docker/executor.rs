@@ -18,6 +18,7 @@ use crate::base::types::ObjectId;
 use crate::base::types::object::TaskState;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
+use crate::worker::executor::access::Helpers;
 use crate::worker::executor::choice;
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
@@ -161,6 +162,10 @@ impl Executor for DockerExecutor {
         table.entries.iter().filter(|(_, entry)| entry.record.is_attachment).map(|(id, _)| *id).collect()
     }
 
+    fn helpers(&self) -> Option<Helpers> {
+        Some(self.shim.helpers())
+    }
+
     fn detach(&self, detach: Detach) {
         if let Some(shared) = self.shared.get() {
             if detach == Detach::RemoveTasks && !Self::remove_all(shared, true, LEAVE_PATIENCE) {
@@ -198,6 +203,7 @@ pub fn remove_containers(data_dir: &Path) -> io::Result<()> {
         data_dir: data_dir.to_owned(),
         listen_ip,
         exposure: Default::default(),
+        manager: Default::default(),
     };
     executor.attach(&node, Reporter::new(Wake::new()?))?;
     let is_done = executor.shared.get().is_some_and(|shared| {

@@ -8,12 +8,16 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::engine::{Engine, EngineError, text};
+use super::load;
 use super::task::Step;
 use crate::base::http::{Query, Request};
 use crate::base::sys::time::{Instant, monotonic};
-use crate::base::types::object::{ContainerSpec, Sensitive};
+use crate::base::types::object::{ContainerSpec, Sensitive, Task};
+use crate::base::types::workload::{image, pushed};
 use crate::base::types::{ObjectId, base64};
+use crate::worker::executor::access::ManagerSlot;
 use crate::worker::executor::pool::{Limits, Pool, lock};
+use crate::worker::image::Pushed;
 
 pub struct Pulls {
     pub pool: Pool,
@@ -24,6 +28,8 @@ pub struct Pulls {
 pub struct Pull {
     image: String,
     credentials: Sensitive,
+    /// For a pushed image: its tag on the engine, and its digest.
+    pushed: Option<(String, String)>,
     progress: Mutex<Progress>,
     /// The tasks to wake when it ends.
     tasks: Mutex<Vec<ObjectId>>,
@@ -43,10 +49,13 @@ impl Pulls {
     }
 
     /// Joins a pull of the spec's image that is under way, or begins one.
-    pub fn join(&self, step: &Step<'_>, task: ObjectId, spec: &ContainerSpec) -> Arc<Pull> {
+    pub fn join(&self, step: &Step<'_>, task: &Task, spec: &ContainerSpec) -> Arc<Pull> {
+        let (pushed, task) = (load::tag(task).zip(pushed::digest_of(task).map(str::to_owned)), task.id);
         let mut pulls = lock(&self.pulls);
         pulls.retain(|pull| pull.upgrade().is_some_and(|pull| matches!(pull.progress(), Progress::Pulling(_))));
-        let is_same = |pull: &Arc<Pull>| pull.image == spec.image && pull.credentials == spec.registry_auth;
+        let is_same = |pull: &Arc<Pull>| {
+            pull.image == spec.image && pull.credentials == spec.registry_auth && pull.pushed == pushed
+        };
         if let Some(pull) = pulls.iter().filter_map(Weak::upgrade).find(is_same) {
             lock(&pull.tasks).push(task);
             return pull;
@@ -54,13 +63,17 @@ impl Pulls {
         let pull = Arc::new(Pull {
             image: spec.image.clone(),
             credentials: spec.registry_auth.clone(),
+            pushed,
             progress: Mutex::new(Progress::Pulling(format!("pulling {}", spec.image))),
             tasks: Mutex::new(vec![task]),
         });
         pulls.push(Arc::downgrade(&pull));
         let (shared, engine, weak) = (step.shared.clone(), step.engine.clone(), Arc::downgrade(&pull));
         self.pool.submit(&spec.image, move || {
-            let result = run(&engine, &weak);
+            let result = match weak.upgrade().and_then(|pull| pull.pushed.clone()) {
+                Some((tag, digest)) => run_load(&engine, shared.node.manager.clone(), &tag, &digest, &weak),
+                None => run(&engine, &weak),
+            };
             let Some(pull) = weak.upgrade() else { return };
             let failed = |error: EngineError| Progress::Failed(redact(error.to_string(), &pull.credentials));
             *lock(&pull.progress) = result.map_or_else(failed, |()| Progress::Done);
@@ -88,6 +101,25 @@ impl Pull {
             _ => Err(refused("the stored registry credentials are not base64".to_owned())),
         }
     }
+}
+
+fn run_load(
+    engine: &Engine,
+    manager: ManagerSlot,
+    tag: &str,
+    digest: &str,
+    weak: &Weak<Pull>,
+) -> Result<(), EngineError> {
+    let (source, mut shown) = (Pushed::new(manager, digest).map_err(|error| refused(error.to_string()))?, monotonic());
+    let progress = |text| {
+        let pull = weak.upgrade();
+        if let Some(pull) = pull.as_ref().filter(|_| is_due(&mut shown)) {
+            *lock(&pull.progress) =
+                Progress::Pulling(format!("pulling {}: {text}", image::without_digest(&pull.image)));
+        }
+        pull.is_some()
+    };
+    load::load(engine, &source, tag, progress).map_err(refused)
 }
 
 /// A failure may come as a line of an answer with status 200.

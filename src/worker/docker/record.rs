@@ -136,6 +136,12 @@ impl Records {
         records
     }
 
+    /// One record as it is on disk, for another process.
+    pub fn peek(&self, id: ObjectId) -> Option<Record> {
+        let saved: Saved<Record> = serde_json::from_slice(&fs::read(self.dir.join(id.to_string())).ok()?).ok()?;
+        Some(saved.record)
+    }
+
     pub fn save(&self, id: ObjectId, record: &Record) -> io::Result<()> {
         self.write(
             &id.to_string(),

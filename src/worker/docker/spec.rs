@@ -96,7 +96,7 @@ pub fn body(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Val
         "LogConfig": log_driver.map(|driver| json!({ "Type": driver.name, "Config": driver.options })),
     });
     let mut body = json!({
-        "Image": image,
+        "Image": super::load::tag(&launch.task).unwrap_or(image),
         "Labels": labels,
         "Entrypoint": entrypoint,
         "Cmd": args,

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, if_found, text};
 use super::health::{ContainerHealth, HealthStatus};
@@ -14,12 +14,14 @@ use super::networks::{Member, Plan};
 use super::pull::Progress;
 use super::spec::{self, Setting};
 use super::task::{Next, Order, Step, Task};
-use super::{create, volumes, warnings};
+use super::{create, load, volumes, warnings};
 use crate::base::http::encode_path;
 use crate::base::sys::error::describe;
-use crate::base::types::object::{ContainerSpec, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState};
+use crate::base::types::object::{
+    self, ContainerSpec, FileTarget, MountKind, PublishMode, Runtime, Seccomp, TaskState,
+};
 use crate::base::types::workload::network::HOST_NETWORK;
-use crate::base::types::workload::{docker_socket, image};
+use crate::base::types::workload::{docker_socket, image, pushed};
 use crate::worker::executor::choice::ContainerKind;
 use crate::worker::executor::container::{self, is_docker_socket};
 use crate::worker::executor::spec::FileSpec;
@@ -105,8 +107,13 @@ impl Task {
 
     fn create_container(&mut self, step: &Step<'_>, launch: &Launch, spec: &ContainerSpec) -> Result<(), Obstacle> {
         spec::check(spec, &step.engine).map_err(Obstacle::Reject)?;
-        let image = self.image(step, spec, image::is_restart(&launch.task))?;
-        self.note_image(&spec.image, &image);
+        let image = self.image(step, &launch.task, spec)?;
+        match pushed::digest_of(&launch.task) {
+            Some(digest) => {
+                self.note_image(&spec.image, &json!({ "RepoDigests": [format!("{}@{digest}", spec.image)] }))
+            }
+            None => self.note_image(&spec.image, &image),
+        }
         let spec = &*with_read_only_socket(step, launch, spec)?;
         self.record.health_check =
             spec::health_check(spec, &image_config(&step.engine, image)?).map_err(Obstacle::Reject)?;
@@ -117,7 +124,8 @@ impl Task {
             self.record.container.clone_from(&name);
             step.shared.records.save(self.id, &self.record).map_err(unwritable)?;
         }
-        let plan = step.shared.networks.plan(&step.engine, &self.record.member, spec)?;
+        let image_name = load::name(&launch.task, spec);
+        let plan = step.shared.networks.plan(&step.engine, &self.record.member, spec, &image_name)?;
         let reservation = self.reserve(step, launch, spec, &plan)?;
         self.record.status.ports = container::mapped_ports(&launch.task, plan.mode == HOST_NETWORK, &reservation.ports);
         let is_proxied = self.record.status.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
@@ -169,15 +177,16 @@ impl Task {
 
     /// Pulls the image, unless the engine has it and it is pinned or its task is a restart. A local image serves if the
     /// pull fails.
-    fn image(&mut self, step: &Step<'_>, spec: &ContainerSpec, is_restart: bool) -> Result<Value, Obstacle> {
-        let inspect = || if_found(step.engine.call("GET", &format!("/images/{}/json", encode_path(&spec.image)), None));
+    fn image(&mut self, step: &Step<'_>, task: &object::Task, spec: &ContainerSpec) -> Result<Value, Obstacle> {
+        let name = load::name(task, spec);
+        let inspect = || if_found(step.engine.call("GET", &format!("/images/{}/json", encode_path(&name)), None));
         if self.pull.is_none()
-            && (is_restart || image::is_pinned(&spec.image))
+            && (image::is_restart(task) || image::is_pinned(&spec.image) || name != spec.image)
             && let Some(image) = inspect()?
         {
             return Ok(image);
         }
-        let pull = self.pull.get_or_insert_with(|| step.shared.pulls.join(step, self.id, spec));
+        let pull = self.pull.get_or_insert_with(|| step.shared.pulls.join(step, task, spec));
         let error = match Arc::clone(pull).progress() {
             Progress::Pulling(message) => return Err(Obstacle::Wait(message)),
             Progress::Done => "the engine does not have it afterwards".to_owned(),

@@ -21,6 +21,7 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{LogPage, LogPosition, ProxyCounts, Route};
 use crate::base::types::{NodeId, ObjectId};
 
+pub(crate) mod access;
 pub(crate) mod choice;
 pub(crate) mod container;
 pub(crate) mod events;
@@ -89,6 +90,12 @@ pub trait Executor: Send + Sync {
         Vec::new()
     }
 
+    /// How exec, forwarded ports and usage reach its tasks. Only skep's own executors have a way.
+    #[doc(hidden)]
+    fn helpers(&self) -> Option<access::Helpers> {
+        None
+    }
+
     /// The node stops. Called once, last; may block for a second.
     fn detach(&self, detach: Detach);
 }
@@ -116,6 +123,7 @@ pub struct NodeInfo {
     /// The address that its tasks listen on for the proxies of the swarm. Unspecified means all addresses.
     pub listen_ip: IpAddr,
     pub(crate) exposure: Exposure,
+    pub(crate) manager: access::ManagerSlot,
 }
 
 /// A task with all that it needs to start.

@@ -46,6 +46,10 @@ impl<R: BufRead> Archive<R> {
         Self { input, content_bytes: 0, padding_bytes: 0 }
     }
 
+    pub fn into_inner(self) -> R {
+        self.input
+    }
+
     /// Skips what is left of the previous entry. `None` at the end of the archive.
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut records = Records::new();

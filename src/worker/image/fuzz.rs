@@ -1,13 +1,16 @@
 //! For `tests/fuzz`: what reads names, the answers of registries, and layers. Each function panics at a broken promise.
 
-use std::io::BufReader;
+use std::fs::File;
+use std::io::{BufReader, Read as _, Seek as _, Write as _};
 use std::path::Component;
 
 use super::archive::Archive;
 use super::config::ImageConfig;
+use super::digest::Digest;
 use super::manifest::{self, ConfigBlob, Manifest};
 use super::platform::Platform;
 use super::reference::Reference;
+use super::saved::Saved;
 use super::{challenge, layer, transport};
 
 /// Reads `text` as a name, a challenge and a redirect. Both forms of a name mean what the name does.
@@ -46,4 +49,16 @@ pub fn archive(input: &[u8], piece_bytes: usize) -> Vec<(String, Vec<u8>)> {
         Some((format!("{entry:?}"), content))
     };
     std::iter::from_fn(next).collect()
+}
+
+/// Reads what `skep image push` takes. Each blob of an image has the content of its digest.
+pub fn saved(input: &[u8]) {
+    let mut file = File::from(rustix::fs::memfd_create("archive", rustix::fs::MemfdFlags::CLOEXEC).expect("a memfd"));
+    file.write_all(input).and_then(|()| file.rewind()).expect("memory takes every write");
+    let Ok(mut saved) = Saved::archive(file, |_| {}) else { return };
+    for blob in saved.images().into_iter().flatten().flat_map(|image| image.version.blobs) {
+        let mut bytes = Vec::new();
+        saved.open(&blob.digest).expect("an image names it").read_to_end(&mut bytes).expect("it was read before");
+        assert_eq!(Digest::of(&bytes).to_string(), blob.digest);
+    }
 }

@@ -118,16 +118,19 @@ fn with_archive<T>(blob: File, consume: impl FnOnce(&mut Pieces) -> io::Result<T
 }
 
 /// The first bytes tell the compression, because media types are often wrong.
-fn decompress(blob: File, to: &Sender<io::Result<Vec<u8>>>) -> io::Result<()> {
-    let mut blob = BufReader::with_capacity(PIECE_BYTES, blob);
-    let mut archive: Box<dyn Read> = match blob.fill_buf()? {
+pub fn decompressed(mut blob: BufReader<File>) -> io::Result<Box<dyn Read>> {
+    Ok(match blob.fill_buf()? {
         [0x1f, 0x8b, 8, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(blob)),
         // The second is a skippable frame.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             Box::new(zstd::Decoder::with_buffer(blob)?)
         }
         _ => Box::new(blob),
-    };
+    })
+}
+
+fn decompress(blob: File, to: &Sender<io::Result<Vec<u8>>>) -> io::Result<()> {
+    let mut archive = decompressed(BufReader::with_capacity(PIECE_BYTES, blob))?;
     for _ in 0..=MAX_LAYER_BYTES / PIECE_BYTES as u64 {
         let (mut piece, mut length) = (vec![0; PIECE_BYTES], 0);
         while length < PIECE_BYTES {

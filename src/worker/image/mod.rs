@@ -31,6 +31,8 @@
 //! | `registry` | authenticated requests to one repository |
 //! | `source` | a repository and its mirrors: manifests, and resolving tags |
 //! | `download` | downloads a blob, and resumes |
+//! | `pushed` | fetches a pushed image from the node's manager |
+//! | `saved` | reads the archive of `docker save`, or an OCI layout |
 //! | `store` | the images of a node, their names and leases |
 //! | `collect` | deletes unused images and leftovers |
 //! | `pull` | **pulls an image into the store** |
@@ -51,8 +53,10 @@ mod layout;
 mod manifest;
 mod platform;
 mod pull;
+mod pushed;
 mod reference;
 mod registry;
+mod saved;
 mod settings;
 mod source;
 mod store;
@@ -63,12 +67,13 @@ mod transport;
 
 pub use config::ImageConfig;
 pub use credentials::stored_registry_auth;
-pub use digest::Digest;
+pub use digest::{Digest, Hasher};
 pub use error::PullError;
 pub use job::{LayerJob, Layers, run_job};
-pub use layout::layer_dir;
-#[cfg(test)]
-use platform::Platform;
+pub use layout::{check_space, layer_dir};
+pub use platform::Platform;
+pub use pushed::{Export, Pushed};
 pub use reference::Reference;
+pub use saved::{Saved, SavedImage};
 pub use source::{resolve, resolve_digest};
 pub use store::{Image, Lease, Store};

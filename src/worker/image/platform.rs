@@ -32,6 +32,13 @@ impl Platform {
         Self { architecture: architecture.to_owned(), os: "linux".to_owned(), variant }
     }
 
+    /// Reads what [`Display`](std::fmt::Display) writes.
+    pub fn parse(text: &str) -> Self {
+        let mut parts = text.splitn(3, '/').map(str::to_owned);
+        let (os, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        Self { architecture, os, variant: parts.next() }
+    }
+
     /// How well an image suits this platform: lower is better, and `None` does not run.
     pub fn rank(&self, image: &Self) -> Option<usize> {
         let own = self.normal();

@@ -5,6 +5,8 @@
 //! A thread with a claim waits only for a lower layer, so there is no deadlock.
 
 use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, MutexGuard, OnceLock};
 use std::thread;
@@ -17,8 +19,10 @@ use super::download::download;
 use super::error::{PullError, cannot};
 use super::job::{LayerJob, unpack_error};
 use super::layout;
-use super::manifest::Descriptor;
+use super::manifest::{ConfigBlob, Descriptor};
 use super::platform::Platform;
+use super::pushed::Pushed;
+use super::reference::Reference;
 use super::registry::Patience;
 use super::source::{Chosen, Source};
 use super::store::{Image, Lease, State, Store, Usage};
@@ -38,7 +42,17 @@ impl Store {
         progress: &dyn Fn(&str) -> bool,
     ) -> Result<Lease, PullError> {
         let source = Source::new(&self.settings, name, credentials, Patience::default())?;
-        let pull = Pull { store: self, source, layers: OnceLock::new(), next: 0.into(), failure: OnceLock::new() };
+        self.fetch(source.reference.clone(), Origin::Registry(Box::new(source)), progress)
+    }
+
+    /// As [`Self::pull`], from the managers.
+    pub fn pull_pushed(&self, name: &str, source: Pushed, progress: &dyn Fn(&str) -> bool) -> Result<Lease, PullError> {
+        self.fetch(Reference::parse(name).map_err(PullError::Invalid)?, Origin::Pushed(source), progress)
+    }
+
+    fn fetch(&self, reference: Reference, origin: Origin, progress: &dyn Fn(&str) -> bool) -> Result<Lease, PullError> {
+        let pull =
+            Pull { store: self, reference, origin, layers: OnceLock::new(), next: 0.into(), failure: OnceLock::new() };
         let result = thread::scope(|scope| {
             let ((finish, finished), pull) = (bounded(1), &pull);
             let run = move || drop(finish.send(pull.run()));
@@ -61,13 +75,58 @@ impl Store {
 
 struct Pull<'a> {
     store: &'a Store,
-    source: Source,
+    reference: Reference,
+    origin: Origin,
     /// Lowest first. Set once the manifest is known.
     layers: OnceLock<Vec<Layer>>,
     /// The index of the first layer that no thread has taken.
     next: AtomicUsize,
     /// The first error. It cancels the other threads.
     failure: OnceLock<PullError>,
+}
+
+enum Origin {
+    Registry(Box<Source>),
+    Pushed(Pushed),
+}
+
+impl Origin {
+    const fn patience(&self) -> &Patience {
+        match self {
+            Self::Registry(source) => &source.patience,
+            Self::Pushed(source) => &source.patience,
+        }
+    }
+
+    fn choose(&self) -> Result<Chosen, PullError> {
+        match self {
+            Self::Registry(source) => source.choose(&Platform::own()),
+            Self::Pushed(source) => source.choose(&Platform::own()),
+        }
+    }
+
+    fn config(&self, config: &Descriptor) -> Result<ConfigBlob, PullError> {
+        match self {
+            Self::Registry(source) => source.config(config),
+            Self::Pushed(source) => source.config(config),
+        }
+    }
+
+    fn download(&self, blob: &Descriptor, path: &Path, size_bytes: &AtomicU64) -> Result<(), PullError> {
+        let source = match self {
+            Self::Registry(source) => return download(source, blob, path, size_bytes),
+            Self::Pushed(source) => source,
+        };
+        let (mut file, mut check_at) = (File::create(path).map_err(cannot(SAVE))?, 0);
+        source.copy(&blob.digest, blob.size, |piece| {
+            let size = size_bytes.fetch_add(piece.len() as u64, Relaxed);
+            if size >= check_at {
+                layout::check_space(path, blob.size - size)?;
+                check_at = size + layout::SPACE_CHECK_BYTES;
+            }
+            file.write_all(piece)
+        })
+    }
 }
 
 struct Layer {
@@ -88,29 +147,29 @@ impl Drop for Layer {
 impl Pull<'_> {
     fn run(&self) -> Result<Lease, PullError> {
         if let Some((lease, digest)) = self.stored()? {
-            return self.store.name(lease, &self.source.reference, &digest).map_err(cannot(SAVE));
+            return self.store.name(lease, &self.reference, &digest).map_err(cannot(SAVE));
         }
-        let chosen = self.source.choose(&Platform::own())?;
+        let chosen = self.origin.choose()?;
         let known = self.store.state().lease(&chosen.config.digest);
         let lease = known.map_or_else(|| self.fetch_image(&chosen), Ok)?;
-        self.store.name(lease, &self.source.reference, &chosen.digest).map_err(cannot(SAVE))
+        self.store.name(lease, &self.reference, &chosen.digest).map_err(cannot(SAVE))
     }
 
     /// Checks a name that the store has by HEAD, which Docker Hub does not count as a pull.
     fn stored(&self) -> Result<Option<(Lease, Digest)>, PullError> {
-        let reference = &self.source.reference;
+        let (reference, Origin::Registry(source)) = (&self.reference, &self.origin) else { return Ok(None) };
         let Some(_held) = self.store.find(&reference.to_string()) else { return Ok(None) };
-        let digest = self.source.resolve_digest()?;
+        let digest = source.resolve_digest()?;
         let pinned = format!("{}@{digest}", reference.familiar_name());
         Ok(self.store.find(&pinned).map(|lease| (lease, digest)))
     }
 
     fn fetch_image(&self, chosen: &Chosen) -> Result<Lease, PullError> {
-        let blob = self.source.config(&chosen.config)?;
+        let blob = self.origin.config(&chosen.config)?;
         let (diff_ids, platform) = (blob.diff_ids(chosen.layers.len())?.to_vec(), blob.platform());
         // Like Docker, leave it to the machine: it may have an emulator.
         if Platform::own().rank(&platform).is_none() {
-            warn!("{} is built for {platform}, and this node is {}", self.source.reference, Platform::own());
+            warn!("{} is built for {platform}, and this node is {}", self.reference, Platform::own());
         }
         let disk = layout::create(&self.store.dir).and_then(|()| File::open(&self.store.dir)).map_err(cannot(SAVE))?;
         let layers = self.want(&chosen.layers, &diff_ids);
@@ -182,7 +241,7 @@ impl Pull<'_> {
     fn fetch_layer(&self, layer: &Layer, lowers: &[Layer]) -> Result<u64, PullError> {
         let (blob, diff_id) = (layer.blob.digest.clone(), layer.diff_id.clone());
         let path = layout::download_path(&self.store.dir, &layer.id, &blob);
-        download(&self.source, &layer.blob, &path, &layer.downloaded_bytes)?;
+        self.origin.download(&layer.blob, &path, &layer.downloaded_bytes)?;
         drop(self.wait_until(|state| lowers.iter().all(|lower| state.layers.contains_key(&lower.id)))?);
         let job = LayerJob::Unpack { blob, diff_id, lowers: lowers.iter().map(|lower| lower.id.clone()).collect() };
         // After a failure the blob stays, so a task that restarts does not download it again.
@@ -194,7 +253,7 @@ impl Pull<'_> {
     fn wait_until(&self, condition: impl Fn(&State) -> bool) -> Result<MutexGuard<'_, State>, PullError> {
         let mut state = self.store.state();
         loop {
-            self.source.patience.check()?;
+            self.origin.patience().check()?;
             if condition(&state) {
                 return Ok(state);
             }
@@ -204,12 +263,15 @@ impl Pull<'_> {
 
     fn fail(&self, error: PullError) {
         self.failure.get_or_init(|| error);
-        self.source.patience.is_cancelled.store(true, Relaxed);
+        self.origin.patience().is_cancelled.store(true, Relaxed);
         self.store.changed.notify_all();
     }
 
     fn summary(&self) -> String {
-        let Some(layers) = self.layers.get() else { return format!("asking {}", self.source.reference.registry) };
+        let Some(layers) = self.layers.get() else {
+            let is_pushed = matches!(self.origin, Origin::Pushed(_));
+            return format!("asking {}", if is_pushed { "the managers" } else { &self.reference.registry });
+        };
         let state = self.store.state();
         let whole = layers.iter().filter(|layer| state.layers.contains_key(&layer.id)).count();
         let mib = |bytes: fn(&Layer) -> u64| layers.iter().map(bytes).sum::<u64>().div_ceil(1 << 20);

@@ -11,7 +11,7 @@
 //! | `procfs` | what `/proc` says about processes |
 //! | `user` | users and groups |
 //! | `cgroup` | limits on memory, CPU and processes |
-//! | `usage` | what a cgroup uses |
+//! | `usage` | what a task uses |
 //! | `directories` | scratch directories, and the files of secrets and configs |
 //! | `guard` | keeps the system's cleaners away from those directories |
 //! | `pid_file` | the file in which a new process names itself |

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -47,11 +47,26 @@ pub fn spawn(
     output: [OwnedFd; 2],
     slot: Option<Slot>,
 ) -> Result<i32, String> {
+    let [stdout, stderr] = output.map(Stdio::from);
+    start(argv, environment, Setup::new(environment, cgroup, slot)?, [Stdio::null(), stdout, stderr])
+}
+
+/// As [`spawn`], with standard input. If that is a terminal, it becomes the session's.
+pub fn spawn_attached(
+    argv: &[String],
+    environment: &Environment,
+    cgroup: &Cgroup,
+    stdio: [OwnedFd; 3],
+) -> Result<i32, String> {
+    let setup = Setup { has_terminal: rustix::termios::isatty(&stdio[0]), ..Setup::new(environment, cgroup, None)? };
+    start(argv, environment, setup, stdio.map(Stdio::from))
+}
+
+fn start(argv: &[String], environment: &Environment, setup: Setup, stdio: [Stdio; 3]) -> Result<i32, String> {
     let (program, args) = argv.split_first().ok_or("the command is empty")?;
-    let setup = Setup::new(environment, cgroup, slot)?;
-    let [stdout, stderr] = output;
+    let [stdin, stdout, stderr] = stdio;
     let mut command = Command::new(program);
-    command.args(args).env_clear().envs(&environment.variables).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
+    command.args(args).env_clear().envs(&environment.variables).stdin(stdin).stdout(stdout).stderr(stderr);
     // SAFETY: `Setup::apply` only makes system calls on data that was prepared before the fork. It neither allocates nor locks.
     unsafe { command.pre_exec(move || setup.apply()) };
     match command.spawn() {
@@ -130,6 +145,7 @@ pub fn unblock_signals() {
 
 /// What the child does between `fork` and `exec`.
 struct Setup {
+    has_terminal: bool,
     slot: Option<Slot>,
     cgroup_files: Vec<File>,
     limits: Vec<(Resource, Rlimit)>,
@@ -163,6 +179,7 @@ impl Setup {
         let Credentials { uid, gid, groups } = &environment.credentials;
         let groups = groups.as_ref().map(|groups| groups.iter().copied().map(Gid::from_raw).collect());
         Ok(Self {
+            has_terminal: false,
             slot,
             cgroup_files: cgroup.open().map_err(|error| format!("cannot open the cgroup: {}", describe(&error)))?,
             limits: limits(&environment.ulimits)?,
@@ -192,6 +209,11 @@ impl Setup {
             unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default_action.as_ptr(), 0_usize, mask_bytes) };
         }
         rustix::process::setsid().map_err(failed(Step::Session))?;
+        if self.has_terminal {
+            // SAFETY: standard input is open, because it was set up just before this function was called.
+            let stdin = unsafe { BorrowedFd::borrow_raw(libc::STDIN_FILENO) };
+            rustix::process::ioctl_tiocsctty(stdin).map_err(failed(Step::Session))?;
+        }
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(failed(Step::Session))?;
         self.slot.iter().try_for_each(Slot::fill).map_err(failed(Step::Record))?;
         rustix::process::umask(Mode::from_raw_mode(0o022));

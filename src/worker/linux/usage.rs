@@ -1,59 +1,102 @@
-//! What the processes of a cgroup use, and the traffic of their network namespace.
+//! What a task uses: by its cgroups where it has them, and else by its processes.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use super::procfs;
+use crate::base::types::workload::stream::Usage;
 
-/// Counters that the kernel lacks are 0.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Usage {
-    pub cpu_ns: u64,
-    /// With the page cache.
-    pub memory_bytes: u64,
-    /// The part of the page cache that the kernel reclaims first.
-    pub inactive_file_bytes: u64,
-    pub threads: u64,
-    pub read_bytes: u64,
-    pub written_bytes: u64,
-    /// By interface: bytes and packets received, then bytes and packets sent.
-    pub links: BTreeMap<String, [u64; 4]>,
+/// `pid` is the task's first process. The names of the task's own cgroups contain `cgroup_name`.
+pub fn of_task(pid: i32, cgroup_name: &str) -> Usage {
+    let memberships = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    let read = |hierarchy: &str, file: &str| {
+        let dir = own_cgroup(&memberships, hierarchy, cgroup_name)?;
+        fs::read_to_string(Path::new(super::cgroup::ROOT).join(hierarchy).join(dir).join(file)).ok()
+    };
+    let mut usage = from_files(read);
+    if usage.cpu_ns == 0 || usage.memory_bytes == 0 {
+        add_processes(&mut usage, pid);
+    }
+    if !shares_network(pid) {
+        usage.links = links(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default());
+    }
+    let machine = rustix::system::sysinfo();
+    Usage {
+        at_ms: procfs::uptime_ms(),
+        node_cpus: std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
+        node_memory_bytes: (u128::from(machine.totalram) * u128::from(machine.mem_unit)) as u64,
+        ..usage
+    }
 }
 
-impl Usage {
-    /// `cgroup` is a path of [`super::cgroup::Cgroup::of_container`], and `pid` one of its processes.
-    pub fn of(cgroup: &Path, pid: i32) -> Self {
-        let cgroup = cgroup.strip_prefix("/").unwrap_or(cgroup);
-        let read = |hierarchy: &str, file: &str| {
-            fs::read_to_string(Path::new(super::cgroup::ROOT).join(hierarchy).join(cgroup).join(file)).ok()
-        };
-        let links = links(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default());
-        Self { links, ..Self::from_files(read) }
-    }
+/// The processor time of one process.
+pub fn cpu_seconds(pid: i32) -> u64 {
+    (14..=15).map(stat_fields(pid)).sum::<u64>() / rustix::param::clock_ticks_per_second()
+}
 
-    /// `read` takes a hierarchy of version 1, or an empty name for version 2.
-    fn from_files(read: impl Fn(&str, &str) -> Option<String>) -> Self {
-        let number = |hierarchy, file| read(hierarchy, file)?.trim().parse::<u64>().ok();
-        // The sum of the numbers that follow `key`.
-        let sum = |hierarchy, file, key: &str| {
-            let text = read(hierarchy, file)?;
-            let words = Vec::from_iter(text.split([' ', '=', '\n']));
-            Some(words.windows(2).filter(|it| it[0] == key).filter_map(|it| it[1].parse::<u64>().ok()).sum::<u64>())
-        };
-        let io = |v2, v1| sum("", "io.stat", v2).or_else(|| sum("blkio", "blkio.throttle.io_service_bytes", v1));
-        let [cpu_ns, memory_bytes, inactive_file_bytes, threads, read_bytes, written_bytes] = [
-            sum("", "cpu.stat", "usage_usec").map(|us| us * 1000).or_else(|| number("cpuacct", "cpuacct.usage")),
-            number("", "memory.current").or_else(|| number("memory", "memory.usage_in_bytes")),
-            sum("", "memory.stat", "inactive_file").or_else(|| sum("memory", "memory.stat", "total_inactive_file")),
-            number("", "pids.current").or_else(|| number("pids", "pids.current")),
-            io("rbytes", "Read"),
-            io("wbytes", "Write"),
-        ]
-        .map(Option::unwrap_or_default);
-        Self { cpu_ns, memory_bytes, inactive_file_bytes, threads, read_bytes, written_bytes, links: BTreeMap::new() }
+/// Gives the fields of a process by their numbers in proc_pid_stat(5); 0 if it is gone.
+fn stat_fields(pid: i32) -> impl Fn(usize) -> u64 {
+    let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = String::from_utf8_lossy(&stat);
+    let words = stat.rsplit_once(')').into_iter().flat_map(|(_, rest)| rest.split_whitespace());
+    let fields = Vec::from_iter(words.map(|word| word.parse().unwrap_or(0)));
+    move |number| fields.get(number - 3).copied().unwrap_or(0)
+}
+
+/// Whether a process is in this process's network namespace.
+pub fn shares_network(pid: i32) -> bool {
+    fs::read_link(format!("/proc/{pid}/ns/net")).ok() == fs::read_link("/proc/self/ns/net").ok()
+}
+
+/// The task's cgroup below the root of a hierarchy. The process itself may be in one further down.
+fn own_cgroup(memberships: &str, hierarchy: &str, name: &str) -> Option<PathBuf> {
+    let mut rows = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let (_, path) = rows.find(|(controllers, _)| controllers.split(',').any(|it| it == hierarchy))?;
+    let parts = Vec::from_iter(path.split('/').filter(|part| !part.is_empty()));
+    Some(parts[..=parts.iter().position(|part| part.contains(name))?].iter().collect())
+}
+
+/// Fills the figures that no cgroup gave. Memory is the PSS, which counts once what the task's processes share.
+fn add_processes(usage: &mut Usage, pid: i32) {
+    let (mut ticks, mut threads, mut memory_kib) = (0, 0, 0);
+    for pid in procfs::descendants(pid).into_iter().map(|process| process.pid).chain([pid]) {
+        let field = stat_fields(pid);
+        // The times include those of reaped children.
+        (ticks, threads) = (ticks + (14..=17).map(&field).sum::<u64>(), threads + field(20));
+        if usage.memory_bytes == 0 {
+            let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
+            let pss =
+                rollup.lines().find_map(|line| line.strip_prefix("Pss:")?.split_whitespace().next()?.parse().ok());
+            memory_kib += pss.unwrap_or(field(24) * rustix::param::page_size() as u64 / 1024);
+        }
     }
+    let cpu_ns = ticks * (1_000_000_000 / rustix::param::clock_ticks_per_second());
+    let gaps =
+        [(&mut usage.cpu_ns, cpu_ns), (&mut usage.memory_bytes, memory_kib << 10), (&mut usage.threads, threads)];
+    gaps.into_iter().filter(|(figure, _)| **figure == 0).for_each(|(figure, value)| *figure = value);
+}
+
+/// `read` takes a hierarchy of version 1, or an empty name for version 2.
+fn from_files(read: impl Fn(&str, &str) -> Option<String>) -> Usage {
+    let number = |hierarchy, file| read(hierarchy, file)?.trim().parse::<u64>().ok();
+    // The sum of the numbers that follow `key`.
+    let sum = |hierarchy, file, key: &str| {
+        let text = read(hierarchy, file)?;
+        let words = Vec::from_iter(text.split([' ', '=', '\n']));
+        Some(words.windows(2).filter(|it| it[0] == key).filter_map(|it| it[1].parse::<u64>().ok()).sum::<u64>())
+    };
+    let io = |v2, v1| sum("", "io.stat", v2).or_else(|| sum("blkio", "blkio.throttle.io_service_bytes", v1));
+    let [cpu_ns, memory_bytes, inactive_file_bytes, threads, read_bytes, written_bytes] = [
+        sum("", "cpu.stat", "usage_usec").map(|us| us * 1000).or_else(|| number("cpuacct", "cpuacct.usage")),
+        number("", "memory.current").or_else(|| number("memory", "memory.usage_in_bytes")),
+        sum("", "memory.stat", "inactive_file").or_else(|| sum("memory", "memory.stat", "total_inactive_file")),
+        number("", "pids.current").or_else(|| number("pids", "pids.current")),
+        io("rbytes", "Read"),
+        io("wbytes", "Write"),
+    ]
+    .map(Option::unwrap_or_default);
+    Usage { cpu_ns, memory_bytes, inactive_file_bytes, threads, read_bytes, written_bytes, ..Usage::default() }
 }
 
 /// Reads `/proc/PID/net/dev`, without the loopback.
@@ -76,7 +119,7 @@ mod tests {
             let read = |hierarchy: &str, file: &str| {
                 files.iter().find(|it| (it.0, it.1) == (hierarchy, file)).map(|it| it.2.to_owned())
             };
-            let it = Usage::from_files(read);
+            let it = from_files(read);
             [it.cpu_ns, it.memory_bytes, it.inactive_file_bytes, it.threads, it.read_bytes, it.written_bytes]
         };
         let v2 = [

@@ -92,6 +92,10 @@ impl Accounts {
         lookup(&self.group, group).ok_or_else(|| format!("group {group:?} is not in {} /etc/group", self.whose()))
     }
 
+    pub fn name(&self, uid: u32) -> Option<&str> {
+        self.passwd_entry(uid).map(|entry| entry[0])
+    }
+
     pub fn home(&self, uid: u32) -> Option<PathBuf> {
         self.passwd_entry(uid).map(|entry| entry[5].into())
     }

@@ -1,6 +1,6 @@
 //! Builds containers from unpacked images, and starts them with an installed OCI runtime.
 //!
-//! The work needs root and may block, so it runs in short-lived children of the shim (`helper`). The launcher of a
+//! The work needs root and may block, so it runs in short-lived children of the shim (`worker::helper`). The launcher of a
 //! container mounts in a mount namespace of its own, and then executes the runtime. The runtime leaves the container's first
 //! process to the shim, and exits.
 //!
@@ -25,20 +25,20 @@
 //! | `mounts` | the root file system, and what is mounted into it |
 //! | `terminal` | the terminal of a container |
 //! | `launch` | **starts a container** |
-//! | `exec` | runs a further program in a container |
-//! | `helper` | the entry of those children, and the jobs that the daemon gives them |
+//! | `exec` | starts a further program in a container |
+//! | `job` | the jobs that the daemon gives those children |
 
 pub mod apparmor;
 pub mod bundle;
 pub mod capabilities;
 mod config;
 pub mod exec;
-pub mod helper;
-mod launch;
+pub mod job;
+pub mod launch;
 mod mounts;
-mod paths;
+pub mod paths;
 pub mod runtime;
 mod seccomp;
 mod syscalls;
-mod terminal;
+pub mod terminal;
 pub mod volumes;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::addresses::DEFAULT_TASK_PORTS;
 use crate::base::types::workload::{LogPage, LogPosition, PROCESS_EXECUTOR, Route};
+use crate::worker::executor::access::Helpers;
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::worker::shim::ShimHandle;
 
@@ -74,6 +75,10 @@ impl Executor for ProcessExecutor {
 
     fn peers(&self, hosts: Option<&[String]>) {
         self.shim.peers(hosts);
+    }
+
+    fn helpers(&self) -> Option<Helpers> {
+        Some(self.shim.helpers())
     }
 
     fn detach(&self, detach: Detach) {

@@ -31,11 +31,12 @@ use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;
 use crate::base::types::workload::{LogPage, LogPosition, Route};
 use crate::transport::client::connect_unix;
+use crate::worker::executor::access::Helpers;
 use crate::worker::executor::status::Status;
 use crate::worker::executor::{Detach, Launch, NodeInfo, Reporter};
 use crate::worker::linux::user;
 use crate::worker::network::state::Peers;
-use crate::worker::oci::helper::{self, Job};
+use crate::worker::oci::job::{self, Job};
 
 /// The way to a node's shim, once its executor is attached. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -201,15 +202,24 @@ impl ShimHandle {
 
     /// Has a helper of the shim do a job that may be repeated, and waits for its answer.
     pub fn run_job<T: DeserializeOwned>(&self, job: &Job) -> Result<T, String> {
-        self.with_shim(|| helper::receive(&mut self.open_job(job)?))?
+        self.with_shim(|| job::receive(&mut self.open_job(job)?))?
     }
 
     /// Sends a job, and returns the connection to its helper.
-    pub fn open_job(&self, job: &Job) -> io::Result<BufReader<UnixStream>> {
+    fn open_job(&self, job: &Job) -> io::Result<BufReader<UnixStream>> {
+        let connection = self.connect_to_helper()?;
+        job::send(&connection, job).map(|()| BufReader::new(connection))
+    }
+
+    pub fn helpers(&self) -> Helpers {
+        let shim = self.clone();
+        Helpers::new(move || shim.with_shim(|| shim.connect_to_helper()))
+    }
+
+    fn connect_to_helper(&self) -> io::Result<UnixStream> {
         let layout = &self.attached.get().ok_or(io::ErrorKind::NotConnected)?.layout;
         let connection = connect_unix(&layout.jobs_socket(), START_TIMEOUT)?;
-        connection.set_read_timeout(None)?;
-        helper::send(&connection, job).map(|()| BufReader::new(connection))
+        connection.set_write_timeout(None).map(|()| connection)
     }
 
     /// Makes a call without waiting. Calls reach the shim in order.

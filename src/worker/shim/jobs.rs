@@ -1,4 +1,4 @@
-//! Starts a helper process for each job of the daemon (`oci::helper`).
+//! Starts a helper process for each job of the daemon (`worker::helper`).
 //!
 //! A thread of its own waits for each. The supervisor sees only the children of the main thread, and so leaves it alone.
 

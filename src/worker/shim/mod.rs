@@ -15,7 +15,7 @@
 //!                   routes        the published ports
 //!                   unavailable   why the executor cannot start tasks, for `skep doctor`
 //!                   unreachable   the nodes that do not answer (`peers`), for `skep doctor`
-//!                   tasks/ID/     record, pids, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
+//!                   tasks/ID/     record, environment, pids, the FIFOs stdout and stderr, log.OFFSET, a container's bundle (`oci`)
 //!                   runtime/      the OCI runtime's state of the built-in containers
 //!                   trash/        files of containers that are being deleted
 //!                   jobs.socket   privileged work for the daemon (`jobs`)
@@ -82,5 +82,6 @@ mod task;
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 pub(crate) use client::{ContainerObserver, HUNG, ShimHandle};
 pub(crate) use daemon_ports::reclaim as reclaim_ports;
+pub(crate) use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;

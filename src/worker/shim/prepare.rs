@@ -39,6 +39,7 @@ pub fn start(
     record
         .save(dir)
         .and_then(|()| record.reserve_space(dir))
+        .and_then(|()| Record::save_environment(dir, &environment))
         .map_err(|error| cannot_write("write the task's record", &error))?;
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 

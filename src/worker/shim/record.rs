@@ -119,6 +119,22 @@ impl Record {
         File::options().create(true).append(true).open(dir.join(FILE))?.write_all(&line)
     }
 
+    /// Keeps what a process has started with, for an exec beside it. It is apart from the record, which is saved often.
+    pub fn save_environment(dir: &Path, environment: &Environment) -> io::Result<()> {
+        std::fs::write(dir.join(ENVIRONMENT_FILE), serde_json::to_vec(environment)?)
+    }
+
+    /// A task of version 0.1.0 has it only if it has a health check.
+    pub fn environment(&self, dir: &Path) -> Option<Environment> {
+        let saved = std::fs::read(dir.join(ENVIRONMENT_FILE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
+        saved.or_else(|| Some(self.health_check.as_ref()?.1.clone()))
+    }
+
+    pub fn delete_environment(dir: &Path) {
+        // A container has none.
+        let _ = std::fs::remove_file(dir.join(ENVIRONMENT_FILE));
+    }
+
     /// Allocates the space for all later saves, where the file system can.
     pub fn reserve_space(&self, dir: &Path) -> io::Result<()> {
         let file = File::options().write(true).open(dir.join(FILE))?;
@@ -230,6 +246,7 @@ const SAVES: usize = 8;
 /// A later save has a status, and may have a probe's output twice.
 const GROWTH_BYTES: usize = 1536;
 const FILE: &str = "record";
+const ENVIRONMENT_FILE: &str = "environment";
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

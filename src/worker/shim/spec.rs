@@ -126,6 +126,7 @@ mod tests {
             hostname: "n1".to_owned(),
             data_dir: "/data".into(),
             listen_ip: [127, 0, 0, 9].into(),
+            manager: Default::default(),
             exposure: Default::default(),
         };
         let entries = ["PATH=/opt", "SKEP_TASK_SLOT=9", "A=b=c", "UNSET"].map(str::to_owned);

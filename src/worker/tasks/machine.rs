@@ -257,6 +257,14 @@ impl Machine {
         self.tasks.values().filter_map(move |entry| entry.status.as_ref().map(|status| status.state).or(stored(entry)))
     }
 
+    /// The tasks whose programs run, healthy or not.
+    pub fn running(&self) -> impl Iterator<Item = ObjectId> {
+        let runs = |entry: &Entry| {
+            entry.status.as_ref().is_some_and(|it| matches!(it.state, TaskState::Starting | TaskState::Running))
+        };
+        self.tasks.iter().filter(move |(_, entry)| runs(entry)).map(|(id, _)| *id)
+    }
+
     /// The executor that has a task's log.
     pub fn holder(&self, task: ObjectId) -> Option<usize> {
         self.tasks.get(&task)?.holder
@@ -341,7 +349,11 @@ impl Machine {
                 };
             }
             Assignment::Confirmed { request } => self.lease.confirmed(request),
-            Assignment::Synced { .. } | Assignment::HeartbeatPeriod { .. } | Assignment::ReadLogs { .. } => {}
+            Assignment::Synced { .. }
+            | Assignment::HeartbeatPeriod { .. }
+            | Assignment::ReadLogs { .. }
+            | Assignment::OpenStream { .. }
+            | Assignment::ReadUsage { .. } => {}
         }
     }
 

@@ -19,10 +19,13 @@ mod launch;
 mod lease;
 mod machine;
 mod meters;
+pub mod reach;
 mod run;
 mod shutdown;
+mod streams;
 
 pub use lease::LeaseRequest;
 pub use machine::{Effect, Machine};
 pub use meters::METRIC_PREFIXES;
 pub use run::{Connector, TaskManager};
+pub use streams::StreamOptions;

@@ -11,6 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
 use super::meters::Meters;
+use super::streams::{StreamOptions, Streams};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Metrics;
 use crate::base::sys::queue::{Full, Receiver, Sender, bounded};
@@ -24,6 +25,7 @@ use crate::base::types::workload::wire::{Assignment, LOG_ANSWER_BYTES, LogPages,
 use crate::base::types::workload::{LogPage, LogPosition, log_details};
 use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::client::{AssignmentStream, Client, ClientError};
+use crate::worker::executor::access::Helpers;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
 
 /// The way to the manager that serves this node now.
@@ -70,6 +72,7 @@ impl TaskManager {
         fields: NodeFields,
         executors: Vec<Arc<dyn Executor>>,
         connector: Box<dyn Connector>,
+        streams: StreamOptions,
         metrics: &Metrics,
     ) -> io::Result<Self> {
         let names: Vec<String> = executors.iter().map(|executor| executor.name().to_owned()).collect();
@@ -84,7 +87,9 @@ impl TaskManager {
             (executor, reporter)
         };
         let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
+        let streams = Streams::new(streams, node.manager.clone(), shared.wake.clone(), metrics);
         let runner = Runner {
+            streams,
             machine: Machine::new(fields, names),
             executors: executors.into_iter().map(attach).collect(),
             connector,
@@ -164,6 +169,7 @@ impl Shared {
 
 struct Runner {
     machine: Machine,
+    streams: Streams,
     executors: Vec<(Arc<dyn Executor>, Reporter)>,
     connector: Box<dyn Connector>,
     shared: Arc<Shared>,
@@ -315,10 +321,19 @@ impl Runner {
                     self.link.iter_mut().for_each(|link| link.heartbeat_at = Instant::default());
                 }
                 Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
+                Assignment::OpenStream { ticket } => self.streams.open(ticket, self.helpers()),
+                Assignment::ReadUsage { request } => {
+                    self.streams.read_usage(self.links, request, self.machine.running().collect(), self.helpers());
+                }
                 record => self.machine.assignment(record).map_err(|_| unavailable("the manager is behind"))?,
             }
         }
         Ok(())
+    }
+
+    /// All of skep's executors share one shim.
+    fn helpers(&self) -> Option<Helpers> {
+        self.executors.iter().find_map(|(executor, _)| executor.helpers())
     }
 
     fn read_logs(&mut self, request: u64, tasks: Vec<(ObjectId, LogPosition)>) -> Result<(), Status> {
@@ -358,7 +373,7 @@ impl Runner {
         {
             link.stream.report(statuses).map_err(ClientError::into_status)?;
         }
-        while let Some((asked_on, answer)) = self.log_answers.try_recv() {
+        while let Some((asked_on, answer)) = self.log_answers.try_recv().or_else(|| self.streams.take_answer()) {
             if asked_on == self.links {
                 link.stream.call(&answer).map_err(ClientError::into_status)?;
             }
@@ -374,11 +389,11 @@ impl Runner {
             self.connect_at = monotonic() + FIRST_PAUSE;
             return;
         };
-        match self
-            .connector
-            .connect()
-            .and_then(|client| AssignmentStream::open(client).map_err(ClientError::into_status))
-        {
+        let open = |client: Client| {
+            self.streams.set_manager(client.dialer());
+            AssignmentStream::open(client).map_err(ClientError::into_status)
+        };
+        match self.connector.connect().and_then(open) {
             Ok(stream) => {
                 self.machine.connected();
                 self.links += 1;

@@ -9,7 +9,10 @@ pub(super) fn targets() -> Vec<Target> {
     let json = Target { name: "image_json", run: image::document, seeds: json_seeds, words: JSON_WORDS, ..PLAIN };
     let tar = Target { name: "image_tar", run: tar, seeds: tar_seeds, words: TAR_WORDS, ..PLAIN };
     // A few bytes become a node of a tree.
-    [text, json, tar].map(|target| Target { bytes_per_byte: 256, bytes_besides: 256 << 10, ..target }).into()
+    let parsers = [text, json, tar].map(|target| Target { bytes_per_byte: 256, bytes_besides: 256 << 10, ..target });
+    let saved = Target { name: "image_saved", run: saved, seeds: saved_seeds, words: JSON_WORDS, runs: 2000, ..PLAIN };
+    // It has large buffers.
+    parsers.into_iter().chain([Target { bytes_per_byte: 256, bytes_besides: 4 << 20, ..saved }]).collect()
 }
 
 const TEXT_WORDS: &[&str] = &["docker.io/", "library/", "localhost", "[::1]", "@sha256:", "://", "/../", "=\"", "\\"];
@@ -22,11 +25,19 @@ fn text(input: &[u8]) {
 
 /// An archive means the same in whatever pieces it arrives. Checksums are repaired, or few mutated headers would be read.
 fn tar(input: &[u8]) {
-    let mut sealed = input.to_vec();
-    sealed.chunks_exact_mut(512).filter(|block| block[257..].starts_with(b"ustar")).for_each(seal);
-    for archive in [input, &sealed] {
+    for archive in [input, &sealed(input)] {
         assert_eq!(image::archive(archive, 7), image::archive(archive, 8192));
     }
+}
+
+fn saved(input: &[u8]) {
+    image::saved(&sealed(input));
+}
+
+fn sealed(input: &[u8]) -> Vec<u8> {
+    let mut sealed = input.to_vec();
+    sealed.chunks_exact_mut(512).filter(|block| block[257..].starts_with(b"ustar")).for_each(seal);
+    sealed
 }
 
 fn seal(header: &mut [u8]) {
@@ -51,19 +62,26 @@ fn json_seeds() -> Vec<(String, Vec<u8>)> {
     numbered(seeds.map(|seed| seed.replace('@', &format!("sha256:{}", "a".repeat(64))).into_bytes()))
 }
 
+fn entry(kind: &str, path: &str, content: &str) -> Vec<u8> {
+    let (mut bytes, size) = (vec![0; 512], format!("{:011o}", content.len()));
+    for (offset, field) in [(0, path), (100, "0000644"), (124, &size), (156, kind), (157, "a"), (257, "ustar\x0000")] {
+        bytes[offset..][..field.len()].copy_from_slice(field.as_bytes());
+    }
+    seal(&mut bytes);
+    bytes.extend(content.as_bytes());
+    bytes.resize(bytes.len().next_multiple_of(512), 0);
+    bytes
+}
+
+fn saved_seeds() -> Vec<(String, Vec<u8>)> {
+    let config =
+        format!(r#"{{"os":"linux","architecture":"arm","rootfs":{{"diff_ids":["sha256:{}"]}}}}"#, "a".repeat(64));
+    let manifest = r#"[{"Config":"c","RepoTags":["app:1"],"Layers":["l"]}]"#;
+    let files = [entry("0", "a", "layer"), entry("2", "l", ""), entry("0", "c", &config)].concat();
+    numbered([[files, entry("0", "manifest.json", manifest), vec![0; 1024]].concat()])
+}
+
 fn tar_seeds() -> Vec<(String, Vec<u8>)> {
-    let entry = |kind: &str, path: &str, content: &str| {
-        let (mut bytes, size) = (vec![0; 512], format!("{:011o}", content.len()));
-        for (offset, field) in
-            [(0, path), (100, "0000644"), (124, &size), (156, kind), (157, "a"), (257, "ustar\x0000")]
-        {
-            bytes[offset..][..field.len()].copy_from_slice(field.as_bytes());
-        }
-        seal(&mut bytes);
-        bytes.extend(content.as_bytes());
-        bytes.resize(bytes.len().next_multiple_of(512), 0);
-        bytes
-    };
     let records = "12 path=b/c\n13 mtime=1.5\n10 size=3\n27 SCHILY.xattr.user.a=b\nc\n";
     numbered([
         [entry("5", "./b/", ""), entry("x", "pax", records), entry("0", "c", "abc")].concat(),

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use skep::cli::fuzz::stream_message;
 use skep::codec::frame::{self, END, FrameKind, HEADER};
 use skep::codec::request::{self, Ping};
 use skep::codec::{envelope, raft_message};
@@ -32,7 +33,29 @@ pub(super) fn targets() -> Vec<Target> {
         Target { name: "ping", run: ping, seeds: ping_seeds, runs: 1000, ..PLAIN },
         Target { name: "raft_message", run: raft_messages, seeds: raft_seeds, runs: 5000, bytes_per_byte: 64, ..PLAIN },
         Target { name: "http", run: http, seeds: http_seeds, words: HTTP_WORDS, ..PLAIN },
+        // A length may claim the size of a whole message.
+        Target { name: "stream", run: stream, seeds: stream_seeds, bytes_besides: 4 << 20, ..PLAIN },
     ]
+}
+
+fn stream(input: &[u8]) {
+    if let Some(encoded) = stream_message(input) {
+        assert_eq!(stream_message(&encoded).as_ref(), Some(&encoded));
+    }
+}
+
+/// An exec of `sh` with a terminal, a push of one blob, and data.
+fn stream_seeds() -> Vec<(String, Vec<u8>)> {
+    let (tag, count) = (|tag: u32| tag.to_le_bytes().to_vec(), |count: u64| count.to_le_bytes().to_vec());
+    let text = |text: &str| [count(text.len() as u64), text.into()].concat();
+    let spec = [count(1), text("sh"), count(0), text("root"), text("/"), vec![1, 24, 0, 80, 0]].concat();
+    let seeds = [
+        [tag(0), tag(0), vec![7; 32], tag(0), spec].concat(),
+        [tag(0), tag(3), count(1), text("sha256:00"), count(9)].concat(),
+        [tag(4), text("data")].concat(),
+    ];
+    assert!(seeds.iter().all(|seed| stream_message(seed).as_ref() == Some(seed)));
+    numbered(seeds)
 }
 
 /// The first byte chooses how the stream is cut, and the limit.

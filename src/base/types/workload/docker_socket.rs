@@ -15,6 +15,9 @@ pub const USUAL_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// that does not know it serves nothing.
 pub const READ_ONLY_MARK: u8 = 0;
 
+/// A request with this header is about the node's own containers, and is not passed to another node.
+pub const LOCAL_ONLY_HEADER: &str = "X-Skep-Local";
+
 /// A node below [`LEVEL`] fails to expand this variable, and shows the failure as the task's error.
 const GUARD: &str = "skep.docker-socket={{needs_a_newer_skep_on_this_node}}";
 

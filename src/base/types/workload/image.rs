@@ -58,7 +58,7 @@ fn has_tag(name: &str) -> bool {
 }
 
 /// Without the parts that have their default.
-fn normalized(name: &str) -> &str {
+pub fn normalized(name: &str) -> &str {
     let name = name.strip_prefix("docker.io/").or(name.strip_prefix("index.docker.io/")).unwrap_or(name);
     let name = name.strip_prefix("library/").unwrap_or(name);
     name.strip_suffix(":latest").unwrap_or(name)

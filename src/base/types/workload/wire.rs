@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::network::Overlay;
 use super::overview::{Overview, RaftSample};
+use super::pushed::{ImageSummary, Version};
+use super::stream::TaskUsage;
 use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{
@@ -76,6 +78,15 @@ pub(crate) enum WorkloadWrite {
         mask_length: Option<u32>,
         if_version: Option<Revision>,
     },
+    /// Gives a name to an image whose blobs a majority of the managers has. Needs feature level 4.
+    PutImage {
+        name: String,
+        version: Version,
+    },
+    /// Removes versions of pushed images, each given as `NAME@DIGEST`. Refused if one is in use.
+    RemoveImages {
+        images: Vec<String>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -116,6 +127,19 @@ pub(crate) enum WorkloadRead {
         digest: Sensitive,
     },
     Overview,
+    /// The versions of all pushed images with names after this one, in order of name.
+    Images {
+        after: String,
+    },
+    /// The pushed images among these references, each without its services.
+    FindImages(Vec<String>),
+    /// The task whose container has this name, or an id with this prefix.
+    TaskOfContainer(String),
+    /// The tasks that run, of these services or of all.
+    RunningTasks {
+        services: Vec<String>,
+        after: Option<ObjectId>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -129,6 +153,23 @@ pub(crate) enum WorkloadAnswer {
     Equals(bool),
     Overview(Box<Overview>),
     Raft(Box<RaftSample>),
+    Images(Vec<ImageSummary>),
+    FoundImages(Vec<Option<ImageSummary>>),
+    RunningTasks(Page<RunningTask>),
+}
+
+/// What `skep top` and the metrics show of a task besides its usage.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RunningTask {
+    pub id: ObjectId,
+    /// `SERVICE.SLOT`.
+    pub name: String,
+    pub service: String,
+    pub node_id: NodeId,
+    pub node: String,
+    pub memory_limit_bytes: Option<u64>,
+    /// Of its slot, since the task template last changed.
+    pub restarts: u64,
 }
 
 /// A part of a list, in order of id.
@@ -160,6 +201,8 @@ pub(crate) enum NodeCall {
     Confirm { request: u64 },
     /// Asks the node of a control socket, in either role, for its [`ShutdownState`]. With `begins` it stops its tasks.
     Shutdown { begins: bool },
+    /// The answer to [`Assignment::ReadUsage`].
+    Usage { request: u64, result: Result<Vec<TaskUsage>, String> },
 }
 
 /// How far a node is with stopping its tasks for a shutdown.
@@ -260,6 +303,14 @@ pub(crate) enum Assignment {
     Peer {
         node: NodeId,
         hosts: Vec<String>,
+    },
+    /// Asks the node to open a stream to this manager, with a ticket that works once. Sent only at feature level 4.
+    OpenStream {
+        ticket: u128,
+    },
+    /// Asks what the node's running tasks use. Sent only at feature level 4.
+    ReadUsage {
+        request: u64,
     },
 }
 

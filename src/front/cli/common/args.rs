@@ -26,7 +26,7 @@ pub struct Common {
     /// Whether `--timeout` was given. Without it, a command that waits on purpose may take longer than the default.
     #[arg(skip)]
     pub is_limited: bool,
-    /// The node's control socket [default: <data-dir>/skep.sock, or that of the installed node]
+    /// The node's control socket, or ssh://[USER@]HOST for another machine's [default: <data-dir>/skep.sock, or that of the installed node]
     #[arg(
         long,
         global = true,

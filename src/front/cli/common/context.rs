@@ -12,7 +12,7 @@ use crate::base::sys::time::monotonic;
 use crate::base::types::Code;
 use crate::base::types::api::{Admin, Answer, Call, QueryKind, Write};
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::transport::client::{Client, ClientError, Written};
+use crate::transport::client::{Client, ClientError, SshTarget, Written};
 
 /// One command's dealings with a manager.
 pub struct CommandContext {
@@ -30,12 +30,13 @@ pub struct CommandContext {
 impl CommandContext {
     /// Connects to the control socket that the flags name.
     pub fn open(common: &Common, out: Output) -> Result<Self, Failure> {
-        let socket = match common.socket.as_slice() {
-            [socket] => socket.clone(),
-            [] => default_socket(common)?,
-            _ => return Err(Failure::usage("--socket is given several times; only `skep bench` takes several")),
+        let socket = socket_of(common)?;
+        let client = match SshTarget::parse(&socket) {
+            Some(target) => {
+                Client::ssh(target.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?, common.timeout)?
+            }
+            None => Client::local(&socket, common.timeout)?,
         };
-        let client = Client::local(&socket, common.timeout)?;
         Ok(Self {
             client,
             out,
@@ -84,6 +85,24 @@ impl CommandContext {
                 result => return result,
             }
         }
+    }
+}
+
+/// The socket that the flags name, or the default one.
+pub fn socket_of(common: &Common) -> Result<PathBuf, Failure> {
+    match common.socket.as_slice() {
+        [socket] => Ok(socket.clone()),
+        [] => default_socket(common),
+        _ => Err(Failure::usage("--socket is given several times; only `skep bench` takes several")),
+    }
+}
+
+/// Refuses `--socket ssh://` for a command that works on the node's own machine.
+pub fn require_local(common: &Common) -> Result<(), Failure> {
+    match common.socket.iter().any(|socket| SshTarget::parse(socket).is_some()) {
+        true => Err(Failure::usage("this command works only on the node's own machine, and the socket is ssh://")
+            .with_hint("log in there to run it, or leave out --socket and unset SKEP_SOCKET for this machine")),
+        false => Ok(()),
     }
 }
 

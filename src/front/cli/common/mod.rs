@@ -13,6 +13,7 @@
 //! | `format` | `--format` |
 //! | `args` | shared flags |
 //! | `context` | the connection to a node |
+//! | `terminal` | the size and the raw mode of the user's terminal |
 //! | `text` | text files as people save them |
 //! | `advertise` | a node's address, if none is given |
 //! | `address` | addresses as people type them |
@@ -41,5 +42,6 @@ pub mod passphrase;
 pub mod question;
 pub mod several;
 pub mod steps;
+pub mod terminal;
 pub mod text;
 pub mod unlock_key;

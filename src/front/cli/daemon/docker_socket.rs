@@ -49,7 +49,8 @@ impl DockerSocket {
             (crate::front::cli::common::context::SOCKET_FILE, absolute(&control_socket)),
             (SOCKET_FILE, self.path.clone()),
         ];
-        let mut pending = Some(docker_api::Options::new(control_socket, group.is_some(), containers));
+        let api = docker_api::Options::new(control_socket, group.is_some(), containers);
+        let mut pending = Some(api.refusing_exec(tasks.streams.refuses_exec));
         if let Some(api) = pending.take_if(|_| is_outside) {
             self.listen(group.as_deref(), api)?;
         }

@@ -16,6 +16,7 @@ use crate::worker::docker::{self, Discovery, DockerExecutor};
 use crate::worker::executor::choice::ContainerKind;
 use crate::worker::oci::runtime;
 use crate::worker::process::ProcessExecutor;
+use crate::worker::tasks::StreamOptions;
 
 #[derive(Clone, Debug, Args)]
 pub struct ExecutorArgs {
@@ -49,6 +50,9 @@ pub struct ExecutorArgs {
     /// with a data directory of version 0.1.0]
     #[arg(long, value_name = "all|ADDR,...", value_delimiter = ',', value_parser = publish_ip)]
     publish_addr: Vec<IpAddr>,
+    /// Refuse `skep exec` and `docker exec` in this node's tasks
+    #[arg(long)]
+    pub no_exec: bool,
     /// Never start a shim: a service manager runs `skep shim --stay`
     #[arg(long)]
     external_shim: bool,
@@ -160,6 +164,7 @@ impl ExecutorArgs {
             publish_ips: self.publish_addr.clone(),
             task_port_clients: self.task_ports_allow.clone(),
             task_ports: self.task_ports.clone(),
+            streams: StreamOptions { refuses_exec: self.no_exec, docker_socket: Some(api_socket.to_owned()) },
             ..node::Options::default()
         };
         let choice = self.choice();

@@ -14,10 +14,12 @@
 //! | `run` | signals, logger and service manager around the node |
 //! | `start` | `skep run` |
 //! | `shim` | `skep shim` |
+//! | `dial_stdio` | `skep dial-stdio`, the far end of `--socket ssh://` |
 //! | `shutdown` | `skep shutdown` |
 //! | `install` | `skep install` and `skep uninstall` |
 
 pub mod args;
+pub mod dial_stdio;
 pub mod docker_socket;
 pub mod executors;
 pub mod install;

@@ -27,6 +27,7 @@ use crate::front::cli::common::context::data_dir;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::{Ended, Exit, Failure};
 use crate::front::cli::common::output::warn;
+use crate::front::cli::common::terminal::is_ignored;
 use crate::front::cli::common::text::TextFile;
 use crate::front::cli::common::{address, advertise, unlock_key};
 
@@ -251,13 +252,6 @@ impl Signals {
 
 fn has_terminal() -> bool {
     io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal()
-}
-
-/// Whether whoever started the process wants a signal to do nothing.
-fn is_ignored(signal: i32) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
 
 /// The flags, checked.

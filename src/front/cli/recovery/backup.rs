@@ -23,6 +23,7 @@ use crate::front::cli::common::exit::{Ended, Exit, Failure};
 use crate::front::cli::common::output::{Output, tell, warn};
 use crate::front::cli::common::passphrase::{Passphrase, PassphraseArgs};
 use crate::front::cli::common::{address, advertise, question};
+use crate::manager::images::names;
 use crate::node::restore;
 use crate::transport::client;
 
@@ -53,6 +54,8 @@ fn is_stream(file: &Path) -> bool {
     file == Path::new("-")
 }
 
+const WITHOUT_IMAGES: &str = "a backup holds only the names of pushed images; push them again after a restore";
+
 // ---- save ----
 
 fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
@@ -78,7 +81,11 @@ fn save(common: &Common, args: &SaveArgs, mut out: Output) -> Ended {
              --passphrase-file",
         );
     }
-    let context = CommandContext::open(common, Output::new(Box::new(io::sink()), out.json))?;
+    let mut context = CommandContext::open(common, Output::new(Box::new(io::sink()), out.json))?;
+    // The warning is no reason to fail a backup.
+    if context.client.images(true, common.timeout).is_ok_and(|images| !images.is_empty()) {
+        warn(out.json, WITHOUT_IMAGES);
+    }
     let stream = context.client.backup(common.stale, common.timeout)?;
     let info = stream.info().clone();
     let secret = passphrase.as_ref().map(|it| it.text.as_slice());
@@ -286,6 +293,9 @@ fn restore(common: &Common, args: &RestoreArgs, mut out: Output) -> Ended {
     let dir = data_dir(common)?;
     let opened = open(&args.file, &args.passphrase)?;
     restore::check(&dir, &opened.state)?;
+    if !names::fingerprint(&opened.state).is_empty() {
+        warn(out.json, WITHOUT_IMAGES);
+    }
     if !out.json {
         out.text(&opened.text())?;
         out.flush()?;

@@ -21,6 +21,7 @@ use crate::front::cli::common::exit::{Ended, Exit, Failure};
 use crate::front::cli::common::nodes::resolve_all;
 use crate::front::cli::common::output::{Output, Written, table, tell};
 use crate::front::cli::common::text::TextFile;
+use crate::transport::client::SshTarget;
 use crate::transport::client::{given_root, own_root};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -183,6 +184,9 @@ fn wait_for_root_file(context: &mut CommandContext, target: &str) {
     let Ok(Answer::Diagnosis(diagnosis)) = context.client.call(Call::Diagnose, &(), context.timeout) else { return };
     // The log's path is relative to the manager's working directory if its --data-dir is.
     let beside = [Path::new(&diagnosis.raft.disk.dir), &context.socket].map(|path| path.with_file_name("pki/root.crt"));
+    if SshTarget::parse(&context.socket).is_some() {
+        return;
+    }
     let Some(file) = beside.iter().find(|file| file.is_absolute() && file.exists()).or(beside.last()) else { return };
     let deadline = monotonic() + ROOT_FILE_PATIENCE;
     while std::fs::read_to_string(file).is_ok_and(|roots| root_digest(&roots) != target) && monotonic() < deadline {

@@ -7,7 +7,11 @@
 //! | `service` | `skep service` and `skep task` |
 //! | `network` | `skep network` |
 //! | `stack` | `skep stack` |
+//! | `image` | `skep image` |
+//! | `reach` | `skep exec`, `skep port-forward` and `skep top` |
 
+pub mod image;
 pub mod network;
+pub mod reach;
 pub mod service;
 pub mod stack;

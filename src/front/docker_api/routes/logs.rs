@@ -1,4 +1,4 @@
-//! The logs of services, tasks and built-in containers.
+//! The logs of services, tasks and containers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use time::macros::format_description;
 
 use super::super::error::{ApiError, Result};
 use super::super::exchange::{Call, Reply, Sink, TIMEOUT};
-use super::{builtin, services, tasks};
+use super::{builtin, remote, services, tasks};
 use crate::base::http::{Frame, MAX_FRAME_BYTES, Stream};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::ObjectId;
@@ -25,12 +25,40 @@ const MAX_FRAME_TEXT_BYTES: usize = MAX_FRAME_BYTES - 1024;
 
 pub fn of_service(call: &mut Call<'_>) -> Result<Reply> {
     let service = services::find(call)?.service;
-    stream(call, TaskFilter::of_service(service.id.to_string()), &service.spec.task)
+    stream(call, TaskFilter::of_service(service.id.to_string()), &service.spec.task, Until::default())
 }
 
 pub fn of_task(call: &mut Call<'_>) -> Result<Reply> {
     let task = tasks::find(call)?;
-    stream(call, TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() }, &task.spec)
+    stream(
+        call,
+        TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() },
+        &task.spec,
+        Until::default(),
+    )
+}
+
+/// Unlike a task's log, a container's ends with it.
+pub fn of_remote_container(call: &mut Call<'_>) -> Result<Reply> {
+    let task = remote::task(call)?;
+    let until = Until { task_end: Some(task.id), time_ns: call.time_ns("until")? };
+    stream(call, TaskFilter { id_prefixes: vec![task.id.to_string()], ..TaskFilter::default() }, &task.spec, until)
+}
+
+/// What ends a stream of logs before its client does.
+#[derive(Clone, Copy, Default)]
+struct Until {
+    task_end: Option<ObjectId>,
+    time_ns: Option<u64>,
+}
+
+impl Until {
+    fn is_reached(self, client: &mut Client) -> bool {
+        let has_ended = |id: ObjectId| {
+            client.task(&id.to_string(), true, TIMEOUT).ok().is_none_or(|it| it.task.status.state.is_terminal())
+        };
+        self.time_ns.is_some_and(|ns| wall_ms().saturating_mul(1_000_000) >= ns) || self.task_end.is_some_and(has_ended)
+    }
 }
 
 /// Read on the node itself, so it needs no manager.
@@ -59,13 +87,13 @@ pub fn of_container(call: &mut Call<'_>) -> Result<Reply> {
     Ok(Reply::Stream { content_type, write: Box::new(write) })
 }
 
-fn stream(call: &mut Call<'_>, filter: TaskFilter, spec: &TaskSpec) -> Result<Reply> {
+fn stream(call: &mut Call<'_>, filter: TaskFilter, spec: &TaskSpec, until: Until) -> Result<Reply> {
     let (format, options) = read_query(call, spec.container().is_some_and(|container| container.tty))?;
     let logs = call.manager()?.logs(filter, options, TIMEOUT)?;
     // A stream is the last reply of its connection.
     let client = call.client.take().ok_or_else(ApiError::unexpected)?;
     let content_type = format.content_type();
-    Ok(Reply::Stream { content_type, write: Box::new(move |sink| copy(logs, client, &format, sink)) })
+    Ok(Reply::Stream { content_type, write: Box::new(move |sink| copy(logs, client, &format, until, sink)) })
 }
 
 fn read_query(call: &Call<'_>, has_tty: bool) -> Result<(Format, LogOptions)> {
@@ -90,10 +118,13 @@ fn read_query(call: &Call<'_>, has_tty: bool) -> Result<(Format, LogOptions)> {
     Ok((format, LogOptions { follow: call.flag("follow"), tail, since_ns, stale: false }))
 }
 
-fn copy(logs: Logs, mut client: Client, format: &Format, sink: &Sink<'_>) -> io::Result<()> {
+fn copy(logs: Logs, mut client: Client, format: &Format, until: Until, sink: &Sink<'_>) -> io::Result<()> {
+    let mut is_last_round = false;
     let (mut batch, mut details, mut problems) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
     for event in logs {
         match event {
+            Ok(LogEvent::Line { line, .. }) if until.time_ns.is_some_and(|ns| line.time_ns > ns) => {}
+            Ok(LogEvent::CaughtUp) if is_last_round => break,
             Ok(LogEvent::Line { line, .. }) if !format.details => format.append(&line, "", &mut batch),
             // The CLI looks up the task of each line, and stops if it is gone.
             Ok(LogEvent::Line { task, line, .. }) => {
@@ -107,6 +138,7 @@ fn copy(logs: Logs, mut client: Client, format: &Format, sink: &Sink<'_>) -> io:
             Ok(LogEvent::CaughtUp) => {
                 sink.send(&std::mem::take(&mut batch))?;
                 sink.check_open(Duration::ZERO)?;
+                is_last_round = until.is_reached(&mut client);
             }
             Err(error) => {
                 problems.insert("the manager".to_owned(), error.to_string());

@@ -5,12 +5,15 @@ pub mod builtin;
 mod containers;
 mod data;
 mod events;
+pub mod exec;
 mod logs;
 mod networks;
 mod nodes;
 mod prune;
+pub mod remote;
 mod services;
 mod standalone;
+mod stats;
 mod swarm;
 mod system;
 mod tasks;
@@ -21,10 +24,11 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use serde_json::json;
 
 use super::error::Result;
-use super::exchange::{Call, Reply};
+use super::exchange::{Call, Reply, TIMEOUT};
 use super::model::Labels;
 use crate::base::types::Kind;
 use crate::transport::client::Written;
+use crate::worker::image::Platform;
 
 pub type Handler = fn(&mut Call<'_>) -> Result<Reply>;
 
@@ -38,6 +42,7 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
         ("GET", ["events"]) => events::stream,
         ("GET", ["distribution", "host" | "host:latest", "json"]) => system::host_image,
 
+        ("GET", ["distribution", .., "json"]) => return Some((distribution, path.get(14..path.len() - 5)?)),
         ("GET", ["swarm"]) => swarm::inspect,
         ("GET", ["swarm", "unlockkey"]) => swarm::unlock_key,
         ("POST", ["swarm", "update"]) => swarm::update,
@@ -94,6 +99,25 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
         _ => return None,
     };
     Some((handler, parts.get(1).copied().unwrap_or_default()))
+}
+
+/// The look-up with which clients pin a tag. A pushed name is found before any registry is asked.
+fn distribution(call: &mut Call<'_>) -> Result<Reply> {
+    let name = call.id.to_owned();
+    let pushed = match call.manager() {
+        Ok(client) => client.find_images(vec![name], TIMEOUT)?.pop().flatten(),
+        Err(_) => None,
+    };
+    match pushed {
+        Some(image) => {
+            let descriptor =
+                json!({ "mediaType": image.media_type, "digest": image.digest, "size": image.manifest_bytes });
+            let platforms = Vec::from_iter(image.platforms.iter().map(|platform| Platform::parse(platform)));
+            Ok(Reply::json(200, &json!({ "Descriptor": descriptor, "Platforms": platforms })))
+        }
+        None if call.options.builtin.is_some() => builtin::resolve_image(call),
+        None => Ok(Reply::PassThrough),
+    }
 }
 
 fn created(written: Written) -> Reply {

@@ -2,17 +2,19 @@
 
 import { byId, clock, duration, setText } from "./dom.js";
 import { nameOf } from "./ring.js";
-import { showSwarm, showTotals } from "./swarm.js";
+import { showSwarm, showTotals, showUsage } from "./swarm.js";
 import { record } from "./timeline.js";
 
 const RING_PAUSE_MS = 500;
 const SWARM_PAUSE_MS = 1000;
+const USAGE_PAUSE_MS = 3000;
 const RING_TIMEOUT_MS = 5000;
 const SWARM_TIMEOUT_MS = 35_000;
 
 /** The last documents that were read, and why the last attempt failed. */
 const ring = { latest: null, error: null, failures: 0 };
 const swarm = { latest: null, error: null, failures: 0 };
+const usage = { latest: null, error: null, failures: 0 };
 
 /** Rejects with a sentence for the banner. */
 async function read(path, timeoutMs) {
@@ -70,6 +72,7 @@ function condition() {
 }
 
 function showStatus() {
+  if (usage.error && usage.latest) showUsage((usage.latest = null));
   const [style, words, banner] = condition() ?? ["", "Connecting", ""];
   byId("status").className = `pill ${style}`;
   setText(byId("status"), words);
@@ -87,3 +90,4 @@ function showStatus() {
 
 poll(ring, "ui/raft.json", RING_PAUSE_MS, RING_TIMEOUT_MS, record);
 poll(swarm, "ui/swarm.json", SWARM_PAUSE_MS, SWARM_TIMEOUT_MS, showSwarm);
+poll(usage, "ui/usage.json", USAGE_PAUSE_MS, SWARM_TIMEOUT_MS, showUsage);

@@ -15,6 +15,28 @@ let latest = null;
 /** The name of the service whose tasks are highlighted. */
 let chosen = null;
 
+/** What the tasks of each service and node use, by name; `null` while that is not known. */
+let usage = null;
+
+export function showUsage(figures) {
+  usage = figures;
+  if (latest) showSwarm(latest);
+}
+
+/** `kind` is `services` or `nodes`. */
+function usageInWords(kind, name) {
+  if (!usage || !Object.hasOwn(usage[kind], name)) return "";
+  const { cpu_percent, memory_bytes, memory_limit_bytes, unknown } = usage[kind][name];
+  const mib = (bytes) => number(Math.ceil(bytes / 2 ** 20));
+  const limit = memory_limit_bytes === null ? "" : ` of ${mib(memory_limit_bytes)}`;
+  const parts = [
+    cpu_percent !== null && `${cpu_percent.toFixed(1)}\u00a0% CPU`,
+    memory_bytes !== null && `${mib(memory_bytes)}${limit}\u00a0MiB`,
+    unknown > 0 && `no figures for ${plural(unknown, "task")}`,
+  ];
+  return parts.filter(Boolean).join(" · ");
+}
+
 export function showSwarm(swarm) {
   latest = swarm;
   const filter = byId("filter").value.trim().toLowerCase();
@@ -94,11 +116,11 @@ function createService({ name }) {
   };
   const heading = element("div", "heading", button, element("span", "facts muted"), element("span", "count"));
   const update = element("label", "update", element("span"), element("progress"));
-  return element("li", "", heading, element("div", "bar"), update, element("ul", "reasons"));
+  return element("li", "", heading, element("div", "bar"), update, element("ul", "reasons"), element("p", "usage muted"));
 }
 
 function updateService(item, service) {
-  const [heading, bar, update, reasons] = item.children;
+  const [heading, bar, update, reasons, figures] = item.children;
   const [button, facts, count] = heading.children;
   const { name, mode, image, ports, restarts, running, completed, desired, up_to_date } = service;
   item.className = `service ${service.health}`;
@@ -108,6 +130,7 @@ function updateService(item, service) {
   const isJob = mode.endsWith("job");
   setText(count, `${number(isJob ? completed : running)} / ${number(desired)}${isJob ? " done" : ""}`);
   drawBar(bar, service.tasks, desired);
+  setText(figures, usageInWords("services", name));
   update.hidden = !(service.update in UPDATES);
   setText(update.firstChild, `${UPDATES[service.update] ?? "updated"}: ${number(up_to_date)} of ${number(desired)} up to date`);
   setAttributes(update.lastChild, { max: Math.max(desired, 1), value: up_to_date });
@@ -141,15 +164,16 @@ function drawNodes(swarm, nodes) {
 
 function createNode() {
   const heading = element("div", "heading", element("b", "name"), element("span", "facts muted"));
-  return element("li", "", heading, element("div", "tiles"), element("div", "bar"), element("p", "muted"));
+  return element("li", "", heading, element("div", "tiles"), element("div", "bar"), element("p", "muted"), element("p", "usage muted"));
 }
 
 function updateNode(item, { name, facts, style, tasks: { counts, tiles } }) {
-  const [heading, comb, bar, words] = item.children;
+  const [heading, comb, bar, words, figures] = item.children;
   item.className = `node ${style}`;
   setText(heading.firstChild, name);
   setText(heading.lastChild, facts);
   setText(words, inWords(counts));
+  setText(figures, usageInWords("nodes", name));
   bar.hidden = tiles.length === total(counts);
   drawBar(bar, counts);
   const named = tiles.map((tile) => ({ ...tile, name: tile.service + (tile.slot === null ? "" : `.${tile.slot}`) }));

@@ -180,7 +180,7 @@ impl<'a> Explainer<'a> {
         let (state, now_ms) = (self.state, self.now_ms);
         let loads = self.loads.get_or_init(|| Loads::of_state(state));
         let explain = || {
-            let needs = Needs::of(task);
+            let needs = Needs::of(state, task);
             let (mut total, mut groups) = (0, BTreeMap::<String, (usize, Obstacle<'_>)>::new());
             for node in needs.nodes(state) {
                 total += 1;

@@ -17,6 +17,6 @@ mod write;
 
 pub(crate) use gauges::gauges;
 pub(crate) use networks::check_spec as check_network;
-pub(crate) use read::read;
+pub(crate) use read::{read, running};
 pub(crate) use validate::service as check_service;
 pub(crate) use write::{check_data, decide, ended};

@@ -6,11 +6,12 @@ use super::super::redact::redact_task_spec;
 use super::super::{filter, refusal};
 use super::{explain, networks};
 use crate::base::types::api::{Filter, PAGE_BYTES, PAGE_OBJECTS};
-use crate::base::types::object::{Service, ServiceMode, Task};
-use crate::base::types::workload::wire::{Page, WorkloadAnswer, WorkloadRead};
+use crate::base::types::object::{NodeState, Service, ServiceMode, Task, TaskState};
+use crate::base::types::workload::wire::{Page, RunningTask, WorkloadAnswer, WorkloadRead};
 use crate::base::types::workload::{ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::base::types::{Code, Kind, NodeId, Object, ObjectId, Selector, Status};
 use crate::consensus::store::{ResolveError, State, Stored};
+use crate::manager::images::names;
 use crate::manager::orchestrator::progress;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::scheduler::rebalance;
@@ -40,6 +41,17 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         }
         WorkloadRead::PlanRebalance(reference) => {
             WorkloadAnswer::Moves(moves(state, now_ms, find_service(state, reference)?)?)
+        }
+        WorkloadRead::Images { after } => WorkloadAnswer::Images(names::list(state, after)),
+        WorkloadRead::FindImages(references) => {
+            WorkloadAnswer::FoundImages(references.iter().map(|it| names::look_up(state, it)).collect())
+        }
+        WorkloadRead::TaskOfContainer(container) => {
+            let items = Vec::from_iter(task_of_container(state, container).map(|task| task_summary(state, task)));
+            WorkloadAnswer::Tasks(Page { items, after: None })
+        }
+        WorkloadRead::RunningTasks { services, after } => {
+            WorkloadAnswer::RunningTasks(running_tasks(state, services, *after)?)
         }
         WorkloadRead::SecretEquals { secret, digest } => {
             WorkloadAnswer::Equals(secret_equals(state, *secret, &digest.0)?)
@@ -98,6 +110,46 @@ fn tasks(state: &State, wanted: &TaskFilter, after: Option<ObjectId>) -> Result<
             && wanted.labels.iter().all(|label| has_label(task, label));
         matches.then(|| task_summary(state, task))
     }))
+}
+
+fn running_tasks(state: &State, services: &[String], after: Option<ObjectId>) -> Result<Page<RunningTask>, Status> {
+    let ids = services.iter().map(|it| find(state, Kind::Service, it)).collect::<Result<Vec<_>, _>>()?;
+    let selectors =
+        if ids.is_empty() { vec![Selector::All] } else { ids.iter().copied().map(Selector::Service).collect() };
+    Ok(page(state, Kind::Task, &selectors, after, |stored| match &stored.object {
+        Object::Task(task) if any(&ids, |id| task.service_id == Some(*id)) => running(state, task),
+        _ => None,
+    }))
+}
+
+/// `None` unless the task's program runs, as far as the store knows. The replaced tasks of a lost node do not count.
+pub(crate) fn running(state: &State, task: &Task) -> Option<RunningTask> {
+    let runs = matches!(task.status.state, TaskState::Starting | TaskState::Running) && task.service_id.is_some();
+    let node = state.node(task.node_id.filter(|_| runs)?)?;
+    let limit = task.spec.resources.as_ref().and_then(|it| it.limits.as_ref()?.memory_bytes.try_into().ok());
+    (task.is_wanted() || node.status.state != NodeState::Down).then(|| RunningTask {
+        id: task.id,
+        name: short_name(task),
+        service: task.service_annotations.name.clone(),
+        node_id: node.id,
+        node: node.description.hostname.clone(),
+        memory_limit_bytes: limit.filter(|bytes| *bytes > 0),
+        restarts: Record::of(task).restarts.count,
+    })
+}
+
+/// By the task's full name, which is its container's, or by the only container id with this prefix.
+fn task_of_container<'a>(state: &'a State, container: &str) -> Option<&'a Task> {
+    if let Some((_, id)) = container.rsplit_once('.') {
+        return state.task(id.parse().ok()?).filter(|task| task.full_name() == container);
+    }
+    let process = container.get(..32).and_then(|hex| state.task(ObjectId(u128::from_str_radix(hex, 16).ok()?)));
+    if let Some(task) = process.filter(|task| task.process_container_id() == container) {
+        return Some(task);
+    }
+    let has_id = |task: &&Task| task.status.container.as_ref().is_some_and(|it| it.container_id.starts_with(container));
+    let mut found = state.all_tasks().filter(|task| task.service_id.is_some()).filter(has_id);
+    found.next().filter(|_| found.next().is_none())
 }
 
 /// Whether one of the values matches, or there are none.

@@ -10,12 +10,13 @@ use crate::base::types::object::{
     Annotations, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
 use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
-use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL};
+use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
 use crate::base::types::{
     Change, Code, Kind, NodeId, Object, ObjectId, Operation, Outcome, Refusal, Revision, Status, Timestamp,
 };
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, set_default_pool};
+use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
 use crate::manager::settings;
@@ -79,7 +80,8 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateConfig(_) => object_id(request.change, Kind::Config),
         UpdateCluster { .. } | SetAddressPool { .. } => cluster_id(state).unwrap_or_default(),
         CreateNetwork(_) => object_id(request.change, Kind::Network),
-        RemoveService { .. } | RemoveNetwork { .. } => ObjectId(0),
+        PutImage { name, .. } => pushed::id(name),
+        RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } => ObjectId(0),
         UpdateService { service, .. } | ScaleService { service, .. } | RollbackService { service } => {
             let found = state.resolve(Kind::Service, service).ok();
             found.filter(|it| it.object.meta().version >= revision).map_or(ObjectId(0), |it| it.object.id())
@@ -132,6 +134,10 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
         }
         WorkloadWrite::CreateNetwork(spec) => networks::create(state, object_id(request.change, Kind::Network), spec),
         WorkloadWrite::RemoveNetwork { network } => networks::remove(state, network),
+        WorkloadWrite::PutImage { name, version } => {
+            names::put(state, name, version, now_ms).map_err(Reject::Precondition)
+        }
+        WorkloadWrite::RemoveImages { images } => names::remove(state, images).map_err(Reject::Precondition),
         WorkloadWrite::SetAddressPool { pools, mask_length, if_version } => {
             let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
             expect_version(&stored, "default", *if_version)?;

@@ -50,6 +50,7 @@ impl NodeHandler {
                 self.serving.remove(&stream);
                 out.refuse(stream, status);
             }
+            Completion::AskNodes(ask) => self.ask_nodes(ask),
             Completion::Answered { stream, result: Ok(body) } => out.answer(stream, body),
             Completion::Answered { stream, result: Err(status) } => out.refuse(stream, status),
             Completion::Taken(position, bytes) => {

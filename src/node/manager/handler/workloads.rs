@@ -4,8 +4,8 @@
 use super::*;
 use crate::base::types::workload::wire::{NodeCall, WorkloadQuery};
 use crate::manager::logbroker::{self, LogRead};
-use crate::node::manager::queries;
 use crate::node::manager::workloads::decode;
+use crate::node::manager::{queries, streams};
 
 impl NodeHandler {
     /// Serves a request about services or tasks (envelope version 2) that the `Requests` state machine has left to the
@@ -37,6 +37,19 @@ impl NodeHandler {
             },
         };
         self.carry_out_log_effect(effect, out);
+    }
+
+    pub(super) fn ask_nodes(&self, streams::Ask { records, reply }: streams::Ask) {
+        let Some(member) = &self.member else { return };
+        let mut assignments = member.requests.service().workloads.assignments();
+        let here = records.into_iter().filter(|(node, record)| assignments.send(*node, record)).map(|(node, _)| node);
+        let peers = self
+            .links
+            .values()
+            .filter(|link| link.alive)
+            .map(|link| (link.node_id, self.met.get(&link.node_id).unwrap_or(&link.addr).clone()));
+        // The caller may have timed out.
+        let _ = reply.try_send(streams::Asked { here: here.collect(), peers: peers.collect() });
     }
 
     /// Handles another manager's reply to a relayed request for task logs.

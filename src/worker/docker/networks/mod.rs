@@ -116,14 +116,14 @@ impl Networks {
         self.shared.on_start(container);
     }
 
-    /// Before a container is created.
-    pub fn plan(&self, engine: &Engine, member: &Member, spec: &ContainerSpec) -> Result<Plan, Obstacle> {
+    /// Before a container is created. `image` is the engine's name of its image.
+    pub fn plan(&self, engine: &Engine, member: &Member, spec: &ContainerSpec, image: &str) -> Result<Plan, Obstacle> {
         if !member.has_overlays() {
             let mode = if member.networks.is_empty() { "" } else { HOST_NETWORK };
             return Ok(Plan { mode: mode.to_owned(), nameservers: member.nameservers.clone(), ..Plan::default() });
         }
         let joined = self.shared.join(engine, member)?;
-        let settings = self.shared.settings.learn(engine, &spec.image)?;
+        let settings = self.shared.settings.learn(engine, image)?;
         self.shared.confirm(member)?;
         let hidden = self.shared.chosen_names();
         let bridges = &self.shared.bridges;

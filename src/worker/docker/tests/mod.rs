@@ -114,6 +114,7 @@ fn node(dir: &Path) -> NodeInfo {
         hostname: "n".to_owned(),
         data_dir: dir.to_owned(),
         listen_ip: [10, 0, 0, 1].into(),
+        manager: Default::default(),
         exposure: Default::default(),
     }
 }

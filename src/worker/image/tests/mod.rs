@@ -4,6 +4,7 @@ mod formats;
 mod mock;
 mod pulls;
 mod registries;
+mod saved;
 mod unpacking;
 
 use std::fs;

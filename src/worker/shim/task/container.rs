@@ -23,7 +23,7 @@ use crate::worker::linux::spawn::{self, Environment};
 use crate::worker::linux::{budget, directories};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::oci::bundle::{Bundle, HELPER_ARGUMENT, OWN_BINARY, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE};
-use crate::worker::oci::helper::DISK_FULL;
+use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::output::Output;
 use crate::worker::shim::prepare;

@@ -486,6 +486,7 @@ impl Task {
         context.ports.release(&self.record.status.ports, monotonic());
         (self.record.health_check, self.claim, self.scanner) = (None, None, None);
         self.guards.clear();
+        Record::delete_environment(&self.dir);
         std::mem::take(&mut self.record.cgroup).remove();
         if let Some(scratch) = std::mem::take(&mut self.record.directories).remove() {
             context.delete_later(&scratch);

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::rows::{capitalized, go_time};
+use crate::base::types::size::binary_size;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::output::word;
 
@@ -32,7 +33,7 @@ pub fn node(node: &Value) -> String {
     page.field(" Architecture:\t\t", &text("/Description/Platform/Architecture"));
     page.line("Resources:");
     page.field(" CPUs:\t\t\t", &(number("NanoCPUs") / 1_000_000_000).to_string());
-    page.field(" Memory:\t\t", &size(number("MemoryBytes")));
+    page.field(" Memory:\t\t", &binary_size(number("MemoryBytes")));
     page.field("Engine Version:\t\t", &text("/Description/Engine/EngineVersion"));
     page.labels("Engine Labels:", &node["Description"]["Engine"]["Labels"]);
     page.line("TLS Info:");
@@ -65,13 +66,4 @@ impl Page {
             self.line(&clean(&format!(" - {key}{separator}{}", word(value))));
         }
     }
-}
-
-/// With four significant digits: `23.54GiB`.
-fn size(bytes: u64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let power = bytes.checked_ilog(1024).unwrap_or(0);
-    let value = bytes as f64 / 1024_u64.pow(power) as f64;
-    let scale = 10_f64.powi(3 - (value as u64).checked_ilog10().unwrap_or(0) as i32);
-    format!("{}{}", (value * scale).round() / scale, units[power as usize])
 }

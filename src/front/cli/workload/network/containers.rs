@@ -14,7 +14,7 @@ use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::{DONE, Ended, Failure};
 use crate::front::docker_api::SOCKET_FILE;
-use crate::transport::client::connect_unix;
+use crate::transport::client::{SshTarget, connect_unix};
 
 pub fn connect(context: &CommandContext, target: &ContainerArgs, aliases: &[String], ip: Option<Ipv4Addr>) -> Ended {
     let endpoint = json!({ "Aliases": aliases, "IPAMConfig": ip.map(|ip| json!({ "IPv4Address": ip })) });
@@ -26,6 +26,10 @@ pub fn disconnect(context: &CommandContext, target: &ContainerArgs, force: bool)
 }
 
 fn call(context: &CommandContext, target: &ContainerArgs, action: &str, body: &Value) -> Ended {
+    if SshTarget::parse(&context.socket).is_some() {
+        return Err(Failure::usage("a container is connected on its own machine, and the socket is ssh://")
+            .with_hint("log in there to run the command"));
+    }
     let socket =
         target.docker_socket.clone().unwrap_or_else(|| find_socket(&context.socket, context.data_dir.as_deref()));
     let path = format!("/networks/{}/{action}", encode_path(&target.network));

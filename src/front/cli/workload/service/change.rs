@@ -23,10 +23,11 @@ pub fn create(
     warnings: &[String],
     args: &CreateArgs,
 ) -> Result<(), CommandError> {
-    let resolves = !args.flags.settings.container.no_resolve_image && !pin::is_off();
-    let unresolved = if resolves { pin::pin([&mut spec]) } else { Vec::new() };
-    warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
+    let resolves = !args.flags.settings.container.no_resolve_image;
     let name = spec.annotations.name.clone();
+    let unresolved =
+        pin::pin(context, resolves.then_some(&mut spec), false).map_err(cannot("create service", &name))?;
+    warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
@@ -54,8 +55,8 @@ fn write_edit(context: &mut CommandContext, args: &UpdateArgs, edit: &Edit) -> R
         let mut service = context.client.service(&args.service.service, false, context.timeout)?.service;
         let stored_image = service.spec.task.container().map(|container| container.image.clone()).unwrap_or_default();
         let mut warnings = edit.apply(&mut service.spec)?;
-        if args.flags.image.is_some() && !args.flags.settings.container.no_resolve_image && !pin::is_off() {
-            warnings.extend(pin::pin_or_keep(&mut service.spec, stored_image));
+        if args.flags.image.is_some() && !args.flags.settings.container.no_resolve_image {
+            warnings.extend(pin::pin_or_keep(context, &mut service.spec, stored_image)?);
         }
         let (removed, added) = (&args.flags.removals.network_rm, &args.flags.additions.network);
         warnings.extend(networks::apply(&mut service.spec, removed, added, |name| network_id(context, name))?);

@@ -9,7 +9,7 @@ pub mod drain;
 mod error;
 mod failures;
 pub mod logs;
-mod progress;
+pub mod progress;
 pub mod read;
 pub mod rows;
 pub mod spec;

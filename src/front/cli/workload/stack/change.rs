@@ -69,7 +69,6 @@ pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
 fn pin_images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs) -> Result<(), Failure> {
     let deployed = match args.resolve_image.as_deref() {
         Some("never") => return Ok(()),
-        None if pin::is_off() => return Ok(()),
         Some("changed") => {
             let filter = Filter { labels: stack_labels(Some(&stack.name)), ..Filter::default() };
             context.client.services(&filter, false, context.timeout)?
@@ -78,7 +77,11 @@ fn pin_images(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
     };
     let key = |spec: &ServiceSpec| (spec.annotations.name.clone(), spec.annotations.labels.get(IMAGE_LABEL).cloned());
     let deployed = BTreeSet::from_iter(deployed.iter().map(|summary| key(&summary.service.spec)));
-    let warnings = pin::pin(stack.specs_mut().filter(|spec| !deployed.contains(&key(spec))));
+    let warnings = pin::pin(
+        context,
+        stack.specs_mut().filter(|spec| !deployed.contains(&key(spec))),
+        args.resolve_image.is_some(),
+    )?;
     warnings.iter().for_each(|warning| warn(context.out.json, warning));
     Ok(())
 }

@@ -9,6 +9,7 @@ use crate::base::sys::time::wall_ms;
 use crate::base::types::workload::image;
 use crate::base::types::workload::process::signal_number;
 use crate::worker::container::Container;
+use crate::worker::tasks::reach;
 
 pub fn list(call: &mut Call<'_>) -> Result<Reply> {
     let keys = ["id", "name", "label", "status", "health", "ancestor", "network", "volume", "exited", "is-task"];
@@ -23,6 +24,14 @@ pub fn list(call: &mut Call<'_>) -> Result<Reply> {
 pub fn inspect(call: &mut Call<'_>) -> Result<Reply> {
     let (_, container) = container(call)?;
     Ok(Reply::json(200, &builtin_view::inspected(&container)))
+}
+
+pub fn processes(call: &mut Call<'_>) -> Result<Reply> {
+    if call.query.get("ps_args").is_some_and(|args| !matches!(args, "" | "-ef")) {
+        return Err(ApiError::invalid("the options of ps work only on a node with an engine"));
+    }
+    let (view, container) = running_container(call)?;
+    Ok(Reply::json(200, &reach::processes(&view.helpers(), container.plan.task).map_err(internal)?))
 }
 
 pub fn kill(call: &mut Call<'_>) -> Result<Reply> {

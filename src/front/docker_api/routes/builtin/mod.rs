@@ -3,16 +3,14 @@
 //! They show the containers of tasks, and reach into them. Nothing here creates a container or an image.
 
 mod containers;
-mod exec;
 mod images;
-mod stats;
 mod volumes;
 
-pub use exec::Execs;
+pub use images::resolve as resolve_image;
 
 use super::super::error::{ApiError, Result};
 use super::super::exchange::Call;
-use super::{Handler, logs};
+use super::{Handler, exec, logs, stats};
 use crate::worker::container::{Container, ContainerView};
 
 /// As [`super::find`]. An image's name has slashes.
@@ -23,16 +21,13 @@ pub fn find<'a>(method: &str, path: &'a str) -> Option<(Handler, &'a str)> {
         ("GET", "containers", "", "json") => containers::list,
         ("GET", "containers", _, "json") => containers::inspect,
         ("GET", "containers", _, "logs") => logs::of_container,
-        ("GET", "containers", _, "stats") => stats::stream,
+        ("GET", "containers", _, "stats") => stats::of_builtin_container,
+        ("GET", "containers", _, "top") => containers::processes,
         ("POST", "containers", _, "kill") => containers::kill,
-        ("POST", "containers", _, "exec") => exec::create,
-        ("POST", "exec", _, "start") => exec::start,
-        ("POST", "exec", _, "resize") => exec::resize,
-        ("GET", "exec", _, "json") => exec::inspect,
+        ("POST", "containers", _, "exec") => exec::create_builtin,
+        (_, "exec", _, _) => |call| Err(ApiError::new(404, format!("No such exec instance: {:.200}", call.id))),
         ("GET", "images", "", "json") => images::list,
         ("GET", "images", _, "json") => images::inspect,
-        ("GET", "distribution", "host" | "host:latest", "json") => return None,
-        ("GET", "distribution", _, "json") => images::resolve,
         ("GET", "volumes", "", "") => volumes::list,
         ("GET", "volumes", "", name) => return Some((volumes::inspect, name)),
         ("DELETE", "volumes", "", name) => return Some((volumes::remove, name)),
@@ -73,7 +68,7 @@ pub fn container(call: &Call<'_>) -> Result<(ContainerView, Container)> {
     }
 }
 
-fn running_container(call: &Call<'_>) -> Result<(ContainerView, Container)> {
+pub fn running_container(call: &Call<'_>) -> Result<(ContainerView, Container)> {
     let (view, container) = container(call)?;
     if !container.is_running() {
         return Err(ApiError::new(409, format!("container {} is not running", container.plan.container_id)));

@@ -7,18 +7,35 @@ use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
 use crate::base::types::workload::image::{added_digest, is_pinned, pinned};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::Failure;
 use crate::worker::image::resolve_digest;
 
-/// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups off, as on a machine that reaches no registry.
-pub fn is_off() -> bool {
+/// Whether `SKEP_RESOLVE_IMAGE=never` turns the look-ups in registries off, as on a machine that reaches no registry.
+fn is_off() -> bool {
     std::env::var_os("SKEP_RESOLVE_IMAGE").is_some_and(|when| when == "never")
 }
 
-/// Adds a digest to each image that has none. Returns a warning for each image that stays as it is.
-///
-/// All look-ups run at once and share one deadline. One that hangs, as in DNS, ends with the process.
-pub fn pin<'a>(specs: impl IntoIterator<Item = &'a mut ServiceSpec>) -> Vec<String> {
+/// Adds a digest to each image that has none: that of a pushed image, or else its registry's. Returns a warning for each
+/// image that stays as it is. A look-up that a flag has demanded is made whatever the environment says.
+pub fn pin<'a>(
+    context: &mut CommandContext,
+    specs: impl IntoIterator<Item = &'a mut ServiceSpec>,
+    is_demanded: bool,
+) -> Result<Vec<String>, Failure> {
     let mut containers = Vec::from_iter(specs.into_iter().filter_map(unpinned));
+    for some in containers.chunks_mut(LOOKUPS_AT_ONCE) {
+        let found = context.client.find_images(some.iter().map(|it| it.image.clone()).collect(), context.timeout)?;
+        for (container, image) in some.iter_mut().zip(found) {
+            image.into_iter().for_each(|image| container.image = pinned(&container.image, &image.digest));
+        }
+    }
+    containers.retain(|container| !is_pinned(&container.image) && (is_demanded || !is_off()));
+    Ok(ask_registries(containers))
+}
+
+/// All look-ups run at once and share one deadline. One that hangs, as in DNS, ends with the process.
+fn ask_registries(mut containers: Vec<&mut ContainerSpec>) -> Vec<String> {
     let wanted = BTreeMap::from_iter(containers.iter().map(|it| (it.image.clone(), it.registry_auth.clone())));
     let (deadline, (sender, answers)) = (monotonic() + TIMEOUT, std::sync::mpsc::sync_channel(wanted.len()));
     let mut digests = BTreeMap::new();
@@ -46,12 +63,16 @@ pub fn pin<'a>(specs: impl IntoIterator<Item = &'a mut ServiceSpec>) -> Vec<Stri
 }
 
 /// As [`pin`]. If the look-up fails, the spec keeps the image that is `stored`, provided that it pins the same tag.
-pub fn pin_or_keep(spec: &mut ServiceSpec, stored: String) -> Vec<String> {
-    let warnings = pin([&mut *spec]);
-    if let Some(container) = unpinned(spec).filter(|it| added_digest(&it.image, &stored).is_some()) {
+pub fn pin_or_keep(
+    context: &mut CommandContext,
+    spec: &mut ServiceSpec,
+    stored: String,
+) -> Result<Vec<String>, Failure> {
+    let warnings = pin(context, [&mut *spec], false)?;
+    if let Some(container) = unpinned(spec).filter(|it| !is_off() && added_digest(&it.image, &stored).is_some()) {
         container.image = stored;
     }
-    warnings
+    Ok(warnings)
 }
 
 fn unpinned(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
@@ -61,4 +82,6 @@ fn unpinned(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
     }
 }
 
+/// So many names of the greatest length fit into a query.
+const LOOKUPS_AT_ONCE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(3);

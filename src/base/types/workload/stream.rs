@@ -1,0 +1,167 @@
+//! What travels on a stream: everything interactive or bulky between an operator, the managers and a node.
+//!
+//! The requester sends [`Message::Open`]. Each [`Request`] says what follows. The server may end any exchange with
+//! [`Message::Failed`]. Variants are append-only: the encoding stores their position.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::pushed::Blob;
+use crate::base::types::{NodeId, ObjectId, Status};
+
+/// The feature level from which a node knows streams and pushed images.
+pub const LEVEL: u32 = 4;
+/// The most data in one message.
+pub const CHUNK_BYTES: usize = 128 << 10;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Message {
+    Open(Request),
+    Failed(Status),
+    /// The manager that was asked on behalf of another has neither the node nor the blob.
+    NotHere,
+    /// The exchange of data begins.
+    Accepted,
+    Data(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The sender has no more [`Self::Data`]. The other direction goes on.
+    End,
+    Stderr(#[serde(with = "serde_bytes")] Vec<u8>),
+    Resize(WindowSize),
+    Signal(i32),
+    /// The program runs. `pid` is 0 if the node does not know it.
+    Started {
+        pid: i32,
+    },
+    /// The program cannot be executed. An engine tells that only after [`Self::Started`].
+    NotStarted(String),
+    /// With the exit code as a shell shows it.
+    Exited {
+        code: i32,
+    },
+    Json(String),
+    NodeUsage(NodeId, Result<Vec<TaskUsage>, String>),
+    /// The digests of the blobs to send, in this order.
+    Missing(Vec<String>),
+    /// So many managers have all blobs, and so many must.
+    Replicated {
+        count: usize,
+        needed: usize,
+    },
+    Done,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Request {
+    Task {
+        node: NodeId,
+        task: ObjectId,
+        action: TaskAction,
+    },
+    /// Answered with a `NodeUsage` for each node that answers in time, and `Done`.
+    Usage {
+        nodes: Vec<NodeId>,
+        timeout_ms: u32,
+    },
+    /// A node's answer to [`Assignment::OpenStream`](super::wire::Assignment::OpenStream). The manager then sends a request.
+    DialBack {
+        ticket: u128,
+    },
+    /// Answered with `Missing`. The requester sends the `Data` of those blobs, and gets `Replicated` and `Done`. The blobs
+    /// are not deleted while the stream is open.
+    Push {
+        blobs: Vec<Blob>,
+    },
+    /// Has a manager fetch the blobs that it lacks from the requester. Answered with `Done` once they are synced.
+    Replicate {
+        blobs: Vec<Blob>,
+    },
+    /// Answered with `Accepted`, `Data` and `End`.
+    Blob {
+        digest: String,
+        offset: u64,
+    },
+    /// Deletes the blobs that no image names. Answered with `Done`.
+    Collect,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum TaskAction {
+    /// Answered with `Started`, the output, and `Exited`.
+    Exec(ExecSpec),
+    /// Connects to a TCP port. Answered with `Accepted`. Then `Data` and `End` flow both ways, and `Done` acknowledges an `End`.
+    Connect(u16),
+    /// Answered with the `Json` of `docker inspect`.
+    Inspect,
+    /// Answered with the `Json` of `docker top`.
+    Processes,
+    /// Answered with the `Json` of a [`Usage`].
+    Usage,
+}
+
+/// An empty `user` or `dir` means the task's own.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ExecSpec {
+    pub argv: Vec<String>,
+    pub env: Vec<String>,
+    pub user: String,
+    pub dir: String,
+    pub terminal: Option<WindowSize>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WindowSize {
+    pub rows: u16,
+    pub columns: u16,
+}
+
+/// What a task uses. Counters that the kernel lacks are 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    /// The node's monotonic clock at the reading.
+    pub at_ms: u64,
+    pub cpu_ns: u64,
+    /// With the page cache.
+    pub memory_bytes: u64,
+    /// The part of the page cache that the kernel reclaims first.
+    pub inactive_file_bytes: u64,
+    pub threads: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    /// By interface: bytes and packets received, then bytes and packets sent. Empty on the node's own network.
+    pub links: BTreeMap<String, [u64; 4]>,
+    pub node_cpus: u64,
+    pub node_memory_bytes: u64,
+}
+
+/// The part of a [`Usage`] that is fetched for all tasks at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskUsage {
+    pub task: ObjectId,
+    pub at_ms: u64,
+    pub cpu_ns: u64,
+    /// Without the page cache that the kernel reclaims first, as `docker stats` counts it.
+    pub memory_bytes: u64,
+}
+
+impl TaskUsage {
+    pub const fn of(task: ObjectId, usage: &Usage) -> Self {
+        let memory_bytes = usage.memory_bytes.saturating_sub(usage.inactive_file_bytes);
+        Self { task, at_ms: usage.at_ms, cpu_ns: usage.cpu_ns, memory_bytes }
+    }
+
+    /// The share of one processor since an earlier reading. `None` if no time lies between the two.
+    pub fn cpu_percent_since(&self, before: &Self) -> Option<f64> {
+        let elapsed_ms = self.at_ms.checked_sub(before.at_ms).filter(|ms| *ms > 0)?;
+        Some(self.cpu_ns.saturating_sub(before.cpu_ns) as f64 / elapsed_ms as f64 / 1e4)
+    }
+}
+
+/// The exit code that a shell gives for a program that it cannot execute for this reason.
+pub fn exit_code_of_failed_start(why: &str) -> u8 {
+    let why = why.to_lowercase();
+    let is_missing = why.contains("not found") || why.contains("no such file");
+    if is_missing && !why.contains("chdir") && !why.contains("working directory") { 127 } else { 126 }
+}

@@ -1,0 +1,155 @@
+//! `skep image`: the images that the managers hold, so that a swarm needs no registry.
+
+mod push;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::service::cannot;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::pushed::{self, ImageSummary};
+use crate::base::types::workload::stream::Request;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, Timestamp};
+use crate::front::cli::common::args::Common;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::{DONE, Ended, Failure};
+use crate::front::cli::common::output::Output;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ImageCommand {
+    /// Send images to the managers, from which the nodes fetch them
+    Push {
+        /// The name with which services use the image [default: its names in the archive]
+        #[arg(long)]
+        name: Option<String>,
+        /// Show no progress
+        #[arg(short, long)]
+        quiet: bool,
+        /// An archive of `docker save`, an OCI layout, - for standard input, or an image of the local Docker or Podman
+        #[arg(value_name = "ARCHIVE|-|IMAGE")]
+        source: PathBuf,
+    },
+    /// List the pushed images
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Print each as NAME@DIGEST only
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Remove pushed images that no service uses
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// NAME for all its versions, NAME@DIGEST, or a digest as `ls` shows it
+        #[arg(value_name = "IMAGE", required = true)]
+        images: Vec<String>,
+    },
+    /// Remove the unused versions that later pushes have replaced, and what unfinished pushes have left
+    Prune {
+        /// Remove every image that no service uses
+        #[arg(short, long)]
+        all: bool,
+    },
+}
+
+pub fn image(common: &Common, command: &ImageCommand, out: Output) -> Ended {
+    let mut context = CommandContext::open(common, out)?;
+    match command {
+        ImageCommand::Push { name, quiet, source } => push::run(&mut context, source, name.as_deref(), *quiet)?,
+        ImageCommand::Ls { quiet } => list(&mut context, *quiet)?,
+        ImageCommand::Rm { images } => {
+            let (all, mut named) = (context.client.images(false, context.timeout)?, Vec::new());
+            for word in images {
+                let found = select(&all, word).map_err(cannot("remove image", word))?;
+                named.extend(found.into_iter().filter(|image| !named.contains(image)).collect::<Vec<_>>());
+            }
+            remove(&mut context, &named).map_err(cannot("remove image", &images.join(" ")))?;
+        }
+        ImageCommand::Prune { all } => {
+            let images = context.client.images(false, context.timeout)?;
+            let unused = images.iter().filter(|image| image.services.is_empty() && (*all || image.is_replaced));
+            remove(&mut context, &Vec::from_iter(unused))?;
+        }
+    }
+    context.out.flush()?;
+    DONE
+}
+
+fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure> {
+    let images = context.client.images(context.stale, context.timeout)?;
+    if is_quiet && !context.out.json {
+        return images.iter().try_for_each(|image| context.out.line(&reference(image)).map(drop));
+    }
+    let shown = |image: &ImageSummary| match context.out.json {
+        true => document(image),
+        false => json!({
+            "name": if image.is_replaced { format!("{} (replaced)", image.name) } else { image.name.clone() },
+            "digest": image.digest.get(7..19),
+            "platforms": image.platforms.join(","),
+            "size": binary_size(image.size_bytes),
+            "pushed_at": Timestamp(image.pushed_ms / 1000 * 1000),
+            "services": image.services.join(","),
+        }),
+    };
+    let columns = [
+        ("NAME", "name"),
+        ("DIGEST", "digest"),
+        ("PLATFORMS", "platforms"),
+        ("SIZE", "size"),
+        ("PUSHED", "pushed_at"),
+        ("USED BY", "services"),
+    ];
+    let rows = Vec::from_iter(images.iter().map(shown));
+    context.out.rows(&columns, &rows).map(drop)
+}
+
+/// The versions that a word of `rm` means.
+fn select<'a>(all: &'a [ImageSummary], word: &str) -> Result<Vec<&'a ImageSummary>, Failure> {
+    let (name, digest) = word.split_once('@').map_or((word, ""), |(name, digest)| (name, digest));
+    let mut found = Vec::from_iter(
+        all.iter().filter(|it| pushed::id(&it.name) == pushed::id(name) && it.digest.starts_with(digest)),
+    );
+    let hex = word.strip_prefix("sha256:").unwrap_or(word);
+    if found.is_empty() && hex.len() >= 12 {
+        found.extend(all.iter().filter(|image| image.digest.get(7..).is_some_and(|own| own.starts_with(hex))));
+    }
+    match found.is_empty() {
+        true => {
+            Err(Failure::refused(Code::NotFound, "no such image was pushed").with_hint("`skep image ls` lists them"))
+        }
+        false => Ok(found),
+    }
+}
+
+fn remove(context: &mut CommandContext, images: &[&ImageSummary]) -> Result<(), Failure> {
+    for some in images.chunks(REMOVED_AT_ONCE) {
+        let write = WorkloadWrite::RemoveImages { images: some.iter().copied().map(reference).collect() };
+        context.client.write_workload(write, None, context.timeout).map_err(push::repeatable)?;
+    }
+    // Otherwise the managers delete what is left of unfinished pushes within the hour.
+    let _ = context.client.dialer().request(Request::Collect, context.timeout).and_then(|stream| stream.receive());
+    match context.out.json {
+        true => context.out.document(&images.iter().copied().map(document).collect()).map(drop),
+        false => images.iter().try_for_each(|image| context.out.line(&reference(image)).map(drop)),
+    }
+}
+
+fn reference(image: &ImageSummary) -> String {
+    format!("{}@{}", image.name, image.digest)
+}
+
+fn document(image: &ImageSummary) -> Value {
+    json!({
+        "name": image.name,
+        "digest": image.digest,
+        "platforms": image.platforms,
+        "size_bytes": image.size_bytes,
+        "pushed_at": Timestamp(image.pushed_ms),
+        "replaced": image.is_replaced,
+        "services": image.services,
+    })
+}
+
+const REMOVED_AT_ONCE: usize = 32;

@@ -1,0 +1,205 @@
+//! `skep image push`: reads the images, sends the blobs that the managers lack, and then writes the names.
+
+use std::fs::File;
+use std::io::{IsTerminal as _, stdin};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+
+use crate::base::sys::error::describe;
+use crate::base::types::Code;
+use crate::base::types::api::Filter;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::pushed::{self, Version};
+use crate::base::types::workload::stream::{Message, Request};
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::common::output::warn;
+use crate::front::cli::workload::service::cannot;
+use crate::front::cli::workload::service::progress::Progress;
+use crate::manager::images::names::check_name;
+use crate::transport::client::{ClientError, of_manager};
+use crate::transport::stream::{Stream, unexpected};
+use crate::worker::image::{Reference, Saved, SavedImage};
+
+pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_quiet: bool) -> Result<(), Failure> {
+    let shown = if source == Path::new("-") { "standard input".into() } else { source.to_string_lossy() };
+    let mut progress = Progress::new(is_quiet || context.out.json);
+    let mut read = || {
+        name.map(check_name).transpose()?;
+        let mut saved =
+            open(source, |bytes| progress.show(&format!("reading {shown}: {}", binary_size(bytes)), Vec::new))?;
+        let images = named(saved.images().map_err(invalid)?, name)?;
+        Ok((saved, images))
+    };
+    let read: Result<_, Failure> = read();
+    progress.clear();
+    let ((saved, images), mut rows) = (read.map_err(cannot("push", &shown))?, Vec::new());
+    for SavedImage { names, version } in images {
+        let pushed = push(context, &saved, &names, &version, &mut progress);
+        progress.clear();
+        let sent_bytes = pushed.map_err(cannot("push", &names[0]))?;
+        let size_bytes: u64 = version.blobs.iter().map(|blob| blob.size).sum();
+        progress.note(&format!("{}: sent {} of {}", names[0], binary_size(sent_bytes), binary_size(size_bytes)));
+        for name in names {
+            if !context.out.json {
+                context.out.line(&format!("{name}@{}", version.digest))?;
+                context.out.flush()?;
+            }
+            rows.push(
+                json!({ "name": name, "digest": version.digest, "size_bytes": size_bytes, "sent_bytes": sent_bytes }),
+            );
+        }
+    }
+    if context.out.json { context.out.document(&rows.into()).map(drop) } else { Ok(()) }
+}
+
+/// Returns how many bytes were sent.
+fn push(
+    context: &mut CommandContext,
+    saved: &Saved,
+    names: &[String],
+    version: &Version,
+    progress: &mut Progress,
+) -> Result<u64, Failure> {
+    let stream = context.client.dialer().request(Request::Push { blobs: version.blobs.clone() }, context.timeout)?;
+    let sent_bytes = send(&stream, saved, version, |text| progress.show(&format!("{}: {text}", names[0]), Vec::new))?;
+    progress.clear();
+    let known = context.client.find_images(names.to_vec(), context.timeout)?;
+    for (name, known) in names.iter().zip(known) {
+        let write = WorkloadWrite::PutImage { name: name.clone(), version: version.clone() };
+        context.client.write_workload(write, None, context.timeout).map_err(repeatable)?;
+        if known.is_none() {
+            warn_of_shadowed(context, name)?;
+        }
+    }
+    // Only now, because the managers keep the blobs while it is open.
+    drop(stream);
+    Ok(sent_bytes)
+}
+
+fn send(stream: &Stream, saved: &Saved, version: &Version, mut show: impl FnMut(String)) -> Result<u64, Failure> {
+    let Message::Missing(missing) = stream.receive().map_err(of_manager)? else { return Err(unexpected().into()) };
+    let all_bytes: u64 = version.blobs.iter().filter(|it| missing.contains(&it.digest)).map(|it| it.size).sum();
+    let mut sent_bytes = 0;
+    for digest in &missing {
+        let count = |bytes: usize| {
+            sent_bytes += bytes as u64;
+            show(format!("sending {} of {}", binary_size(sent_bytes), binary_size(all_bytes)));
+        };
+        let read = stream.send_all(saved.open(digest).ok_or_else(unexpected)?, count).map_err(of_manager)?;
+        read.map_err(|error| Failure::internal(format!("cannot read the archive: {}", describe(&error))))?;
+    }
+    loop {
+        match stream.receive().map_err(of_manager)? {
+            Message::Replicated { count, needed } => {
+                show(format!("on {count} of the {needed} managers that must have it"))
+            }
+            Message::Done => return Ok(sent_bytes),
+            _ => return Err(unexpected().into()),
+        }
+    }
+}
+
+/// A pushed name is looked up before any registry, also for the services that had it from one.
+fn warn_of_shadowed(context: &mut CommandContext, name: &str) -> Result<(), Failure> {
+    let services =
+        context.client.services(&Filter::default(), false, context.timeout)?.into_iter().map(|it| it.service.spec);
+    let has_name = |image: &str| pushed::id(image) == pushed::id(name);
+    let shadowed = services.filter(|spec| spec.task.container().is_some_and(|it| has_name(&it.image)));
+    let shadowed = Vec::from_iter(shadowed.map(|spec| spec.annotations.name));
+    if !shadowed.is_empty() {
+        let warning = format!(
+            "{name} now means this image and not its registry's, also for the next deploy of {}",
+            shadowed.join(", ")
+        );
+        warn(context.out.json, &warning);
+    }
+    Ok(())
+}
+
+fn open(source: &Path, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
+    let opened = match source.to_str() {
+        Some("-") if stdin().is_terminal() => {
+            return Err(Failure::usage("it is a terminal").with_hint("run `docker save IMAGE | skep image push -`"));
+        }
+        Some("-") => stdin().as_fd().try_clone_to_owned().map(File::from),
+        _ if ["index.json", "manifest.json"].iter().any(|file| source.join(file).exists()) => {
+            return Ok(Saved::layout(source));
+        }
+        // An image often has the name of its project's directory.
+        Some(name) if (source.is_dir() || !source.exists()) && is_image_name(name) => return save(name, progress),
+        _ if source.is_dir() => {
+            return Err(invalid("the directory has no index.json, and so is no OCI layout".to_owned()));
+        }
+        _ => File::open(source),
+    };
+    Saved::archive(opened.map_err(|error| Failure::internal(describe(&error)))?, progress).map_err(invalid)
+}
+
+fn is_image_name(text: &str) -> bool {
+    Reference::parse(text).is_ok() && ![".tar", ".gz", ".tgz", ".zst"].iter().any(|suffix| text.ends_with(suffix))
+}
+
+/// Through the engine's own command, which knows the user's contexts.
+fn save(name: &str, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
+    // Without a tag, Docker would save them all.
+    let is_id = name.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit()) && name.len() >= 12;
+    let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    let name = if is_id || has_tag { name.to_owned() } else { format!("{name}:latest") };
+    let start = |program| {
+        let mut command = Command::new(program);
+        command.args(["save", &name]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().ok().map(|child| (program, child))
+    };
+    let (program, mut child) = start("docker").or_else(|| start("podman")).ok_or_else(|| {
+        Failure::refused(Code::NotFound, "there is no such file, and neither docker nor podman to save such an image")
+    })?;
+    let archive = child.stdout.take().map(|pipe| File::from(OwnedFd::from(pipe))).expect("it was asked for");
+    let saved = Saved::archive(archive, progress);
+    let output = child.wait_with_output().map_err(|error| Failure::internal(describe(&error)))?;
+    match String::from_utf8_lossy(&output.stderr).lines().rfind(|line| !line.trim().is_empty()) {
+        Some(why) if !output.status.success() => Err(Failure::refused(
+            Code::NotFound,
+            format!("there is no such file, and `{program} save` says: {why:.300}"),
+        )),
+        _ => saved.map_err(invalid),
+    }
+}
+
+/// Each image with at least one valid name.
+fn named(mut images: Vec<SavedImage>, name: Option<&str>) -> Result<Vec<SavedImage>, Failure> {
+    match (name, &mut images[..]) {
+        (Some(name), [image]) => image.names = vec![name.to_owned()],
+        (Some(_), several) => {
+            return Err(Failure::usage(format!("--name is for one image, and it holds {}", several.len())));
+        }
+        (None, _) => {}
+    }
+    for image in &mut images {
+        if image.names.is_empty() {
+            return Err(Failure::usage("the image has no name").with_hint("give it one with --name NAME[:TAG]"));
+        }
+        let checked = image.names.iter().map(|name| check_name(name)).collect::<Result<_, _>>();
+        image.names = checked.map_err(|status| Failure::from(status).with_hint("give it another name with --name"))?;
+    }
+    Ok(images)
+}
+
+/// These commands have no `--change-id`, since a second run does only what is left.
+pub fn repeatable(error: ClientError) -> Failure {
+    match error {
+        ClientError::OutcomeUnknown { status, .. } => {
+            Failure::refused(Code::Unknown, format!("the outcome is not known: {}", status.message))
+                .with_hint("run the command again; it does only what is left")
+        }
+        other => other.into(),
+    }
+}
+
+fn invalid(why: String) -> Failure {
+    Failure::refused(Code::InvalidArgument, why)
+}

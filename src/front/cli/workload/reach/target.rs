@@ -1,0 +1,74 @@
+//! Finds the running task that `SERVICE`, `SERVICE.SLOT` or a task's id names.
+
+use crate::base::types::Code;
+use crate::base::types::object::TaskState;
+use crate::base::types::workload::{TaskFilter, TaskSummary};
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::Failure;
+
+pub struct Target {
+    pub task: TaskSummary,
+    /// The word named a service, so the user does not know which task it is.
+    pub is_chosen: bool,
+}
+
+impl Target {
+    /// A service's name wins over a prefix of a task's id.
+    pub fn find(context: &mut CommandContext, word: &str) -> Result<Self, Failure> {
+        let (stale, timeout) = (context.stale, context.timeout);
+        let parts = Vec::from_iter(word.splitn(2, '.'));
+        let states = vec![TaskState::Starting, TaskState::Running];
+        let is_id = word.len() == ID_CHARS && !word.contains('.');
+        let tasks =
+            match context.client.tasks(&TaskFilter { states, ..TaskFilter::of_service(parts[0]) }, stale, timeout) {
+                Err(error) if error.status().code == Code::NotFound && parts.len() == 1 => {
+                    return match context.client.task(word, stale, timeout) {
+                        Err(other) if other.status().code == Code::NotFound && !is_id => {
+                            Err(Failure::refused(Code::NotFound, "no service has this name, and no task this id")
+                                .with_hint("`skep service ls` lists the services"))
+                        }
+                        task => Self::named(task?),
+                    };
+                }
+                tasks => tasks?,
+            };
+        // During an update a slot has two tasks, and the newer one may not run yet.
+        let is_meant = |it: &TaskSummary| match parts.get(1) {
+            None => true,
+            Some(rest) => {
+                let slot = it.task.slot_name();
+                *rest == slot
+                    || it.task.is_global() && *rest == it.node_name
+                    || *rest == format!("{slot}.{}", it.task.id)
+            }
+        };
+        let rank = |it: &TaskSummary| (!it.task.is_wanted(), !it.task.is_serving(), it.task.slot, it.node_name.clone());
+        match tasks.into_iter().filter(is_meant).min_by_key(rank) {
+            Some(task) => Ok(Self { task, is_chosen: parts.len() == 1 }),
+            None if parts.len() > 1 => Self::named(context.client.task(word, stale, timeout)?),
+            None => Err(Failure::refused(Code::FailedPrecondition, "none of its tasks is running")
+                .with_hint(format!("`skep service why {}` says why", clean(word)))),
+        }
+    }
+
+    fn named(task: TaskSummary) -> Result<Self, Failure> {
+        match task.task.status.state {
+            TaskState::Starting | TaskState::Running => Ok(Self { task, is_chosen: false }),
+            state => Err(Failure::refused(
+                Code::FailedPrecondition,
+                format!("the task is not running, but {}", state.name()),
+            )
+            .with_hint(format!("`skep task why {}` says why", task.task.id))),
+        }
+    }
+
+    /// Such as `web.2 on node n1`.
+    pub fn describe(&self) -> String {
+        let TaskSummary { task, name, node_name, .. } = &self.task;
+        let name = if task.is_global() { &task.service_annotations.name } else { name };
+        clean(&format!("{name} on node {node_name}"))
+    }
+}
+
+const ID_CHARS: usize = 25;

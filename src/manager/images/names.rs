@@ -1,0 +1,226 @@
+//! The names of pushed images in the store: looking them up, listing them, and the operations that change them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::object::{Meta, PackedResource, Task, TaskSpec};
+use crate::base::types::workload::pushed::{self, Blob, ImageSummary, KIND, PushedImage, Version};
+use crate::base::types::workload::stream::LEVEL;
+use crate::base::types::{Code, Expect, Kind, NodeId, Object, ObjectId, Operation, Revision, Selector, Status};
+use crate::consensus::store::State;
+use crate::worker::image::{Digest, Reference};
+
+/// The pushed image with the name and tag of `reference`, whatever digest follows.
+pub fn find(state: &State, reference: &str) -> Option<PushedImage> {
+    PushedImage::of(&state.get(Kind::Resource, pushed::id(reference))?.object)
+}
+
+/// The digest of the pushed image that a task runs, if it runs one.
+pub fn digest_of(state: &State, spec: &TaskSpec) -> Option<String> {
+    let reference = &spec.container().filter(|it| state.count(Kind::Resource) > 0 && !it.is_host())?.image;
+    Some(find(state, reference)?.version(reference)?.digest.clone())
+}
+
+/// The task as it is sent to its node, which must never ask a registry for a pushed name.
+pub fn labelled(state: &State, mut task: Task) -> Task {
+    task.annotations.labels.extend(digest_of(state, &task.spec).map(|digest| (pushed::TASK_LABEL.to_owned(), digest)));
+    task
+}
+
+/// Whether a task of this node that has not ended names the blob. A task without a digest may have been sent an earlier
+/// version of its name.
+pub fn node_needs(state: &State, node: NodeId, digest: &str) -> bool {
+    let tasks = state.tasks(Selector::Node(node.into())).filter(|task| !task.status.state.is_terminal());
+    let references = BTreeSet::from_iter(tasks.filter_map(|task| Some(&task.spec.container()?.image)));
+    references.into_iter().any(|reference| {
+        let pinned = reference.split_once('@').map(|(_, digest)| digest);
+        let versions = find(state, reference).into_iter().flat_map(|image| image.versions);
+        let mut blobs = versions.filter(|it| pinned.is_none_or(|pinned| pinned == it.digest)).flat_map(|it| it.blobs);
+        blobs.any(|blob| blob.digest == digest)
+    })
+}
+
+/// Changes whenever [`blobs`] may have.
+pub fn fingerprint(state: &State) -> Vec<(ObjectId, Revision)> {
+    resources(state).map(|object| (object.id(), object.meta().version)).collect()
+}
+
+/// The blobs of all images.
+pub fn blobs(state: &State) -> BTreeSet<Blob> {
+    resources(state).filter_map(PushedImage::of).flat_map(|it| it.versions).flat_map(|it| it.blobs).collect()
+}
+
+/// The versions of the first few names after `after`.
+pub fn list(state: &State, after: &str) -> Vec<ImageSummary> {
+    let mut images = Vec::from_iter(resources(state).filter_map(PushedImage::of).filter(|it| *it.name > *after));
+    images.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    images.truncate(PAGE_NAMES);
+    let users = Users::of(state);
+    let summary = |image: &PushedImage, version| ImageSummary {
+        services: users.of_version(image, version).into_iter().take(MAX_NAMED_USERS).collect(),
+        ..summary(image, version)
+    };
+    images.iter().flat_map(|image| image.versions.iter().map(|version| summary(image, version))).collect()
+}
+
+/// Without its services.
+pub fn look_up(state: &State, reference: &str) -> Option<ImageSummary> {
+    let image = find(state, reference)?;
+    Some(summary(&image, image.version(reference)?))
+}
+
+/// Makes `version` the newest of a name. Of the others, those in use stay, and so does the one that it replaces: a
+/// client may just have looked it up.
+pub fn put(state: &State, name: &str, version: &Version, now_ms: u64) -> Result<Vec<Operation>, Status> {
+    check_level(state)?;
+    let name = check_name(name)?;
+    check_version(version)?;
+    let old = find(state, &name);
+    if old.is_none() && resources(state).count() >= MAX_NAMES {
+        return Err(full(format!("the swarm has its limit of {MAX_NAMES} pushed images")));
+    }
+    let (users, mut versions) = (Users::of(state), vec![Version { pushed_ms: now_ms, ..version.clone() }]);
+    if let Some(old) = &old {
+        let others = old.versions.iter().filter(|it| it.digest != version.digest).enumerate();
+        versions
+            .extend(others.filter(|(at, it)| *at == 0 || !users.of_version(old, it).is_empty()).map(|it| it.1.clone()));
+    }
+    if versions.len() > MAX_VERSIONS {
+        return Err(full(format!("services use {MAX_VERSIONS} versions of {name}, which is the limit")));
+    }
+    write(state, &PushedImage { name, versions })
+}
+
+/// Removes versions, each given as `NAME@DIGEST`.
+pub fn remove(state: &State, references: &[String]) -> Result<Vec<Operation>, Status> {
+    let (users, mut changed) = (Users::of(state), BTreeMap::new());
+    for reference in references {
+        let image = find(state, reference);
+        let Some((image, version)) = image.as_ref().and_then(|image| Some((image, image.version(reference)?))) else {
+            return Err(Status::new(Code::NotFound, format!("no image {reference:.300} was pushed")));
+        };
+        let names = Vec::from_iter(users.of_version(image, version).into_iter().take(MAX_NAMED_USERS));
+        if !names.is_empty() {
+            return Err(Status::new(Code::FailedPrecondition, format!("it is in use by {}", names.join(", ")))
+                .with_hint(
+                    "remove those services, or update them twice: a service also keeps the image of its rollback",
+                ));
+        }
+        let left = changed.entry(image.name.clone()).or_insert_with(|| image.clone());
+        left.versions.retain(|other| other.digest != version.digest);
+    }
+    changed.values().map(|image| write(state, image)).collect::<Result<Vec<_>, _>>().map(|all| all.concat())
+}
+
+pub fn check_level(state: &State) -> Result<(), Status> {
+    if state.feature_level() >= LEVEL {
+        return Ok(());
+    }
+    Err(Status::new(Code::FailedPrecondition, "pushed images need this version of skep on every manager")
+        .with_hint("upgrade the managers one at a time; `skep members` lists them"))
+}
+
+/// Returns the name with its tag, as Docker shows it.
+pub fn check_name(name: &str) -> Result<String, Status> {
+    let invalid = |why: String| Status::new(Code::InvalidArgument, why);
+    match Reference::parse(name).map_err(invalid)? {
+        reference if reference.digest.is_some() => Err(invalid(format!("{name}: a pushed name has no digest"))),
+        reference if reference.familiar() == "host:latest" => {
+            Err(invalid("the name `host` means a process".to_owned()))
+        }
+        reference => Ok(reference.familiar()),
+    }
+}
+
+pub fn check_blobs(blobs: &[Blob]) -> Result<(), Status> {
+    let invalid = |why: String| Status::new(Code::InvalidArgument, why);
+    if blobs.len() > MAX_BLOBS {
+        return Err(invalid(format!("an image has at most {MAX_BLOBS} blobs")));
+    }
+    blobs.iter().try_for_each(|blob| Digest::parse(&blob.digest).map(drop).map_err(invalid))
+}
+
+fn check_version(version: &Version) -> Result<(), Status> {
+    check_blobs(&version.blobs)?;
+    match version.blobs.first() {
+        Some(manifest) if manifest.digest == version.digest => Ok(()),
+        _ => Err(Status::new(Code::InvalidArgument, "the first blob of an image must be its manifest")),
+    }
+}
+
+fn write(state: &State, image: &PushedImage) -> Result<Vec<Operation>, Status> {
+    let (kind, id) = (Kind::Resource, pushed::id(&image.name));
+    let meta = state.get(kind, id).map(|stored| *stored.object.meta());
+    let payload = serde_json::to_vec(image).expect("it has only strings as keys");
+    if payload.len() > MAX_PAYLOAD_BYTES {
+        return Err(full(format!("the versions of {} that are in use have too many layers", image.name)));
+    }
+    // Resources share one namespace. No user's name starts with a space, as `KIND` does.
+    let name = format!("{KIND} {id}");
+    let text = (name.as_str(), KIND, payload.as_slice());
+    let resource = |meta: Meta| Object::Resource(PackedResource::new(id, meta, text, BTreeMap::new(), BTreeMap::new()));
+    Ok(match meta {
+        Some(meta) if image.versions.is_empty() => vec![Operation::Remove { kind, id, version: Some(meta.version) }],
+        Some(meta) => vec![Operation::Update(resource(meta))],
+        // If another push creates it first, this one is decided again.
+        None => {
+            vec![Operation::Require { kind, id, expect: Expect::Absent }, Operation::Create(resource(Meta::default()))]
+        }
+    })
+}
+
+fn resources(state: &State) -> impl Iterator<Item = &Object> {
+    state.find(Kind::Resource, &[Selector::Kind(KIND.to_owned())]).into_iter().map(|stored| &stored.object)
+}
+
+fn summary(image: &PushedImage, version: &Version) -> ImageSummary {
+    ImageSummary {
+        name: image.name.clone(),
+        digest: version.digest.clone(),
+        media_type: version.media_type.clone(),
+        manifest_bytes: version.blobs.first().map_or(0, |manifest| manifest.size),
+        platforms: version.platforms.clone(),
+        size_bytes: version.blobs.iter().fold(0, |sum: u64, blob| sum.saturating_add(blob.size)),
+        pushed_ms: version.pushed_ms,
+        is_replaced: image.versions.first() != Some(version),
+        services: Vec::new(),
+    }
+}
+
+fn full(message: String) -> Status {
+    Status::new(Code::FailedPrecondition, message).with_hint("`skep image prune --all` removes the unused images")
+}
+
+/// The services that name each reference, in a spec or in a task that is meant to run.
+struct Users<'a>(BTreeMap<ObjectId, Vec<(&'a str, BTreeSet<&'a str>)>>);
+
+impl<'a> Users<'a> {
+    fn of(state: &'a State) -> Self {
+        let specs = state.services().flat_map(|service| {
+            let specs = [Some(&service.spec), service.previous_spec.as_deref()].into_iter().flatten();
+            specs.map(|spec| (&spec.task, &service.spec.annotations.name))
+        });
+        let tasks = state.all_tasks().filter(|task| task.is_wanted() && !task.status.state.is_terminal());
+        let mut services = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for (spec, service) in specs.chain(tasks.map(|task| (&task.spec, &task.service_annotations.name))) {
+            if let Some(container) = spec.container() {
+                services.entry(&container.image).or_default().insert(service);
+            }
+        }
+        let mut users = Self(BTreeMap::new());
+        services.into_iter().for_each(|entry| users.0.entry(pushed::id(entry.0)).or_default().push(entry));
+        users
+    }
+
+    fn of_version(&self, image: &PushedImage, version: &Version) -> BTreeSet<String> {
+        let references = self.0.get(&pushed::id(&image.name)).into_iter().flatten();
+        let users = references.filter(|(reference, _)| image.version(reference) == Some(version));
+        users.flat_map(|(_, services)| services).map(|name| (*name).to_owned()).collect()
+    }
+}
+
+const MAX_NAMES: usize = 1000;
+const MAX_VERSIONS: usize = 32;
+const MAX_BLOBS: usize = 1024;
+const MAX_PAYLOAD_BYTES: usize = 512 << 10;
+const MAX_NAMED_USERS: usize = 10;
+const PAGE_NAMES: usize = 50;

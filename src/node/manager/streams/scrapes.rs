@@ -1,0 +1,96 @@
+//! Completes the answer to `/metrics` with what each task uses. The nodes are asked when somebody scrapes, and not otherwise.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::Server;
+use crate::base::sys::metrics_text::{CONTENT_TYPE, write_family};
+use crate::base::sys::queue::Receiver;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::workload::stream::TaskUsage;
+use crate::base::types::workload::wire::RunningTask;
+use crate::manager::control::workload::running;
+use crate::transport::net::PageRequest;
+use crate::worker::executor::pool::lock;
+use crate::worker::linux::budget::Pool;
+
+pub fn spawn(server: Arc<Server>, requests: Receiver<PageRequest>) -> io::Result<()> {
+    let (threads, latest) = (Pool::new(MAX_SCRAPES), Arc::new(Mutex::new((Instant::default(), String::new()))));
+    let accept = move || {
+        while let Some(request) = requests.recv() {
+            let Some(claim) = threads.claim(1) else {
+                request.respond(CONTENT_TYPE, "", Duration::ZERO);
+                continue;
+            };
+            let (server, latest) = (server.clone(), latest.clone());
+            let answer = move || {
+                let mut cached = lock(&latest);
+                if monotonic() >= cached.0 {
+                    let text = server.usage_metrics();
+                    *cached = (monotonic() + LIFETIME, text);
+                }
+                let text = cached.1.clone();
+                drop(cached);
+                request.respond(CONTENT_TYPE, &text, SEND_TIMEOUT);
+                drop(claim);
+            };
+            thread::spawn("scrape", answer).map_or_else(|error| debug!("cannot answer a scrape: {error}"), drop);
+        }
+    };
+    thread::spawn("scrapes", accept).map(drop)
+}
+
+impl Server {
+    fn usage_metrics(&self) -> String {
+        let state = self.store.snapshot();
+        let tasks = Vec::from_iter(state.all_tasks().filter_map(|task| running(&state, task)).take(MAX_TASKS + 1));
+        drop(state);
+        let mut text = String::new();
+        let is_cut = tasks.len() > MAX_TASKS;
+        write_family(&mut text, "skep_task_usage_omitted", "gauge", [(&String::new(), u8::from(is_cut))].into_iter());
+        if is_cut || tasks.is_empty() {
+            return text;
+        }
+        let nodes = Vec::from_iter(BTreeSet::from_iter(tasks.iter().map(|task| task.node_id)));
+        let (mut usage, mut answered) = (BTreeMap::new(), BTreeSet::new());
+        // A node without an answer is shown as such.
+        let _ = self.gather_usage(&nodes, TIMEOUT, true, |node, tasks| {
+            answered.extend(tasks.is_ok().then_some(node));
+            usage.extend(tasks.into_iter().flatten().map(|it| ((node, it.task), it)));
+            Ok(())
+        });
+        let up = BTreeMap::from_iter(
+            tasks.iter().map(|it| (format!("{{node={:?}}}", it.node), answered.contains(&it.node_id))),
+        );
+        write_family(&mut text, "skep_task_usage_up", "gauge", up.iter().map(|(labels, up)| (labels, u8::from(*up))));
+        let labels = |it: &RunningTask| {
+            format!("{{service={:?},name={:?},task=\"{}\",node={:?}}}", it.service, it.name, it.id, it.node)
+        };
+        let rows = Vec::from_iter(tasks.iter().map(|it| (labels(it), it, usage.get(&(it.node_id, it.id)))));
+        for (family, kind, value) in FAMILIES {
+            let samples = rows.iter().filter_map(|(labels, task, usage)| Some((labels, value(task, *usage)?)));
+            write_family(&mut text, family, kind, samples);
+        }
+        text
+    }
+}
+
+type Figure = fn(&RunningTask, Option<&TaskUsage>) -> Option<f64>;
+
+const FAMILIES: [(&str, &str, Figure); 4] = [
+    ("skep_task_cpu_seconds_total", "counter", |_, usage| Some(usage?.cpu_ns as f64 / 1e9)),
+    ("skep_task_memory_bytes", "gauge", |_, usage| Some(usage?.memory_bytes as f64)),
+    ("skep_task_memory_limit_bytes", "gauge", |task, _| Some(task.memory_limit_bytes? as f64)),
+    ("skep_task_restarts", "gauge", |task, _| Some(task.restarts as f64)),
+];
+
+/// With more, the page would have tens of megabytes.
+const MAX_TASKS: usize = 10_000;
+const MAX_SCRAPES: usize = 16;
+/// A scrape waits so long for a silent node.
+const TIMEOUT: Duration = Duration::from_secs(1);
+const LIFETIME: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,157 @@
+//! Reaches the control socket of another machine through the system's `ssh`, which runs `skep dial-stdio` there.
+//!
+//! Each connection is one `ssh` process. They share one login through a control master, so only the first may ask for a
+//! password. The others are in process groups of their own, and so outlive a Ctrl-C that skep passes on to a task.
+
+use std::io::{self, Read as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::{RecvFlags, recv};
+
+use crate::base::sys::error::describe;
+use crate::base::sys::thread;
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::{Code, Status};
+
+/// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SshTarget {
+    /// `[USER@]HOST`.
+    pub destination: String,
+    port: Option<u16>,
+    /// The control socket on that machine; empty for its default.
+    socket: String,
+}
+
+impl SshTarget {
+    /// `None` for a path that is no such URL.
+    pub fn parse(socket: &Path) -> Option<Result<Self, Status>> {
+        let url = socket.to_str()?.strip_prefix("ssh://")?;
+        let (authority, path) = url.split_at(url.find('/').unwrap_or(url.len()));
+        let (destination, port) = match authority.rsplit_once(':') {
+            Some((destination, port)) if !port.contains([']', '@']) => (destination, port.parse().map(Some).ok()),
+            _ => (authority, Some(None)),
+        };
+        let (user, host) = destination.rsplit_once('@').unwrap_or(("user", destination));
+        let is_word = |text: &str, others: &str| {
+            !text.is_empty()
+                && !text.starts_with('-')
+                && text.chars().all(|it| it.is_alphanumeric() || "._-".contains(it) || others.contains(it))
+        };
+        let is_host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+            Some(address) => is_word(address, ":%"),
+            None => is_word(host, ""),
+        };
+        Some(match port.filter(|_| is_word(user, "@") && is_host) {
+            Some(port) => {
+                let socket = if path == "/" { String::new() } else { path.to_owned() };
+                Ok(Self { destination: destination.replace(['[', ']'], ""), port, socket })
+            }
+            // The text is not repeated, because it may hold a password.
+            None => Err(Status::new(Code::InvalidArgument, "the socket is not ssh://[USER@]HOST[:PORT][/SOCKET]")
+                .with_hint("keys, passwords and jump hosts are for ssh itself: see ~/.ssh/config")),
+        })
+    }
+
+    /// Returns once the node has sent its first byte. Without a deadline, `ssh` may ask a person.
+    pub fn connect(&self, deadline: Option<Instant>) -> Result<UnixStream, Status> {
+        let (socket, mut ssh) = self.spawn(deadline.is_none()).map_err(|error| {
+            Status::new(Code::Unavailable, format!("cannot run ssh: {}", describe(&error)))
+                .with_hint("install OpenSSH's client")
+        })?;
+        let timeout = deadline.and_then(|deadline| Timespec::try_from(deadline.since(monotonic())).ok());
+        let is_ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout.as_ref()));
+        if is_ready == Ok(1) && matches!(recv(&socket, &mut [0], RecvFlags::PEEK), Ok((1, _))) {
+            // `ssh` ends with the connection. Without the thread it stays a zombie until this process ends.
+            let _ = thread::spawn("ssh", move || {
+                let _ = ssh.stderr.take().map(|mut stderr| io::copy(&mut stderr, &mut io::sink()));
+                let _ = ssh.wait();
+            });
+            return Ok(socket);
+        }
+        if is_ready != Ok(1) {
+            let _ = ssh.kill();
+        }
+        Err(self.failure(ssh))
+    }
+
+    fn spawn(&self, may_ask: bool) -> io::Result<(UnixStream, Child)> {
+        let mut command = Command::new("ssh");
+        command.args(["-T", "-o", "ServerAliveInterval=15", "-o", "ClearAllForwardings=yes"]);
+        if let Some(dir) = control_dir() {
+            command.args(["-o", "ControlMaster=auto", "-o", "ControlPersist=10", "-S"]).arg(dir.join("skep-%C"));
+        }
+        if !may_ask {
+            command.args(["-o", "BatchMode=yes"]).process_group(0);
+        }
+        command.args(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
+        command.args(["--", &self.destination, "skep", "dial-stdio"]);
+        if !self.socket.is_empty() {
+            command.args(["--socket", &shlex::try_quote(&self.socket).map_err(io::Error::other)?]);
+        }
+        let (ours, theirs) = UnixStream::pair()?;
+        command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs)).stderr(Stdio::piped());
+        Ok((ours, command.spawn()?))
+    }
+
+    /// What `ssh` or the other machine's skep has said.
+    fn failure(&self, mut ssh: Child) -> Status {
+        let (code, mut bytes) = (ssh.wait().ok().and_then(|status| status.code()), Vec::new());
+        if let Some(stderr) = ssh.stderr.take().filter(|stderr| rustix::io::ioctl_fionbio(stderr, true).is_ok()) {
+            // A control master may keep the pipe open, which ends the read with an error.
+            let _ = stderr.take(64 << 10).read_to_end(&mut bytes);
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        let line = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
+        let why = line("skep: ").or(text.lines().rfind(|line| !line.trim().is_empty())).unwrap_or("no answer in time");
+        let destination = &self.destination;
+        let hint = match (code, line("hint: ")) {
+            (Some(2), _) => "upgrade skep on that machine".to_owned(),
+            (Some(127), _) => "install skep on that machine, in the PATH of that user".to_owned(),
+            (_, Some(hint)) => format!("on that machine, {hint}"),
+            (_, None) => format!("check that `ssh {destination} skep status` works"),
+        };
+        Status::new(Code::Unavailable, format!("cannot reach {destination}: {:.300}", why.trim())).with_hint(hint)
+    }
+}
+
+/// A directory that only the user can enter, and whose path leaves room for the name of a socket.
+fn control_dir() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from);
+    let is_usable = |dir: &PathBuf| {
+        let is_plain = dir.to_str().is_some_and(|text| text.len() <= MAX_DIR_BYTES && !text.contains(['%', '$']));
+        let _ = is_plain.then(|| std::fs::DirBuilder::new().mode(0o700).create(dir));
+        is_plain && dir.is_absolute() && rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok()
+    };
+    [variable("XDG_RUNTIME_DIR"), variable("HOME").map(|home| home.join(".ssh"))].into_iter().flatten().find(is_usable)
+}
+
+/// A socket's path has 107 bytes, of which the name takes 46 and the suffix that `ssh` binds first 17.
+const MAX_DIR_BYTES: usize = 44;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_split_and_nothing_in_it_becomes_an_option() {
+        let parse = |url: &str| {
+            let target = SshTarget::parse(Path::new(url)).expect("it is a URL").ok()?;
+            Some(format!("{} {:?} {}", target.destination, target.port, target.socket))
+        };
+        assert_eq!(parse("ssh://m1").as_deref(), Some("m1 None "));
+        assert_eq!(parse("ssh://ops@m1.example:2222/").as_deref(), Some("ops@m1.example Some(2222) "));
+        assert_eq!(parse("ssh://a@b@[fd00::1]/run/a b.sock").as_deref(), Some("a@b@fd00::1 None /run/a b.sock"));
+        for url in ["ssh://", "ssh://-oProxyCommand=x", "ssh://a:secret@m1", "ssh://m1:port", "ssh://a b", "ssh://@m1"]
+        {
+            assert_eq!(parse(url), None, "{url}");
+        }
+        assert!(SshTarget::parse(Path::new("/run/skep.sock")).is_none());
+    }
+}

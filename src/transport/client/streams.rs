@@ -1,0 +1,106 @@
+//! Opens streams, and the requests that operators make on them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Client, ClientError, Connection, Target, TlsTarget};
+use crate::base::codec::frame::FrameKind;
+use crate::base::pki::tls::STREAM_PROTOCOL;
+use crate::base::sys::time::monotonic;
+use crate::base::types::object::Task;
+use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage};
+use crate::base::types::{Code, NodeId, Status};
+use crate::transport::stream::{Stream, naming, unexpected};
+
+/// Opens streams to one manager. Any thread may use a clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialer(Target);
+
+/// For each node that was asked: what its tasks use, or why that is not known.
+pub(crate) type SwarmUsage = BTreeMap<NodeId, Result<Vec<TaskUsage>, String>>;
+
+impl Client {
+    /// Leads to this client's manager.
+    pub(crate) fn dialer(&self) -> Dialer {
+        Dialer(self.target.clone())
+    }
+}
+
+impl Dialer {
+    pub fn tls(target: TlsTarget) -> Self {
+        Self(Target::Tls(Box::new(target)))
+    }
+
+    /// Connects and sends a request. `timeout` is for connecting.
+    pub fn request(&self, request: Request, timeout: Duration) -> Result<Stream, Status> {
+        let stream = self.connect(timeout)?;
+        stream.begin_requesting();
+        stream.send(&Message::Open(request)).map_err(of_manager)?;
+        Ok(stream)
+    }
+
+    /// Connects to the manager that has asked for it with this ticket. The manager then sends a request.
+    pub fn dial_back(&self, ticket: u128, timeout: Duration) -> Result<Stream, Status> {
+        let stream = self.connect(timeout)?;
+        stream.send(&Message::Open(Request::DialBack { ticket }))?;
+        stream.begin_serving();
+        Ok(stream)
+    }
+
+    /// Asks the node of a task to do something with it.
+    pub fn reach(&self, task: &Task, action: TaskAction, timeout: Duration) -> Result<Stream, Status> {
+        let node = task.node_id.ok_or_else(|| Status::new(Code::FailedPrecondition, "the task has no node yet"))?;
+        self.request(Request::Task { node, task: task.id, action }, timeout)
+    }
+
+    /// As [`Self::reach`], for an action that is answered with JSON.
+    pub fn ask<T: serde::de::DeserializeOwned>(
+        &self,
+        task: &Task,
+        action: TaskAction,
+        timeout: Duration,
+    ) -> Result<T, Status> {
+        match self.reach(task, action, timeout)?.receive().map_err(of_manager)? {
+            Message::Json(text) => serde_json::from_str(&text).map_err(|_| unexpected()),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Asks nodes what their tasks use, and waits at most `timeout` for them.
+    pub fn usage(&self, nodes: Vec<NodeId>, timeout: Duration) -> Result<SwarmUsage, Status> {
+        let silent = |node: &NodeId| (*node, Err("it is not connected to a manager".to_owned()));
+        let mut usage = SwarmUsage::from_iter(nodes.iter().map(silent));
+        let timeout_ms = timeout.as_millis().try_into().unwrap_or(u32::MAX);
+        let stream = self.request(Request::Usage { nodes, timeout_ms }, timeout)?;
+        loop {
+            match stream.receive().map_err(of_manager)? {
+                Message::NodeUsage(node, tasks) => drop(usage.insert(node, tasks)),
+                Message::Done => return Ok(usage),
+                _ => return Err(unexpected()),
+            }
+        }
+    }
+
+    fn connect(&self, timeout: Duration) -> Result<Stream, Status> {
+        let deadline = monotonic() + timeout;
+        if let Target::Tls(target) = &self.0 {
+            return Connection::tls_stream(target, deadline).map_err(ClientError::into_status);
+        }
+        let (mut connection, hello) = self.0.connect(deadline).map_err(ClientError::into_status)?;
+        if hello.feature_level < LEVEL {
+            return Err(Status::new(Code::FailedPrecondition, "the manager's version of skep is too old for this")
+                .with_hint("upgrade it, or use the socket of another manager"));
+        }
+        if hello.raft_id.is_none() {
+            return Err(Status::new(Code::FailedPrecondition, "this node is not a running manager")
+                .with_hint("run the command on a manager; `skep status` shows what this node is"));
+        }
+        connection.send(FrameKind::Hello, 0, STREAM_PROTOCOL, deadline).map_err(ClientError::into_status)?;
+        connection.into_stream().map_err(ClientError::into_status)
+    }
+}
+
+/// For the errors of a stream that a [`Dialer`] has opened.
+pub(crate) fn of_manager(status: Status) -> Status {
+    naming("the manager", status)
+}

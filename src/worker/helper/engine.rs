@@ -1,0 +1,187 @@
+//! Has an engine run a program in one of its containers.
+//!
+//! The Engine API can neither signal nor end an exec, so this process does that by the pid which the engine names.
+
+use std::io::{self, BufReader, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use crossbeam_channel::{SendTimeoutError, bounded};
+use serde_json::{Value, json};
+
+use super::exec::{Control, attend, kill_session, signal_group};
+use super::target::{Target, member_of};
+use crate::base::http::{self, Frame};
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::stream::{CHUNK_BYTES, ExecSpec, Message, WindowSize};
+use crate::transport::stream::Stream;
+use crate::worker::docker::Engine;
+
+/// Returns the last message of the stream.
+pub fn exec(socket: &Path, target: &Target, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {
+    let (exec, mut output) = Exec::start(socket, &target.cgroup_name, spec).map_err(|error| error.to_string())?;
+    let (exec, is_terminal) = (Arc::new(exec), spec.terminal.is_some());
+    // If nobody listens any more, the watcher kills the program.
+    let _ = stream.send(&Message::Started { pid: 0 });
+    let (watched, mut control) = (exec.clone(), exec.clone());
+    spec.terminal.into_iter().for_each(|size| control.resize(size));
+    attend(stream, control, is_terminal, None, move || watched.kill()).inspect_err(|_| exec.kill())?;
+    let first = read(&mut output, is_terminal);
+    if let Ok(Some(Message::Data(bytes))) = &first
+        && exec.has_failed_to_start(bytes)
+    {
+        return Ok(Message::NotStarted(String::from_utf8_lossy(bytes).trim().to_owned()));
+    }
+    let messages = std::iter::once(first).chain(std::iter::repeat_with(|| read(&mut output, is_terminal)));
+    let copied = exec.copy(messages.map_while(Result::transpose), stream);
+    let code = copied.and_then(|()| exec.exit_code());
+    code.map(|code| Message::Exited { code }).inspect_err(|_| exec.kill())
+}
+
+struct Exec {
+    engine: Engine,
+    id: String,
+    container: String,
+    connection: UnixStream,
+    has_exited: AtomicBool,
+}
+
+impl Exec {
+    fn start(
+        socket: &Path,
+        container: &str,
+        spec: &ExecSpec,
+    ) -> Result<(Self, BufReader<UnixStream>), Box<dyn std::error::Error>> {
+        let (engine, is_terminal) = (Engine::unversioned(socket), spec.terminal.is_some());
+        let config = json!({
+            "Cmd": spec.argv,
+            "Env": spec.env,
+            "User": spec.user,
+            "WorkingDir": if spec.dir.is_empty() { Default::default() } else { Path::new("/").join(&spec.dir) },
+            "Tty": is_terminal,
+            "ConsoleSize": spec.terminal.map(|size| [size.rows, size.columns]),
+            "AttachStdin": true,
+            "AttachStdout": true,
+            "AttachStderr": true,
+        });
+        let created = engine.call("POST", &format!("/containers/{container}/exec"), Some(&config))?;
+        let id = created["Id"].as_str().unwrap_or_default().to_owned();
+        let output = engine.hijack(&format!("/exec/{id}/start"), &json!({ "Tty": is_terminal }))?;
+        let (container, connection) = (container.to_owned(), output.get_ref().try_clone()?);
+        Ok((Self { engine, id, container, connection, has_exited: AtomicBool::new(false) }, output))
+    }
+
+    fn state(&self) -> Result<Value, String> {
+        self.engine.call("GET", &format!("/exec/{}/json", self.id), None).map_err(|error| error.to_string())
+    }
+
+    /// Docker writes why a program did not start to its output.
+    fn has_failed_to_start(&self, output: &[u8]) -> bool {
+        ["OCI runtime exec failed", "unable to find "].iter().any(|start| output.starts_with(start.as_bytes()))
+            && self.state().is_ok_and(|it| it["Pid"] == 0 && it["ExitCode"].is_i64())
+    }
+
+    /// Docker discards the output that it still holds two seconds after the exit. So from the exit on, that output is
+    /// read at once, however slow the client is.
+    fn copy(&self, mut messages: impl Iterator<Item = io::Result<Message>>, stream: &Stream) -> Result<(), String> {
+        let (queue, queued) = bounded::<Message>(1);
+        let lost = |error: io::Error| format!("lost the engine: {error}");
+        std::thread::scope(|scope| {
+            scope.spawn(move || queued.into_iter().try_for_each(|message| stream.send(&message)));
+            let (queue, mut rest) = (queue, Vec::new());
+            while let Some(mut message) = messages.next().transpose().map_err(lost)? {
+                while let Err(SendTimeoutError::Timeout(unsent)) = queue.send_timeout(message, STALL_POLL) {
+                    message = unsent;
+                    if self.state().is_ok_and(|state| state["Running"] == false) {
+                        rest.push(message);
+                        let mut room_bytes = MAX_TAIL_BYTES;
+                        while room_bytes > 0
+                            && let Some(next) = messages.next().transpose().map_err(lost)?
+                        {
+                            let (Message::Data(bytes) | Message::Stderr(bytes)) = &next else { continue };
+                            room_bytes = room_bytes.saturating_sub(bytes.len());
+                            rest.push(next);
+                        }
+                        break;
+                    }
+                }
+                // A client that is gone takes nothing, and the watcher ends this loop.
+                rest.drain(..).for_each(|message| drop(queue.send(message)));
+            }
+            Ok(())
+        })
+    }
+
+    /// The engine notes the exit a moment after the end of the output. A program may also close its output and go on.
+    fn exit_code(&self) -> Result<i32, String> {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let state = self.state()?;
+            if let Some(code) = state["ExitCode"].as_i64().filter(|_| state["Running"] != true) {
+                self.has_exited.store(true, SeqCst);
+                return Ok(code.try_into().unwrap_or(-1));
+            }
+            std::thread::sleep(pause);
+            pause = (2 * pause).min(STALL_POLL);
+        }
+    }
+
+    /// Waits for a start that is under way. `None` once the program has ended.
+    fn pid(&self) -> Option<i32> {
+        let deadline = monotonic() + START_TIMEOUT;
+        while !self.has_exited.load(SeqCst) && monotonic() < deadline {
+            let state = self.state().ok().filter(|state| state["Running"] == true || state["ExitCode"].is_null())?;
+            match state["Pid"].as_i64().and_then(|pid| i32::try_from(pid).ok()) {
+                Some(pid @ 1..) => return member_of(&self.container, pid).map(|process| process.pid),
+                _ => std::thread::sleep(10 * FIRST_PAUSE),
+            }
+        }
+        None
+    }
+
+    fn kill(&self) {
+        self.pid().into_iter().for_each(kill_session);
+    }
+}
+
+impl Control for Arc<Exec> {
+    fn write(&mut self, bytes: &[u8]) {
+        let _ = (&self.connection).write_all(bytes);
+    }
+
+    fn close_input(&mut self) {
+        let _ = self.connection.shutdown(Shutdown::Write);
+    }
+
+    fn resize(&mut self, WindowSize { rows, columns }: WindowSize) {
+        let _ = self.engine.call("POST", &format!("/exec/{}/resize?h={rows}&w={columns}", self.id), None);
+    }
+
+    fn signal(&mut self, signal: i32) {
+        self.pid().into_iter().for_each(|pid| signal_group(pid, signal));
+    }
+}
+
+/// `None` at the end. The output of a terminal has no frames.
+fn read(output: &mut BufReader<UnixStream>, is_terminal: bool) -> io::Result<Option<Message>> {
+    let read = if is_terminal {
+        let mut bytes = vec![0; CHUNK_BYTES];
+        output.read(&mut bytes).map(|count| (count > 0).then(|| Message::Data(bytes[..count].to_vec())))
+    } else {
+        Frame::read(output).map(|frame| {
+            frame.map(|it| if it.stream == http::Stream::Stdout { Message::Data } else { Message::Stderr }(it.payload))
+        })
+    };
+    // The engine closes the connection with the input that the program has not read.
+    read.or_else(|error| if error.kind() == io::ErrorKind::ConnectionReset { Ok(None) } else { Err(error) })
+}
+
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const STALL_POLL: Duration = Duration::from_millis(250);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// More than the pipes and buffers of an engine hold.
+const MAX_TAIL_BYTES: usize = 8 << 20;

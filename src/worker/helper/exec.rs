@@ -1,0 +1,179 @@
+//! Joins a running program and a stream. The program is killed when the stream closes or the task ends.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::process::{Pid, WaitOptions};
+
+use super::target::{Kind, Target};
+use crate::base::sys::thread;
+use crate::base::types::workload::stream::{CHUNK_BYTES, Message, WindowSize};
+use crate::transport::stream::Stream;
+use crate::worker::linux::procfs::{self, ProcessId};
+use crate::worker::linux::spawn;
+use crate::worker::oci::exec::{Program, resize};
+use crate::worker::oci::paths::cannot;
+
+/// What a client can do to a program. A program may have closed its input or ended, so nothing here fails.
+pub trait Control: Send + 'static {
+    fn write(&mut self, bytes: &[u8]);
+    fn close_input(&mut self);
+    fn resize(&mut self, size: WindowSize);
+    fn signal(&mut self, signal: i32);
+}
+
+/// Returns the last message of the stream.
+pub fn serve(program: Program, target: &Target, stream: &Stream) -> Result<Message, String> {
+    /// A helper serves one program.
+    static HAS_EXITED: AtomicBool = AtomicBool::new(false);
+    let Program { pid, input, stdout, stderr } = program;
+    let (leader, is_process) = (pid.as_raw_nonzero().get(), matches!(target.kind, Kind::Process(_)));
+    // If nobody listens any more, the watcher kills the program.
+    let _ = stream.send(&Message::Started { pid: leader });
+    let kill = move || {
+        if !HAS_EXITED.load(SeqCst) {
+            kill_session(leader)
+        }
+    };
+    attend(stream, Pipe { input: Some(input), leader }, stderr.is_none(), target.main, kill).inspect_err(|_| kill())?;
+    let code = std::thread::scope(|scope| {
+        scope.spawn(|| copy_output(stdout, Message::Data, stream, &HAS_EXITED));
+        stderr.map(|stderr| scope.spawn(|| copy_output(stderr, Message::Stderr, stream, &HAS_EXITED)));
+        let code = wait(pid);
+        HAS_EXITED.store(true, SeqCst);
+        // A container keeps what the program has left in the background. Beside a process nothing would own it.
+        if is_process {
+            kill_all(|| procfs::descendants(procfs::own_pid()));
+        }
+        code
+    });
+    Ok(Message::Exited { code })
+}
+
+/// Starts the threads that pass the client's messages to `control`, and that call `kill` when the client or `task` is gone.
+pub fn attend(
+    stream: &Stream,
+    control: impl Control,
+    is_terminal: bool,
+    task: Option<ProcessId>,
+    kill: impl FnOnce() + Send + 'static,
+) -> Result<(), String> {
+    let (input, watched) = (stream.clone(), stream.clone());
+    thread::spawn("input", move || feed(&input, control, is_terminal)).map_err(cannot("start a thread"))?;
+    // A thread of its own, because the other one blocks while the program reads no input.
+    let watch = move || {
+        let is_open = || !matches!(poll(&mut [PollFd::new(&watched, PollFlags::RDHUP)], Some(&POLL)), Ok(1..));
+        while is_open() && task.is_none_or(ProcessId::is_alive) {}
+        kill();
+    };
+    thread::spawn("watcher", watch).map(drop).map_err(cannot("start a thread"))
+}
+
+/// Kills a program with its descendants, and with the jobs that it has left in its session.
+pub fn kill_session(leader: i32) {
+    kill_all(|| {
+        let members = procfs::processes().filter(|stat| stat.session == leader && !stat.is_zombie);
+        members.flat_map(|stat| procfs::descendants(stat.id.pid).into_iter().chain([stat.id])).collect()
+    });
+}
+
+/// Stops them all first, because a killed parent no longer leads to its children.
+fn kill_all(find: impl Fn() -> Vec<ProcessId>) {
+    let mut stopped = Vec::new();
+    for _ in 0..KILL_PASSES {
+        let mut found = find();
+        found.retain(|process| !stopped.contains(process));
+        if found.is_empty() {
+            break;
+        }
+        found.iter().for_each(|process| spawn::kill(process.pid, libc::SIGSTOP));
+        stopped.append(&mut found);
+    }
+    stopped.iter().for_each(|process| spawn::kill(process.pid, libc::SIGKILL));
+}
+
+/// Signals a program's whole process group, as a terminal does.
+pub fn signal_group(leader: i32, signal: i32) {
+    if let Some((leader, signal)) = Pid::from_raw(leader).zip(rustix::process::Signal::from_named_raw(signal)) {
+        // The program may have ended.
+        let _ = rustix::process::kill_process_group(leader, signal);
+    }
+}
+
+fn feed(stream: &Stream, mut control: impl Control, is_terminal: bool) {
+    let mut is_at_line_start = true;
+    while let Ok(message) = stream.receive() {
+        match message {
+            Message::Data(bytes) => {
+                is_at_line_start = bytes.last().map_or(is_at_line_start, |byte| matches!(byte, b'\n' | b'\r'));
+                control.write(&bytes);
+            }
+            // A terminal cannot be half closed. Inside a line, the first Ctrl-D only ends that line.
+            Message::End if is_terminal => control.write(if is_at_line_start { b"\x04" } else { b"\x04\x04" }),
+            Message::End => control.close_input(),
+            Message::Resize(size) if is_terminal => control.resize(size),
+            Message::Signal(signal) => control.signal(signal),
+            _ => {}
+        }
+    }
+}
+
+struct Pipe {
+    input: Option<File>,
+    leader: i32,
+}
+
+impl Control for Pipe {
+    fn write(&mut self, bytes: &[u8]) {
+        self.input.iter_mut().for_each(|input| drop(input.write_all(bytes)));
+    }
+
+    fn close_input(&mut self) {
+        self.input = None;
+    }
+
+    fn resize(&mut self, size: WindowSize) {
+        self.input.iter().for_each(|master| resize(master, size));
+    }
+
+    fn signal(&mut self, signal: i32) {
+        signal_group(self.leader, signal);
+    }
+}
+
+/// Descendants may keep the pipe open and write on, so after the exit only what a pipe can hold is copied.
+fn copy_output(mut output: File, wrap: fn(Vec<u8>) -> Message, stream: &Stream, has_exited: &AtomicBool) {
+    // A larger pipe saves wake-ups. A terminal has no such size.
+    let _ = rustix::pipe::fcntl_setpipe_size(&output, 2 * CHUNK_BYTES);
+    let (mut buffer, mut left_bytes) = (vec![0; CHUNK_BYTES], LARGEST_PIPE_BYTES);
+    while left_bytes > 0 {
+        let is_last = has_exited.load(SeqCst);
+        match poll(&mut [PollFd::new(&output, PollFlags::IN)], Some(&POLL)) {
+            Ok(0) if is_last => return,
+            Ok(0) | Err(Errno::INTR) => continue,
+            _ => {}
+        }
+        let Ok(count @ 1..) = output.read(&mut buffer) else { return };
+        if stream.send(&wrap(buffer[..count].to_vec())).is_err() {
+            return;
+        }
+        left_bytes = left_bytes.saturating_sub(if is_last { count } else { 0 });
+    }
+}
+
+/// The exit code as a shell shows it. Also reaps the orphans that this process inherits meanwhile.
+fn wait(pid: Pid) -> i32 {
+    while let Ok(Some((child, status))) = rustix::io::retry_on_intr(|| rustix::process::wait(WaitOptions::empty())) {
+        if child == pid {
+            return status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal)).unwrap_or(-1);
+        }
+    }
+    -1
+}
+
+const LARGEST_PIPE_BYTES: usize = 1 << 20;
+const POLL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const KILL_PASSES: usize = 16;

@@ -1,0 +1,108 @@
+//! The short-lived children of the shim. They do what needs privileges and may block: for the shim the launch of a
+//! container, and for the daemon each [`Job`].
+//!
+//! A helper finds a task by the records on disk, whichever executor runs it. An exec is one helper for its whole life, so
+//! its program is killed even if the daemon is.
+//!
+//! Not here: who may ask for a job (`tasks`), and how a container is built (`oci`).
+//!
+//! A part may import only from parts above it.
+//!
+//! | part | charter |
+//! |---|---|
+//! | `target` | finds a running task and its processes |
+//! | `connect` | connects to a port of a task |
+//! | `exec` | runs a program whose input and output are a stream |
+//! | `process` | starts that program beside a process task |
+//! | `engine` | has an engine run it |
+
+mod connect;
+mod engine;
+mod exec;
+mod process;
+mod target;
+
+use std::ffi::OsString;
+use std::io::{self, BufReader};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::ExitCode;
+
+use self::target::{Kind, Target};
+use crate::base::sys::error::describe;
+use crate::base::types::workload::stream::{ExecSpec, Message};
+use crate::base::types::{Code, ObjectId, Status};
+use crate::transport::stream::Stream;
+use crate::worker::linux::spawn;
+use crate::worker::oci::bundle::{ERROR, IMAGES_DIR};
+use crate::worker::oci::job::{DISK_FULL, Job, receive, send};
+use crate::worker::oci::paths::cannot;
+use crate::worker::oci::volumes::Volumes;
+use crate::worker::oci::{launch, runtime, terminal};
+use crate::worker::{image, oci};
+
+/// The whole of a helper process. `arguments` follow [`HELPER_ARGUMENT`](crate::worker::oci::bundle::HELPER_ARGUMENT).
+pub fn main(arguments: &[OsString]) -> ExitCode {
+    // It would be `exe` otherwise.
+    let _ = rustix::thread::set_name(c"skep-helper");
+    let result = match arguments {
+        [role, cgroup] if role == "launch" => {
+            let Err(error) = launch::run(Path::new(cgroup));
+            // On a full disk only the exit code is left to tell.
+            return if std::fs::write(ERROR, error).is_ok() { ExitCode::FAILURE } else { DISK_FULL.into() };
+        }
+        [role] if role == "relay" => terminal::relay(),
+        [role] if role == "job" => answer(),
+        _ => Err(io::Error::other("only the shim runs this command")),
+    };
+    result.map_or_else(
+        |error| {
+            eprintln!("skep: a helper of the shim has failed: {}", describe(&error));
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+/// The working directory is the shim's.
+fn answer() -> io::Result<()> {
+    let mut reader = BufReader::new(UnixStream::from(spawn::take_stdin()?));
+    let job = receive(&mut reader)?;
+    let (early, connection) = (reader.buffer().to_vec(), reader.into_inner());
+    match job {
+        Job::ChooseRuntime => send(&connection, &runtime::choose()),
+        Job::Layer(job) => send(&connection, &image::run_job(&Path::new("..").join(IMAGES_DIR), &job)),
+        Job::Signal(task, signal) => send(&connection, &enter(task).and_then(|()| runtime::kill(signal))),
+        Job::Usage(tasks) => {
+            let usage = tasks.into_iter().filter_map(|task| Some((task, Target::find(task).ok()?.usage()?)));
+            send(&connection, &Ok::<_, String>(Vec::from_iter(usage)))
+        }
+        Job::Processes(task) => send(&connection, &Target::find(task).map(|target| target.process_table())),
+        Job::Connect(task, port) => connect::answer(&connection, task, port),
+        Job::Exec(task, spec) => {
+            let stream = Stream::new(connection, None, early);
+            let last = execute(task, &spec, &stream)
+                .unwrap_or_else(|why| Message::Failed(Status::new(Code::FailedPrecondition, why)));
+            // A client that is gone needs no exit code.
+            let _ = stream.send(&last);
+            Ok(())
+        }
+        Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
+    }
+}
+
+/// Returns the last message of the stream.
+fn execute(task: ObjectId, spec: &ExecSpec, stream: &Stream) -> Result<Message, String> {
+    let target = Target::find(task)?;
+    let started = match &target.kind {
+        Kind::Engine { socket } => return engine::exec(socket, &target, spec, stream),
+        Kind::Builtin => enter(task).and_then(|()| oci::exec::start(spec)),
+        Kind::Process(record) => process::start(task, record, spec),
+    };
+    started.map_or_else(|why| Ok(Message::NotStarted(why)), |program| exec::serve(program, &target, stream))
+}
+
+/// Makes a task's bundle the working directory.
+fn enter(task: ObjectId) -> Result<(), String> {
+    std::env::set_current_dir(format!("tasks/{task}")).map_err(cannot("find the container"))
+}

@@ -1,0 +1,104 @@
+//! Finds a running task by the records on disk. The working directory is the shim's.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::base::types::ObjectId;
+use crate::base::types::workload::stream::Usage;
+use crate::worker::docker::{Engine, Records};
+use crate::worker::linux::procfs::{self, ProcessId};
+use crate::worker::linux::usage;
+use crate::worker::linux::user::Accounts;
+use crate::worker::shim::Record;
+use crate::worker::shim::layout::Layout;
+
+pub struct Target {
+    pub kind: Kind,
+    /// The task's first process. `None` if its engine runs where this process cannot see it.
+    pub main: Option<ProcessId>,
+    /// The names of the task's own cgroups contain it. For an engine's container it is the container's id.
+    pub cgroup_name: String,
+}
+
+pub enum Kind {
+    Process(Box<Record>),
+    Builtin,
+    Engine { socket: PathBuf },
+}
+
+impl Target {
+    pub fn find(task: ObjectId) -> Result<Self, String> {
+        let Some(record) = Record::load(&Layout::current().task(task)) else { return Self::find_on_engine(task) };
+        let main = record.process.filter(|process| !record.status.state.is_terminal() && process.is_alive());
+        let kind = if record.container.is_some() { Kind::Builtin } else { Kind::Process(Box::new(record)) };
+        Ok(Self { kind, main: Some(main.ok_or(NOT_RUNNING)?), cgroup_name: format!("skep-task-{task}") })
+    }
+
+    fn find_on_engine(task: ObjectId) -> Result<Self, String> {
+        let record = Records::of(Path::new("..")).peek(task);
+        let record =
+            record.filter(|it| !it.status.state.is_terminal() && !it.container.is_empty()).ok_or(NOT_RUNNING)?;
+        let mut target =
+            Self { kind: Kind::Engine { socket: record.engine.clone() }, main: None, cgroup_name: record.container };
+        target.main = record.status.process.and_then(|process| target.member(process.pid));
+        if target.main.is_none() {
+            // The record has no pid before the container is healthy.
+            let found = Engine::unversioned(&record.engine).inspect(&target.cgroup_name);
+            let container = found.map_err(|error| error.to_string())?.filter(|it| it.is_alive()).ok_or(NOT_RUNNING)?;
+            target.main = target.member(container.pid);
+        }
+        Ok(target)
+    }
+
+    /// The process with this pid, if it is in one of the task's cgroups.
+    pub fn member(&self, pid: i32) -> Option<ProcessId> {
+        member_of(&self.cgroup_name, pid)
+    }
+
+    pub fn pid(&self) -> Result<i32, String> {
+        self.main.map(|main| main.pid).ok_or_else(|| "the node's shim cannot see the engine's processes".to_owned())
+    }
+
+    pub fn processes(&self) -> Vec<i32> {
+        match (&self.kind, self.main) {
+            (Kind::Process(_), Some(main)) => {
+                [main].into_iter().chain(procfs::descendants(main.pid)).map(|process| process.pid).collect()
+            }
+            _ => procfs::processes().filter_map(|stat| Some(self.member(stat.id.pid)?.pid)).collect(),
+        }
+    }
+
+    pub fn usage(&self) -> Option<Usage> {
+        self.main.map(|main| usage::of_task(main.pid, &self.cgroup_name))
+    }
+
+    /// With the columns of `ps -ef` that say something about a task. Users and pids are the node's, as in Docker.
+    pub fn process_table(&self) -> Value {
+        let accounts = Accounts::load();
+        let row = |pid: i32| {
+            let (uid, stat) = (fs::metadata(format!("/proc/{pid}")).ok()?.uid(), procfs::stat(pid)?);
+            let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+            let command = String::from_utf8_lossy(&command).replace(char::is_control, " ");
+            let seconds = usage::cpu_seconds(pid);
+            let time = format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
+            let user = accounts.name(uid).map_or_else(|| uid.to_string(), str::to_owned);
+            Some([user, pid.to_string(), stat.parent.to_string(), time, format!("{:.400}", command.trim_end())])
+        };
+        let mut pids = self.processes();
+        pids.sort_unstable();
+        let rows = Vec::from_iter(pids.into_iter().filter_map(row).take(MAX_LISTED));
+        json!({ "Titles": ["UID", "PID", "PPID", "TIME", "CMD"], "Processes": rows })
+    }
+}
+
+pub fn member_of(cgroup_name: &str, pid: i32) -> Option<ProcessId> {
+    let stat = procfs::stat(pid)?;
+    fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?.contains(cgroup_name).then_some(stat.id)
+}
+
+const NOT_RUNNING: &str = "the task is not running";
+/// So many rows fit into one message.
+const MAX_LISTED: usize = 2000;

@@ -1,0 +1,163 @@
+//! Fetches the blobs of a pushed image from the node's manager, and checks each against its digest.
+
+use std::io::{self, Write};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::digest::{Digest, Hasher};
+use super::error::{PullError, cannot};
+use super::manifest::{self, ConfigBlob, Descriptor, MAX_MANIFEST_BYTES, Manifest};
+use super::platform::Platform;
+use super::registry::Patience;
+use super::source::Chosen;
+use crate::base::sys::time::monotonic;
+use crate::base::types::workload::stream::{Message, Request};
+use crate::base::types::{Code, Status};
+use crate::transport::client::of_manager;
+use crate::transport::stream::unexpected;
+use crate::worker::executor::access::ManagerSlot;
+
+pub struct Pushed {
+    manager: ManagerSlot,
+    /// Of the image's manifest or index.
+    digest: Digest,
+    pub(super) patience: Patience,
+}
+
+/// A pushed image as an engine loads it.
+pub struct Export<'a> {
+    source: &'a Pushed,
+    chosen: Chosen,
+    /// The digests of its uncompressed layers, lowest first.
+    pub diff_ids: Vec<Digest>,
+}
+
+impl Pushed {
+    pub fn new(manager: ManagerSlot, digest: &str) -> Result<Self, PullError> {
+        Ok(Self { manager, digest: Digest::parse(digest).map_err(PullError::Invalid)?, patience: Patience::default() })
+    }
+
+    pub fn cancel(&self) {
+        self.patience.is_cancelled.store(true, Relaxed);
+    }
+
+    pub fn export(&self) -> Result<Export<'_>, PullError> {
+        let chosen = self.choose(&Platform::own())?;
+        let diff_ids = self.config(&chosen.config)?.diff_ids(chosen.layers.len())?.to_vec();
+        Ok(Export { source: self, chosen, diff_ids })
+    }
+
+    pub(super) fn choose(&self, platform: &Platform) -> Result<Chosen, PullError> {
+        let parse = |digest| Manifest::parse(&self.read(digest, MAX_MANIFEST_BYTES)?);
+        let manifest = match parse(&self.digest)? {
+            Manifest::Index(entries) => {
+                Manifest::parse(&self.read(&manifest::choose(&entries, platform)?.digest, MAX_MANIFEST_BYTES)?)?
+            }
+            image => image,
+        };
+        match manifest {
+            Manifest::Image { config, layers } => Ok(Chosen { digest: self.digest.clone(), config, layers }),
+            Manifest::Index(_) => Err(PullError::Invalid("the image has nested indexes".to_owned())),
+        }
+    }
+
+    pub(super) fn config(&self, config: &Descriptor) -> Result<ConfigBlob, PullError> {
+        ConfigBlob::parse(&self.read(&config.digest, config.size)?)
+    }
+
+    fn read(&self, digest: &Digest, limit_bytes: u64) -> Result<Vec<u8>, PullError> {
+        let mut bytes = Vec::new();
+        self.copy(digest, limit_bytes, |piece| bytes.write_all(piece)).map(|()| bytes)
+    }
+
+    /// Passes a blob to `sink`. If the manager is lost, the rest comes from the node's next one.
+    pub(super) fn copy(
+        &self,
+        digest: &Digest,
+        limit_bytes: u64,
+        mut sink: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), PullError> {
+        let (mut hasher, mut offset, mut progress_at) = (Hasher::default(), 0, monotonic());
+        let mut stream = None;
+        loop {
+            self.patience.check()?;
+            let request = || self.manager.request(Request::Blob { digest: digest.to_string(), offset });
+            let open = stream.take().map_or_else(request, Ok);
+            match open.and_then(|open| stream.insert(open).receive()).map_err(of_manager) {
+                Ok(Message::Accepted) => {}
+                Ok(Message::Data(bytes)) if offset + bytes.len() as u64 <= limit_bytes => {
+                    hasher.update(&bytes);
+                    sink(&bytes).map_err(cannot("save a layer"))?;
+                    (offset, progress_at) = (offset + bytes.len() as u64, monotonic());
+                }
+                Ok(Message::End) if std::mem::take(&mut hasher).finish() == *digest => return Ok(()),
+                Ok(Message::End | Message::Data(_)) => {
+                    return Err(PullError::Invalid(format!("the manager sent other content for {digest}")));
+                }
+                Ok(_) => return Err(failure(&unexpected())),
+                // A busy manager is waited for without a limit, since it serves other nodes meanwhile.
+                Err(status) if status.code == Code::ResourceExhausted => (stream, progress_at) = (None, monotonic()),
+                Err(status) if status.code.is_transient() && monotonic().since(progress_at) < PATIENCE => stream = None,
+                Err(status) => return Err(failure(&status)),
+            }
+            if stream.is_none() {
+                self.patience.pause(RETRY_PAUSE)?;
+            }
+        }
+    }
+}
+
+impl Export<'_> {
+    /// Without the lowest `skipped` layers.
+    pub fn size_bytes(&self, skipped: usize) -> u64 {
+        self.chosen.layers.iter().skip(skipped).map(|layer| layer.size).sum()
+    }
+
+    /// Writes the archive of `docker save` with the image's name as `tag`, and tells `progress` each amount. The lowest
+    /// `skipped` layers are named but left out. The manifest comes last, so an archive with a wrong blob has none.
+    pub fn write(
+        &self,
+        out: &mut dyn Write,
+        tag: &str,
+        skipped: usize,
+        mut progress: impl FnMut(usize),
+    ) -> Result<(), PullError> {
+        let Chosen { config, layers, .. } = &self.chosen;
+        let mut written = std::collections::BTreeSet::new();
+        for blob in [config].into_iter().chain(layers.iter().skip(skipped)).filter(|it| written.insert(&it.digest)) {
+            out.write_all(header(blob.digest.hex(), blob.size).as_bytes()).map_err(cannot(SEND))?;
+            self.source.copy(&blob.digest, blob.size, |piece| out.write_all(piece).map(|()| progress(piece.len())))?;
+            out.write_all(padding(blob.size)).map_err(cannot(SEND))?;
+        }
+        let names = Vec::from_iter(layers.iter().map(|layer| layer.digest.hex()));
+        let manifest = json!([{ "Config": config.digest.hex(), "RepoTags": [tag], "Layers": names }]).to_string();
+        let size = manifest.len() as u64;
+        let end = [header("manifest.json", size).as_bytes(), manifest.as_bytes(), padding(size), &[0; 1024]].concat();
+        out.write_all(&end).map_err(cannot(SEND))
+    }
+}
+
+fn header(name: &str, size: u64) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+    header.set_size(size);
+    header.set_mode(0o644);
+    header.set_cksum();
+    header
+}
+
+fn padding(size: u64) -> &'static [u8] {
+    &[0; 512][..(size.wrapping_neg() % 512) as usize]
+}
+
+fn failure(status: &Status) -> PullError {
+    let text = if status.hint.is_empty() { status.to_string() } else { format!("{status}; {}", status.hint) };
+    if status.code == Code::NotFound { PullError::NotFound(text) } else { PullError::Unreachable(text) }
+}
+
+const SEND: &str = "send the image to the engine";
+/// Enough for an election, and for the node to find another manager.
+const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);

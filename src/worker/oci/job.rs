@@ -1,0 +1,51 @@
+//! The jobs that the daemon gives to helper processes of the shim, because it has no capabilities itself.
+//!
+//! For each connection to the socket of jobs, the shim starts a helper whose standard input is that connection. The daemon
+//! sends a [`Job`] as one line of JSON, and the helper answers with a `Result` in the same form.
+
+use std::io::{self, BufRead, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::ObjectId;
+use crate::base::types::workload::stream::ExecSpec;
+use crate::worker::image::LayerJob;
+
+/// The task of a job is a process or a container of either kind, unless it says otherwise.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Job {
+    /// Answered with the path of the runtime.
+    ChooseRuntime,
+    /// Answered with a number of bytes.
+    Layer(LayerJob),
+    /// Sends a signal to the first process of a built-in container.
+    Signal(ObjectId, i32),
+    /// Answered with the id and the `Usage` of each of these tasks that runs.
+    Usage(Vec<ObjectId>),
+    /// Answered as `docker top` is.
+    Processes(ObjectId),
+    /// Connects to a TCP port of a task. The answer follows one byte, which carries the socket if there is one.
+    Connect(ObjectId, u16),
+    /// Not answered in JSON: the connection goes on as a stream.
+    Exec(ObjectId, ExecSpec),
+    DeleteDiscardedVolumes,
+}
+
+pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    connection.write_all(&[serde_json::to_vec(message)?, vec![b'\n']].concat())
+}
+
+pub fn receive<T: DeserializeOwned>(connection: &mut impl BufRead) -> io::Result<T> {
+    let mut line = Vec::new();
+    match connection.take(MAX_MESSAGE_BYTES).read_until(b'\n', &mut line)? {
+        0 => Err(io::Error::other("the connection was closed")),
+        _ => Ok(serde_json::from_slice(&line)?),
+    }
+}
+
+/// The exit code of a launcher that cannot even write why it has failed.
+pub const DISK_FULL: u8 = 28;
+const MAX_MESSAGE_BYTES: u64 = 16 << 20;

@@ -1,0 +1,62 @@
+//! The daemon's side of the jobs that reach into a task. Each call blocks until its helper has answered.
+
+use std::io::{self, BufReader, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::base::sys::error::describe;
+use crate::base::types::ObjectId;
+use crate::base::types::workload::stream::{ExecSpec, Usage};
+use crate::transport::stream::Stream;
+use crate::worker::executor::access::Helpers;
+use crate::worker::oci::job::{self, Job};
+
+/// The stream goes on as [`TaskAction::Exec`](crate::base::types::workload::stream::TaskAction::Exec) says.
+pub fn exec(helpers: &Helpers, task: ObjectId, spec: ExecSpec) -> Result<Stream, String> {
+    Ok(Stream::new(open(helpers, &Job::Exec(task, spec), None)?, None, Vec::new()))
+}
+
+/// Leaves out the tasks that do not run.
+pub fn usage(helpers: &Helpers, tasks: Vec<ObjectId>) -> Result<Vec<(ObjectId, Usage)>, String> {
+    answer(open(helpers, &Job::Usage(tasks), Some(TIMEOUT))?)
+}
+
+pub fn processes(helpers: &Helpers, task: ObjectId) -> Result<Value, String> {
+    answer(open(helpers, &Job::Processes(task), Some(TIMEOUT))?)
+}
+
+pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {
+    let connection = open(helpers, &Job::Connect(task, port), Some(TIMEOUT))?;
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    rustix::net::recvmsg(&connection, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)
+        .map_err(|errno| silent(&errno.into()))?;
+    let socket = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+        _ => None,
+    });
+    answer::<()>(connection)?;
+    socket.map(TcpStream::from).ok_or_else(|| "the node's daemon has no free file descriptor".to_owned())
+}
+
+fn open(helpers: &Helpers, job: &Job, timeout: Option<Duration>) -> Result<UnixStream, String> {
+    let connection = helpers.connect()?;
+    let sent = connection.set_read_timeout(timeout).and_then(|()| job::send(&connection, job));
+    sent.map(|()| connection).map_err(|error| silent(&error))
+}
+
+fn answer<T: DeserializeOwned>(connection: UnixStream) -> Result<T, String> {
+    job::receive(&mut BufReader::new(connection)).map_err(|error| silent(&error))?
+}
+
+fn silent(error: &io::Error) -> String {
+    format!("the node's shim does not answer: {}", describe(error))
+}
+
+const TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,0 +1,181 @@
+//! Serves what the managers ask of this node's tasks: streams, each on threads of its own, and reads of usage.
+
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::reach;
+use crate::base::http::{Body, Request as HttpRequest, Response};
+use crate::base::sys::error::describe;
+use crate::base::sys::metrics::{Gauge, Metrics};
+use crate::base::sys::queue::{Receiver, Sender, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::wake::Wake;
+use crate::base::types::workload::docker_socket::LOCAL_ONLY_HEADER;
+use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage};
+use crate::base::types::workload::wire::NodeCall;
+use crate::base::types::{Code, ObjectId, Status};
+use crate::transport::client::{Dialer, connect_unix};
+use crate::transport::stream::{Stream, join_socket, relay, unexpected};
+use crate::worker::executor::access::{CONNECT_TIMEOUT, Helpers, ManagerSlot};
+use crate::worker::linux::budget::Pool;
+
+#[derive(Clone, Debug, Default)]
+pub struct StreamOptions {
+    pub refuses_exec: bool,
+    /// The node's own Docker API, which describes its containers.
+    pub docker_socket: Option<PathBuf>,
+}
+
+/// Dropping it ends all streams.
+pub struct Streams {
+    options: StreamOptions,
+    manager: ManagerSlot,
+    threads: Pool,
+    served: Pool,
+    usage_reads: Pool,
+    open: Gauge,
+    is_stopped: Arc<AtomicBool>,
+    answers: (Sender<Answer>, Receiver<Answer>),
+    wake: Wake,
+}
+
+/// With the number of the connection that asked.
+type Answer = (u64, NodeCall);
+
+impl Streams {
+    /// `wake` is woken when [`Self::take_answer`] has something.
+    pub fn new(options: StreamOptions, manager: ManagerSlot, wake: Wake, metrics: &Metrics) -> Self {
+        Self {
+            options,
+            manager,
+            threads: Pool::new(2 * MAX_STREAMS),
+            served: Pool::new(MAX_STREAMS),
+            usage_reads: Pool::new(MAX_USAGE_READS),
+            open: metrics.gauge("skep_node_streams"),
+            is_stopped: Arc::default(),
+            answers: bounded(2 * MAX_USAGE_READS, Gauge::default()),
+            wake,
+        }
+    }
+
+    pub fn set_manager(&self, dialer: Dialer) {
+        self.manager.set(dialer);
+    }
+
+    /// Does not block. If the node cannot dial back, the manager tells its client that the node did not answer.
+    pub fn open(&self, ticket: u128, helpers: Option<Helpers>) {
+        let (Some(claim), Ok(dialer)) = (self.threads.claim(1), self.manager.dialer()) else { return };
+        let (options, served, is_stopped) = (self.options.clone(), self.served.claim(1), self.is_stopped.clone());
+        let open = self.open.clone();
+        let run = move || {
+            let stream = match dialer.dial_back(ticket, CONNECT_TIMEOUT) {
+                Ok(stream) => stream,
+                Err(status) => return warn!("cannot open the stream that a manager has asked for: {status}"),
+            };
+            stream.guard(move || if is_stopped.load(Relaxed) { Err("the node stops".to_owned()) } else { Ok(()) });
+            open.add(1);
+            stream.finish(served.as_ref().ok_or_else(busy).and_then(|_| serve(&stream, helpers.as_ref(), &options)));
+            open.sub(1);
+            drop(claim);
+        };
+        thread::spawn("stream", run).map_or_else(|error| warn!("cannot serve a stream: {error}"), drop);
+    }
+
+    /// Does not block.
+    pub fn read_usage(&self, link: u64, request: u64, tasks: Vec<ObjectId>, helpers: Option<Helpers>) {
+        let (answers, wake) = (self.answers.0.clone(), self.wake.clone());
+        // An answer without room is dropped, and its reader hears that the node did not answer.
+        let answer = move |result| {
+            let _ = answers.try_send((link, NodeCall::Usage { request, result }));
+            wake.wake();
+        };
+        match (helpers.filter(|_| !tasks.is_empty()), self.usage_reads.claim(1)) {
+            (None, _) => answer(Ok(Vec::new())),
+            (_, None) => answer(Err("its shim has not answered earlier requests".to_owned())),
+            (Some(helpers), Some(claim)) => drop(thread::spawn("usage", move || {
+                let usage = reach::usage(&helpers, tasks.into_iter().take(MAX_USAGE_TASKS).collect());
+                drop(claim);
+                answer(usage.map(|all| all.iter().map(|(task, usage)| TaskUsage::of(*task, usage)).collect()));
+            })),
+        }
+    }
+
+    pub fn take_answer(&self) -> Option<Answer> {
+        self.answers.1.try_recv()
+    }
+}
+
+impl Drop for Streams {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Relaxed);
+    }
+}
+
+fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions) -> Result<(), Status> {
+    let Message::Open(Request::Task { task, action, .. }) = stream.receive()? else { return Err(unexpected()) };
+    let refused = |why: String| Status::new(Code::FailedPrecondition, why);
+    let helpers = helpers.ok_or_else(|| refused("the task's executor has no way to reach into it".to_owned()))?;
+    let json = match action {
+        TaskAction::Exec(_) if options.refuses_exec => {
+            return Err(Status::new(Code::PermissionDenied, "the task's node runs with --no-exec"));
+        }
+        TaskAction::Exec(spec) => {
+            info!("exec of {:.200?} in task {task}", spec.argv.first().map_or("", String::as_str));
+            relay(stream, &reach::exec(helpers, task, spec).map_err(refused)?, "the node's shim");
+            return Ok(());
+        }
+        TaskAction::Connect(port) => {
+            let socket = reach::connect(helpers, task, port).map_err(refused)?;
+            return stream.send(&Message::Accepted).and_then(|()| join_socket(stream, &socket));
+        }
+        TaskAction::Inspect => inspect(options.docker_socket.as_deref(), task).map_err(refused)?,
+        TaskAction::Processes => reach::processes(helpers, task).map_err(refused)?.to_string(),
+        TaskAction::Usage => {
+            let usage = reach::usage(helpers, vec![task]).map_err(refused)?.pop().map(|(_, usage)| usage);
+            serde_json::json!(usage).to_string()
+        }
+    };
+    stream.send(&Message::Json(json))
+}
+
+/// What the node's Docker API says of a task's container; `null` if it has none.
+fn inspect(docker_socket: Option<&Path>, task: ObjectId) -> Result<String, String> {
+    let socket = docker_socket.ok_or("the task's node has no Docker API")?;
+    let get = |target: String| -> std::io::Result<Option<serde_json::Value>> {
+        let connection = connect_unix(socket, CONNECT_TIMEOUT)?;
+        connection.set_read_timeout(Some(2 * CONNECT_TIMEOUT))?;
+        let request = HttpRequest::new("GET", target).with("Host", "skep").with("Connection", "close");
+        request.with(LOCAL_ONLY_HEADER, 1).write(&mut &connection)?;
+        let mut reader = BufReader::new(connection);
+        let response = Response::read(&mut reader)?;
+        let body: serde_json::Value =
+            serde_json::from_slice(&Body::new(reader, response.framing("GET")?).read_all(MAX_INSPECT_BYTES)?)?;
+        match response.status {
+            200 => Ok(Some(body)),
+            404 => Ok(None),
+            _ => Err(std::io::Error::other(body["message"].as_str().unwrap_or("it has refused").to_owned())),
+        }
+    };
+    let filters = serde_json::json!({ "label": [format!("com.docker.swarm.task.id={task}")] });
+    let find = || {
+        let query = crate::base::http::Query::default().with("all", 1).with("filters", filters);
+        let listed = get(format!("/containers/json?{query}"))?.unwrap_or_default();
+        listed[0]["Id"].as_str().map_or(Ok(None), |id| get(format!("/containers/{id}/json")))
+    };
+    let found = find().map_err(|error| format!("the Docker API of the task's node: {}", describe(&error)))?;
+    Ok(found.unwrap_or_default().to_string())
+}
+
+fn busy() -> Status {
+    Status::new(Code::ResourceExhausted, format!("the task's node has its limit of {MAX_STREAMS} streams"))
+        .with_hint("end other sessions of `skep exec` or `skep port-forward`")
+}
+
+/// Half of the helpers that a shim runs at a time.
+const MAX_STREAMS: usize = 128;
+const MAX_USAGE_READS: usize = 8;
+/// So many fit into one call.
+const MAX_USAGE_TASKS: usize = 12_000;
+const MAX_INSPECT_BYTES: usize = 900 << 10;
