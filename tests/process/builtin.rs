@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::engine::{self, Host, IMAGE};
 use super::needs;
+use super::reach::{check_exec, fetch_forwarded};
 use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, run_to_end};
 use super::workloads::{is_alive, pids, run_on, shim_pid, signal};
 
@@ -221,6 +222,42 @@ fn containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing
     let all = site.tasks("web direct client");
     site.run("service rm web direct client").ok();
     eventually("the processes have ended", || pids(&running).into_iter().all(|pid| !is_alive(pid)).then_some(()));
+    site.await_clean(&all);
+}
+
+#[test]
+fn a_pushed_image_runs_and_is_reached_on_both_executors() {
+    let Some(mut site) = Site::start() else { return };
+    site.add_engine_node();
+    let (archive, node) = (site.host.path().join("app.tar").display().to_string(), &site.swarm.managers[0]);
+    let push = |version: &str| {
+        site.host.import("app", &[&format!("ENV VERSION={version}")]);
+        site.host.docker(&format!("save -o {archive} app"));
+        site.host.docker("rmi app");
+        site.run(&format!("image push {archive}")).ok();
+    };
+    push("one");
+    let server = "echo $VERSION >/www/index.html; trap exit TERM; httpd -f -p 127.0.0.1:80 -h /www & wait";
+    let flags = "--name web --mode global -e A=task --limit-memory 64M --update-monitor 0s";
+    site.run(&format!("service create -q {flags} app sh -c '{server}'")).ok();
+    for target in ["web.m1", "web.m2"] {
+        check_exec(node, target);
+        assert_eq!(fetch_forwarded(node, target, 80), "one");
+    }
+    let rows: Vec<Value> = serde_json::from_value(site.run("--json top").json()).unwrap();
+    let has_figures = |row: &Value| row["memory_bytes"].as_u64() > Some(0) && row["memory_limit_bytes"] == 64 << 20;
+    assert!(rows.len() == 2 && rows.iter().all(has_figures), "{rows:?}");
+
+    push("two");
+    site.run("service update -q --image app web").ok();
+    assert_eq!(["web.m1", "web.m2"].map(|target| fetch_forwarded(node, target, 80)), ["two", "two"]);
+    let task = site.tasks("web -f node=m2 -f state=running").remove(0);
+    let name = format!("{}.{}", task["name"].as_str().unwrap(), task["id"].as_str().unwrap());
+    assert_eq!(site.docker(&format!("exec -i {name} sh -c 'cat; echo $VERSION'"), b"is ").ok(), "is two");
+    assert!(site.docker(&format!("top {name}"), b"").ok().contains("httpd"));
+    assert_eq!(site.docker(&format!("inspect -f '{{{{.State.Status}}}}' {name}"), b"").ok(), "running");
+    let all = site.tasks("web");
+    site.run("service rm web").ok();
     site.await_clean(&all);
 }
 

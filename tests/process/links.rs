@@ -17,7 +17,7 @@ use skep::types::{Index, Lineage, Position, RaftId, Revision, Status, Term};
 use super::swarm::{Manager, Swarm, eventually};
 
 /// The TLS settings of a manager, from its directory.
-fn credentials(dir: &Path) -> (NodeIdentity, Arc<rustls::ClientConfig>) {
+pub fn credentials(dir: &Path) -> (NodeIdentity, Arc<rustls::ClientConfig>) {
     let read = |name: &str| std::fs::read_to_string(dir.join("pki").join(name)).unwrap();
     let key = read("node.key");
     let keyfile::Read::Open(keys) = keyfile::read(&key).unwrap() else { panic!("it is not locked") };
