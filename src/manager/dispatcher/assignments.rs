@@ -156,6 +156,10 @@ impl<K: Copy + Ord> Assignments<K> {
         }
     }
 
+    pub fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
     /// The streams that have something new since the last call.
     pub fn take_woken(&mut self) -> BTreeSet<K> {
         std::mem::take(&mut self.woken)

@@ -549,6 +549,10 @@ impl Handler for NodeHandler {
             // peers to Raft as unreachable.
             return Some(Instant::default());
         }
+        if self.member.as_ref().is_some_and(|member| member.requests.service().workloads.assignments().has_woken()) {
+            // A node's `Confirm` is served at the end of a turn, after the streams were woken. Its tasks wait for the mark.
+            return Some(Instant::default());
+        }
         let removed_members = self.removed_members.iter().map(|(due, _)| *due).min();
         let requests = self.member.as_ref().and_then(|member| member.requests.next_deadline());
         let fetch = self.fetching.as_ref().and_then(|fetching| fetching.retry_at);

@@ -146,6 +146,19 @@ fn appends_that_were_dropped_in_a_turn_make_their_peer_unreachable_once() {
 }
 
 #[test]
+fn a_confirmation_that_is_served_at_the_end_of_a_turn_gets_the_next_turn_at_once() {
+    let mut node = Node::new();
+    let member = node.handler.member.as_ref().unwrap();
+    let mut assignments = member.requests.service().workloads.assignments();
+    assignments.open(StreamId { connection: ConnectionId(1), stream: 1 }, NodeId(1), &member.store);
+    assignments.confirm(NodeId(1), |_| true, 1, &member.store);
+    drop(assignments);
+    assert_eq!(node.handler.next_deadline(), Some(Instant::default()));
+    node.turn(0);
+    assert_ne!(node.handler.next_deadline(), Some(Instant::default()));
+}
+
+#[test]
 fn a_member_that_does_not_answer_is_asked_for_and_dialled_where_others_know_it() {
     let mut node = Node::new();
     assert_eq!(question(&node.turn(1)), None, "it may come back");
