@@ -80,7 +80,7 @@ fn an_image_stays_while_a_service_or_its_rollback_uses_it() {
     assert!(ask_as(worker, node, &request).contains("no task of this node names"));
     cluster.run("image rm app").refused_with_hint(3, &["in use by web"]);
     cluster.run("image rm other").refused_with_hint(3, &["no such image"]);
-    cluster.run("image prune").ok();
+    cluster.run("image prune --all").ok();
     assert_eq!(users(), json!([[], ["web"], ["web"]]));
     eventually("the blobs of the pruned version are gone", || (!has(node, "four")).then_some(()));
     assert!(["one", "two", "five"].iter().all(|layer| has(node, layer)));

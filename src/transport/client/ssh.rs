@@ -10,10 +10,12 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, recv};
 
+use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::error::describe;
 use crate::base::sys::thread;
 use crate::base::sys::time::{Instant, monotonic};
@@ -61,13 +63,35 @@ impl SshTarget {
 
     /// Returns once the node has sent its first byte. Without a deadline, `ssh` may ask a person.
     pub fn connect(&self, deadline: Option<Instant>) -> Result<UnixStream, Status> {
+        let last_attempt = deadline.unwrap_or(monotonic() + RETRY_SPAN);
+        loop {
+            match self.attempt(deadline) {
+                Err(status) if status.code == Code::ResourceExhausted && monotonic() + RETRY_PAUSE < last_attempt => {
+                    std::thread::sleep(RETRY_PAUSE.mul_f64(OsEntropy.next_u64() as f64 / u64::MAX as f64));
+                }
+                result => return result.map_err(|status| Status { code: Code::Unavailable, ..status }),
+            }
+        }
+    }
+
+    fn attempt(&self, deadline: Option<Instant>) -> Result<UnixStream, Status> {
         let (socket, mut ssh) = self.spawn(deadline.is_none()).map_err(|error| {
             Status::new(Code::Unavailable, format!("cannot run ssh: {}", describe(&error)))
                 .with_hint("install OpenSSH's client")
         })?;
         let timeout = deadline.and_then(|deadline| Timespec::try_from(deadline.since(monotonic())).ok());
         let is_ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::IN)], timeout.as_ref()));
-        if is_ready == Ok(1) && matches!(recv(&socket, &mut [0], RecvFlags::PEEK), Ok((1, _))) {
+        let mut first = [0; 4];
+        if is_ready == Ok(1)
+            && let Ok((count @ 1.., _)) = recv(&socket, &mut first, RecvFlags::PEEK)
+        {
+            // A frame begins with its length, which has a zero byte.
+            if !first[..count].contains(&0) {
+                let _ = (ssh.kill(), ssh.wait());
+                let message = format!("the shell on {} prints text before skep answers", self.destination);
+                return Err(Status::new(Code::Unavailable, message)
+                    .with_hint("make its startup files, such as ~/.bashrc, print only on a terminal"));
+            }
             // `ssh` ends with the connection. Without the thread it stays a zombie until this process ends.
             let _ = thread::spawn("ssh", move || {
                 let _ = ssh.stderr.take().map(|mut stderr| io::copy(&mut stderr, &mut io::sink()));
@@ -117,7 +141,10 @@ impl SshTarget {
             (_, Some(hint)) => format!("on that machine, {hint}"),
             (_, None) => format!("check that `ssh {destination} skep status` works"),
         };
-        Status::new(Code::Unavailable, format!("cannot reach {destination}: {:.300}", why.trim())).with_hint(hint)
+        // sshd drops some connections while many log in at once.
+        let is_dropped = code == Some(255) && text.contains("kex_exchange_identification");
+        let code = if is_dropped { Code::ResourceExhausted } else { Code::Unavailable };
+        Status::new(code, format!("cannot reach {destination}: {:.300}", why.trim())).with_hint(hint)
     }
 }
 
@@ -132,6 +159,8 @@ fn control_dir() -> Option<PathBuf> {
     [variable("XDG_RUNTIME_DIR"), variable("HOME").map(|home| home.join(".ssh"))].into_iter().flatten().find(is_usable)
 }
 
+const RETRY_SPAN: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A socket's path has 107 bytes, of which the name takes 46 and the suffix that `ssh` binds first 17.
 const MAX_DIR_BYTES: usize = 44;
 

@@ -85,6 +85,16 @@ fn a_forwarded_connection_answers_after_a_half_close() {
 }
 
 #[test]
+fn a_reset_by_the_local_program_is_not_blamed_on_the_other_end() {
+    let (listener, (stream, other)) = (TcpListener::bind("127.0.0.1:0").unwrap(), pair());
+    let program = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (socket, closer) = (listener.accept().unwrap().0, spawn(move || other.receive().unwrap_err().code));
+    socket2::SockRef::from(&program).set_linger(Some(Duration::ZERO)).unwrap();
+    drop(program);
+    assert_eq!([join_socket(&stream, &socket).unwrap_err().code, closer.join().unwrap()], [Code::Aborted; 2]);
+}
+
+#[test]
 fn a_broken_stream_resets_both_forwarded_connections() {
     let (mut client, mut server, stream) = forwarded();
     client.write_all(b"a").and_then(|()| server.read_exact(&mut [0])).unwrap();

@@ -2,8 +2,8 @@
 
 use std::io::{self, Write as _};
 use std::net::{Shutdown, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use super::{Stream, naming, unexpected};
 use crate::base::sys::error::describe;
@@ -54,14 +54,14 @@ pub fn join_socket(stream: &Stream, mut socket: &TcpStream) -> Result<(), Status
             let _ = rustix::net::connect_unspec(&to_reset);
         }
     });
-    let directions = &*open_directions;
+    let (directions, own_failure) = (&*open_directions, &OnceLock::new());
     // A failure to send shows when the other thread receives.
     let upload = move || match stream.send_all(socket, |_| {}) {
         Ok(Ok(())) => {
             directions.fetch_sub(1, Ordering::SeqCst);
             let _ = stream.send(&Message::End);
         }
-        Ok(Err(error)) => drop(stream.send(&Message::Failed(broken(error)))),
+        Ok(Err(error)) => drop(stream.send(&Message::Failed(own_failure.get_or_init(|| broken(error)).clone()))),
         Err(_) => {}
     };
     let mut download = || {
@@ -86,5 +86,9 @@ pub fn join_socket(stream: &Stream, mut socket: &TcpStream) -> Result<(), Status
         uploading.map_err(broken).and_then(|_| download()).inspect_err(|_| stream.close())
     });
     // The requester's close may overtake its acknowledgement.
-    if directions.load(Ordering::SeqCst) == 0 { Ok(()) } else { result }
+    if directions.load(Ordering::SeqCst) == 0 {
+        return Ok(());
+    }
+    // The other end closes the stream when it hears of a failure here.
+    result.map_err(|status| own_failure.get().cloned().unwrap_or(status))
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::fchown;
+use std::os::unix::fs::{MetadataExt as _, fchown};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::Pid;
@@ -38,6 +38,12 @@ fn with_changes(mut environment: Environment, spec: &ExecSpec) -> Result<Environ
         environment.credentials = accounts.credentials(&spec.user, &[])?;
         let home = accounts.home(environment.credentials.uid).filter(|home| home.is_dir());
         environment.variables.extend(home.map(|home| ("HOME".to_owned(), home.to_string_lossy().into_owned())));
+        // The task's own directory is closed to other users.
+        let uid = environment.credentials.uid;
+        let is_closed = |dir: fs::Metadata| uid != 0 && dir.uid() != uid && dir.mode() & 0o001 == 0;
+        if spec.dir.is_empty() && fs::metadata(&environment.dir).is_ok_and(is_closed) {
+            environment.dir = "/".into();
+        }
     }
     if !spec.dir.is_empty() {
         environment.dir = environment.dir.join(&spec.dir);

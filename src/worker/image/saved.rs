@@ -200,7 +200,15 @@ impl Saved {
 
     fn image(&self, manifest: Blob, media_type: &str, config: Blob, layers: Vec<Blob>) -> Result<Version, String> {
         let parsed = ConfigBlob::parse(&self.read(&config)?).map_err(|error| error.to_string())?;
-        parsed.diff_ids(layers.len()).map_err(|error| error.to_string())?;
+        let diff_ids = parsed.diff_ids(layers.len()).map_err(|error| error.to_string())?;
+        // In Docker's older format nothing else names the digest of a layer.
+        for (layer, diff_id) in layers.iter().zip(diff_ids).filter(|(layer, id)| layer.digest != id.to_string()) {
+            let mut magic = [0; 2];
+            let is_read = self.open(&layer.digest).is_some_and(|mut content| content.read_exact(&mut magic).is_ok());
+            if !is_read || !matches!(magic, [0x1f, 0x8b] | [0x28, 0xb5] | [0x50..=0x5f, 0x2a]) {
+                return Err(format!("its layer {diff_id} is damaged, or compressed with neither gzip nor zstd"));
+            }
+        }
         let platform = printable(&parsed.platform().to_string());
         Ok(version(manifest, &printable(media_type), vec![platform], [config].into_iter().chain(layers)))
     }

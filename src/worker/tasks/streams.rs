@@ -4,6 +4,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use super::reach;
 use crate::base::http::{Body, Request as HttpRequest, Response};
@@ -11,6 +12,7 @@ use crate::base::sys::error::describe;
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::queue::{Receiver, Sender, bounded};
 use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
 use crate::base::types::workload::docker_socket::LOCAL_ONLY_HEADER;
 use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage};
@@ -70,7 +72,7 @@ impl Streams {
         let (options, served, is_stopped) = (self.options.clone(), self.served.claim(1), self.is_stopped.clone());
         let open = self.open.clone();
         let run = move || {
-            let stream = match dialer.dial_back(ticket, CONNECT_TIMEOUT) {
+            let stream = match dial_back(&dialer, ticket) {
                 Ok(stream) => stream,
                 Err(status) => return warn!("cannot open the stream that a manager has asked for: {status}"),
             };
@@ -110,6 +112,17 @@ impl Streams {
 impl Drop for Streams {
     fn drop(&mut self) {
         self.is_stopped.store(true, Relaxed);
+    }
+}
+
+/// A manager limits the handshakes of one address, so a burst of streams needs second attempts.
+fn dial_back(dialer: &Dialer, ticket: u128) -> Result<Stream, Status> {
+    let deadline = monotonic() + CONNECT_TIMEOUT;
+    loop {
+        match dialer.dial_back(ticket, deadline.since(monotonic())) {
+            Err(_) if monotonic() + REDIAL_PAUSE < deadline => std::thread::sleep(REDIAL_PAUSE),
+            result => return result,
+        }
     }
 }
 
@@ -175,6 +188,7 @@ fn busy() -> Status {
 
 /// Half of the helpers that a shim runs at a time.
 const MAX_STREAMS: usize = 128;
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 const MAX_USAGE_READS: usize = 8;
 /// So many fit into one call.
 const MAX_USAGE_TASKS: usize = 12_000;

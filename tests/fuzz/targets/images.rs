@@ -74,8 +74,8 @@ fn entry(kind: &str, path: &str, content: &str) -> Vec<u8> {
 }
 
 fn saved_seeds() -> Vec<(String, Vec<u8>)> {
-    let config =
-        format!(r#"{{"os":"linux","architecture":"arm","rootfs":{{"diff_ids":["sha256:{}"]}}}}"#, "a".repeat(64));
+    let digest = "sha256:dac1d7cfa95021764849fd102524e141488c5e3a90f861dbb5a12d9ac8584f85";
+    let config = format!(r#"{{"os":"linux","architecture":"arm","rootfs":{{"diff_ids":["{digest}"]}}}}"#);
     let manifest = r#"[{"Config":"c","RepoTags":["app:1"],"Layers":["l"]}]"#;
     let files = [entry("0", "a", "layer"), entry("2", "l", ""), entry("0", "c", &config)].concat();
     numbered([[files, entry("0", "manifest.json", manifest), vec![0; 1024]].concat()])

@@ -5,8 +5,11 @@ use std::io::{self, stdin, stdout};
 use std::net::Shutdown;
 use std::os::fd::AsFd as _;
 
+use rustix::net::{RecvFlags, recv};
+
 use crate::base::sys::error::describe;
 use crate::base::sys::thread;
+use crate::base::types::{Code, Status};
 use crate::front::cli::common::args::Common;
 use crate::front::cli::common::context::socket_of;
 use crate::front::cli::common::exit::{DONE, Ended, Failure};
@@ -15,7 +18,15 @@ use crate::transport::client::connect_control_socket;
 /// Ends when either side does, because the protocol has no half-close.
 pub fn run(common: &Common) -> Ended {
     let socket = connect_control_socket(&socket_of(common)?, common.timeout)?;
+    // The client waits for the hello without a limit, because ssh may be asking for a password.
+    let _ = socket.set_read_timeout(Some(common.timeout));
+    if recv(&socket, &mut [0], RecvFlags::PEEK).is_err() {
+        return Err(Status::new(Code::Unavailable, "the socket does not answer as skep's control socket does")
+            .with_hint("name skep.sock, not docker.sock; `skep status` shows whether the daemon answers")
+            .into());
+    }
     let join = || {
+        socket.set_read_timeout(None)?;
         socket.set_write_timeout(None)?;
         let (mut input, mut output) =
             (File::from(stdin().as_fd().try_clone_to_owned()?), File::from(stdout().as_fd().try_clone_to_owned()?));

@@ -126,7 +126,8 @@ fn what_is_no_whole_image_is_refused_with_the_cause() {
     assert_fails(read(&without("a.json")), &["lacks the file a.json"]);
     assert_fails(read(&tar(&docker_files())[..515]), &["ends"]);
     assert_fails(read(&tar(&layout_files(&[]))), &["lacks the file blobs/sha256/"]);
-    let mut files = layout_files(&["amd64"]);
-    files.iter_mut().filter(|(_, content)| content == LAYER).for_each(|(_, content)| content[0] ^= 1);
-    assert_fails(read(&tar(&files)), &["is damaged"]);
+    for mut files in [docker_files(), layout_files(&["amd64"])] {
+        files.iter_mut().filter(|(_, content)| content == LAYER).for_each(|(_, content)| content[0] ^= 1);
+        assert_fails(read(&tar(&files)), &["is damaged"]);
+    }
 }

@@ -48,7 +48,7 @@ pub enum ImageCommand {
     },
     /// Remove the unused versions that later pushes have replaced, and what unfinished pushes have left
     Prune {
-        /// Remove every image that no service uses
+        /// Also remove the names that no service uses
         #[arg(short, long)]
         all: bool,
     },
@@ -69,7 +69,10 @@ pub fn image(common: &Common, command: &ImageCommand, out: Output) -> Ended {
         }
         ImageCommand::Prune { all } => {
             let images = context.client.images(false, context.timeout)?;
-            let unused = images.iter().filter(|image| image.services.is_empty() && (*all || image.is_replaced));
+            // Without its newest version, a name would mean an older one.
+            let is_name_used = |name: &str| images.iter().any(|it| it.name == name && !it.services.is_empty());
+            let unused = images.iter().filter(|image| image.services.is_empty());
+            let unused = unused.filter(|image| image.is_replaced || *all && !is_name_used(&image.name));
             remove(&mut context, &Vec::from_iter(unused))?;
         }
     }
@@ -115,11 +118,13 @@ fn select<'a>(all: &'a [ImageSummary], word: &str) -> Result<Vec<&'a ImageSummar
     if found.is_empty() && hex.len() >= 12 {
         found.extend(all.iter().filter(|image| image.digest.get(7..).is_some_and(|own| own.starts_with(hex))));
     }
-    match found.is_empty() {
-        true => {
-            Err(Failure::refused(Code::NotFound, "no such image was pushed").with_hint("`skep image ls` lists them"))
+    match &found[..] {
+        [] => Err(Failure::refused(Code::NotFound, "no such image was pushed").with_hint("`skep image ls` lists them")),
+        [first, .., last] if first.name != last.name => {
+            Err(Failure::refused(Code::InvalidArgument, format!("{} and {} both have it", first.name, last.name))
+                .with_hint("write NAME@DIGEST; `skep image ls -q` lists them so"))
         }
-        false => Ok(found),
+        _ => Ok(found),
     }
 }
 

@@ -32,6 +32,8 @@ pub fn run(context: &mut CommandContext, source: &Path, name: Option<&str>, is_q
         name.map(check_name).transpose()?;
         let mut saved =
             open(source, |bytes| progress.show(&format!("reading {shown}: {}", binary_size(bytes)), Vec::new))?;
+        // Podman would name it `localhost/NAME`.
+        let name = name.or(engine_name(source).filter(|name| !is_image_id(name)));
         let images = named(saved.images().map_err(invalid)?, name)?;
         Ok((saved, images))
     };
@@ -127,11 +129,8 @@ fn open(source: &Path, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
             return Err(Failure::usage("it is a terminal").with_hint("run `docker save IMAGE | skep image push -`"));
         }
         Some("-") => stdin().as_fd().try_clone_to_owned().map(File::from),
-        _ if ["index.json", "manifest.json"].iter().any(|file| source.join(file).exists()) => {
-            return Ok(Saved::layout(source));
-        }
-        // An image often has the name of its project's directory.
-        Some(name) if (source.is_dir() || !source.exists()) && is_image_name(name) => return save(name, progress),
+        _ if is_layout(source) => return Ok(Saved::layout(source)),
+        Some(name) if engine_name(source).is_some() => return save(name, progress),
         _ if source.is_dir() => {
             return Err(invalid("the directory has no index.json, and so is no OCI layout".to_owned()));
         }
@@ -140,16 +139,26 @@ fn open(source: &Path, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
     Saved::archive(opened.map_err(|error| Failure::internal(describe(&error)))?, progress).map_err(invalid)
 }
 
-fn is_image_name(text: &str) -> bool {
-    Reference::parse(text).is_ok() && ![".tar", ".gz", ".tgz", ".zst"].iter().any(|suffix| text.ends_with(suffix))
+fn is_layout(source: &Path) -> bool {
+    ["index.json", "manifest.json"].iter().any(|file| source.join(file).exists())
+}
+
+/// The source, if it names an image of the local engine. An image often has the name of its project's directory.
+fn engine_name(source: &Path) -> Option<&str> {
+    let is_archive = |text: &str| [".tar", ".gz", ".tgz", ".zst"].iter().any(|suffix| text.ends_with(suffix));
+    let name = source.to_str().filter(|text| Reference::parse(text).is_ok() && !is_archive(text));
+    name.filter(|_| !is_layout(source) && (source.is_dir() || !source.exists()))
+}
+
+fn is_image_id(name: &str) -> bool {
+    name.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit()) && name.len() >= 12
 }
 
 /// Through the engine's own command, which knows the user's contexts.
 fn save(name: &str, progress: impl FnMut(u64)) -> Result<Saved, Failure> {
     // Without a tag, Docker would save them all.
-    let is_id = name.trim_start_matches("sha256:").bytes().all(|byte| byte.is_ascii_hexdigit()) && name.len() >= 12;
     let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
-    let name = if is_id || has_tag { name.to_owned() } else { format!("{name}:latest") };
+    let name = if is_image_id(name) || has_tag { name.to_owned() } else { format!("{name}:latest") };
     let start = |program| {
         let mut command = Command::new(program);
         command.args(["save", &name]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
