@@ -8,18 +8,23 @@ use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
 use crate::base::types::object::{PortConfig, Task, TaskState, TaskStatus};
 use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::pull::PullState;
 use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
 use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::base::types::{NodeId, ObjectId, Timestamp};
 use crate::worker::executor::Reports;
-use crate::worker::tasks::{Effect, Machine};
+use crate::worker::tasks::{Effect, Machine, PullKey};
+
+pub const PULL_MS: u64 = 3000;
 
 pub struct SimNode {
     pub id: NodeId,
     pub machine: Machine,
     /// They outlive the daemon, as under a shim.
     pub processes: BTreeMap<ObjectId, Process>,
+    /// When each ends, and its image. The image `missing` does not exist.
+    pub pulls: BTreeMap<PullKey, (u64, String)>,
     pub routes: Vec<Route>,
     pub overlays: Vec<Overlay>,
     pub peers: Option<Vec<String>>,
@@ -57,6 +62,7 @@ impl SimNode {
             id,
             machine: machine(id),
             processes: BTreeMap::new(),
+            pulls: BTreeMap::new(),
             routes: Vec::new(),
             overlays: Vec::new(),
             peers: None,
@@ -84,6 +90,7 @@ impl SimNode {
     pub fn restart_daemon(&mut self) {
         self.is_frozen = false;
         self.machine = machine(self.id);
+        self.pulls.clear();
         let all = self.processes.keys().copied().collect::<Vec<_>>();
         self.report(&all, Some(Ok(())));
     }
@@ -159,6 +166,11 @@ impl SimNode {
         }
         self.report(&changed, None);
         self.processes.retain(|_, process| !(process.is_removed && process.status.state.is_terminal()));
+        for (key, (_, image)) in self.pulls.iter().filter(|(_, (at_ms, _))| *at_ms <= now_ms) {
+            let failure = (image == "missing").then(|| PullState::Failed("cannot pull missing".to_owned()));
+            self.machine.pull_state(*key, failure.unwrap_or(PullState::Pulled));
+        }
+        self.pulls.retain(|_, (at_ms, _)| *at_ms > now_ms);
         let mut started = Vec::new();
         for effect in self.machine.decide(Instant::from_nanos(now_ms * 1_000_000), wall_ms) {
             match effect {
@@ -178,6 +190,12 @@ impl SimNode {
                 Effect::Publish(routes) => self.routes = routes,
                 Effect::Peers(hosts) => self.peers = hosts,
                 Effect::Networks(overlays) => self.overlays = overlays,
+                Effect::Pull(_, key, task) => {
+                    let image = task.spec.container().unwrap().image.clone();
+                    self.machine.pull_state(key, PullState::Pulling(format!("pulling {image}")));
+                    self.pulls.insert(key, (now_ms + PULL_MS, image));
+                }
+                Effect::CancelPull(key) => drop(self.pulls.remove(&key)),
             }
         }
         started
@@ -188,6 +206,7 @@ impl SimNode {
             .values()
             .filter_map(|process| process.next)
             .map(|(at_ms, _)| at_ms)
+            .chain(self.pulls.values().map(|(at_ms, _)| *at_ms))
             .min()
             .filter(|_| !self.is_frozen)
     }

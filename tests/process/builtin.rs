@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::engine::{self, Host, IMAGE};
 use super::needs;
-use super::reach::{check_exec, fetch_forwarded};
+use super::reach::{check_exec, count, fetch_forwarded};
 use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, run_to_end};
 use super::workloads::{is_alive, pids, run_on, shim_pid, signal};
 
@@ -248,12 +248,24 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
     let has_figures = |row: &Value| row["memory_bytes"].as_u64() > Some(0) && row["memory_limit_bytes"] == 64 << 20;
     assert!(rows.len() == 2 && rows.iter().all(has_figures), "{rows:?}");
 
+    // Neither node has to stop its task to learn that an image does not exist.
+    let before = pids(&site.tasks("web"));
+    site.run(&format!("service update -q --update-parallelism 0 --image {IMAGE}-typo web"))
+        .refused(7, &["cannot pull"]);
+    assert_eq!(pids(&site.tasks("web")), before);
     push("two");
     site.run("service update -q --image app web").ok();
     assert_eq!(["web.m1", "web.m2"].map(|target| fetch_forwarded(node, target, 80)), ["two", "two"]);
     let task = site.tasks("web -f node=m2 -f state=running").remove(0);
     let name = format!("{}.{}", task["name"].as_str().unwrap(), task["id"].as_str().unwrap());
     assert_eq!(site.docker(&format!("exec -i {name} sh -c 'cat; echo $VERSION'"), b"is ").ok(), "is two");
+    let sleeper = format!("sleep 98{}", std::process::id());
+    let mut docker = site.host.docker_command();
+    docker.env("DOCKER_HOST", format!("unix://{}/docker.sock", node.dir.display()));
+    let mut client = docker.args(["exec", &name]).args(sleeper.split(' ')).spawn().unwrap();
+    eventually("the program runs", || (count(&sleeper) == 1).then_some(()));
+    client.kill().and_then(|()| client.wait()).unwrap();
+    eventually("it has ended with its client", || (count(&sleeper) == 0).then_some(()));
     assert!(site.docker(&format!("top {name}"), b"").ok().contains("httpd"));
     assert_eq!(site.docker(&format!("inspect -f '{{{{.State.Status}}}}' {name}"), b"").ok(), "running");
     let all = site.tasks("web");

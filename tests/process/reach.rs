@@ -66,7 +66,7 @@ pub fn check_exec(node: &Manager, target: &str) {
 }
 
 /// How many processes of this machine have that command line.
-fn count(line: &str) -> usize {
+pub fn count(line: &str) -> usize {
     let wanted = line.replace(' ', "\0") + "\0";
     let all = std::fs::read_dir("/proc").unwrap().flatten();
     all.filter(|it| std::fs::read(it.path().join("cmdline")).is_ok_and(|it| it == wanted.as_bytes())).count()

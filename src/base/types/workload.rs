@@ -21,6 +21,7 @@ pub(crate) mod log_details;
 pub mod network;
 pub(crate) mod overview;
 pub(crate) mod process;
+pub(crate) mod pull;
 pub(crate) mod pushed;
 pub(crate) mod status;
 pub(crate) mod stream;

@@ -14,11 +14,11 @@ use super::overlays::Overlays;
 use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
 use crate::base::codec::envelope;
-use crate::base::types::object::{PublishMode, Sensitive, Service, Task, TaskState};
+use crate::base::types::object::{ContainerSpec, PublishMode, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
-use crate::base::types::workload::{Route, docker_socket};
-use crate::base::types::{Kind, NodeId, Object, ObjectId, Selector, Timestamp};
+use crate::base::types::workload::{Route, docker_socket, pull};
+use crate::base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::controller::Changed;
@@ -64,6 +64,8 @@ struct Sent {
     progress: (TaskState, TaskState, Timestamp),
     files: Vec<ObjectId>,
     networks: Vec<ObjectId>,
+    /// The version of the spec whose image the node was asked to pull.
+    pull: Option<Revision>,
 }
 
 impl<K> Default for Assignments<K> {
@@ -333,6 +335,7 @@ impl Stream {
         let progress = (task.desired_state, task.status.state, task.status.timestamp);
         let may_start = task.is_wanted() && task.status.state < TaskState::Starting;
         let (is_new, is_changed) = (before.is_none(), before.as_ref().is_none_or(|before| before.progress != progress));
+        let pull_before = before.as_ref().and_then(|before| before.pull);
         let mut files =
             before.map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files);
         if is_changed {
@@ -344,7 +347,12 @@ impl Stream {
         if !may_start {
             self.release(std::mem::take(&mut files));
         }
-        self.sent.insert(id, Sent { progress, files, networks });
+        let next = task.service_id.and_then(|id| state.service(id)).filter(|service| pull::is_asked(task, service));
+        let pull = next.and_then(|service| service.spec_version);
+        if pull != pull_before {
+            self.push(&Assignment::Pull { task: id, next: next.map(|service| image_of(state, service).into()) });
+        }
+        self.sent.insert(id, Sent { progress, files, networks, pull });
     }
 
     /// Sends those that the node does not hold yet. One that was removed is left out, and the node rejects the task.
@@ -386,6 +394,18 @@ impl Stream {
         );
         self.outbox.put_slice(&bytes);
     }
+}
+
+/// A task of the service with only what a pull needs.
+fn image_of(state: &State, service: &Service) -> Task {
+    let image = |it: &ContainerSpec| ContainerSpec {
+        image: it.image.clone(),
+        registry_auth: it.registry_auth.clone(),
+        ..ContainerSpec::default()
+    };
+    let runtime = Runtime::Container(service.spec.task.container().map(image).unwrap_or_default().into());
+    let (service_id, spec) = (Some(service.id), TaskSpec { runtime, ..TaskSpec::default() });
+    names::labelled(state, Task { service_id, spec, spec_version: service.spec_version, ..Task::default() })
 }
 
 fn has_routes(service: &Service) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::object::{Meta, PackedResource, Task, TaskSpec};
+use crate::base::types::workload::pull;
 use crate::base::types::workload::pushed::{self, Blob, ImageSummary, KIND, PushedImage, Version};
 use crate::base::types::workload::stream::LEVEL;
 use crate::base::types::{Code, Expect, Kind, NodeId, Object, ObjectId, Operation, Revision, Selector, Status};
@@ -26,11 +27,13 @@ pub fn labelled(state: &State, mut task: Task) -> Task {
     task
 }
 
-/// Whether a task of this node that has not ended names the blob. A task without a digest may have been sent an earlier
+/// Whether a task of this node that has not ended names the blob, or the update that is about to replace it. A task without a digest may have been sent an earlier
 /// version of its name.
 pub fn node_needs(state: &State, node: NodeId, digest: &str) -> bool {
     let tasks = state.tasks(Selector::Node(node.into())).filter(|task| !task.status.state.is_terminal());
-    let references = BTreeSet::from_iter(tasks.filter_map(|task| Some(&task.spec.container()?.image)));
+    let next = |task: &Task| Some(&state.service(task.service_id?).filter(|it| pull::is_asked(task, it))?.spec.task);
+    let specs = tasks.flat_map(|task| [Some(&task.spec), next(task)]).flatten();
+    let references = BTreeSet::from_iter(specs.filter_map(|spec| Some(&spec.container()?.image)));
     references.into_iter().any(|reference| {
         let pinned = reference.split_once('@').map(|(_, digest)| digest);
         let versions = find(state, reference).into_iter().flat_map(|image| image.versions);

@@ -12,6 +12,7 @@
 //! | `slot` | the next step in one slot of a service that runs for ever |
 //! | `restart` | whether and when a task that ended is replaced |
 //! | `update` | which slots are replaced next in an update, a drain or a rebalance; pause and rollback |
+//! | `pull` | whether an update waits for a node to pull the new image |
 //! | `unplaced` | which tasks without a node an update does not wait for |
 //! | `schedule` | when a scheduled job runs next |
 //! | `enforcer` | what happens to tasks whose node has shrunk or is gone for good |
@@ -39,6 +40,7 @@ mod global;
 mod jobs;
 mod plan;
 pub mod progress;
+mod pull;
 mod reaper;
 pub mod record;
 mod replicated;

@@ -1,6 +1,7 @@
 //! How far a service is, computed on reading from the same facts that the orchestrator decides from.
 
 use super::jobs::{self, Phase};
+use super::pull::{self, Pull};
 use super::restart::{self, Exhausted};
 use super::update;
 use super::view::{Entry, Slot, SlotKey, View};
@@ -148,6 +149,11 @@ fn holdup<'a>(view: &View<'_>, slot: &Slot<'a>) -> Option<(&'a Task, Holdup)> {
         // After a failed start-first update the old task serves, and that is no reason to wait.
         let is_served = view.has_failed_update(entry) && slot.running().is_some() && !view.is_updating();
         return (!is_served).then(|| (entry.task, waiting(view, slot, entry)));
+    }
+    if let Some(Pull::UnderWay(progress)) = entry.record.pull_for.map(|_| pull::of(view, entry)) {
+        let node = view.node_of(entry.task).map_or("", |node| &node.description.hostname);
+        let progress = progress.unwrap_or_else(|| "pulling".to_owned());
+        return Some((entry.task, Holdup::Leaving(format!("runs until {node} has the new image ({progress})"))));
     }
     let must_move = entry.record.must_move || view.is_drained(entry.task);
     must_move.then(|| (entry.task, Holdup::Leaving("waits for its turn to move to another node".to_owned())))

@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::types::Revision;
 use crate::base::types::object::Task;
-use crate::base::types::workload::GLOBAL_JOB_LABEL;
+use crate::base::types::workload::{GLOBAL_JOB_LABEL, pull};
+use crate::base::types::{NodeId, Revision};
+use crate::manager::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -34,6 +35,10 @@ pub struct Record {
     /// A rebalance wants the task replaced.
     pub must_move: bool,
     pub is_global_job: bool,
+    /// The task's node was asked to pull the image of the spec with this version.
+    pub pull_for: Option<Revision>,
+    /// The scheduler takes this node if it can.
+    pub preferred_node: Option<NodeId>,
 }
 
 /// The restarts of a slot with one task template.
@@ -76,6 +81,8 @@ impl Record {
             is_lost: labels.contains_key(LOST),
             must_move: labels.contains_key(MUST_MOVE),
             is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
+            pull_for: number(pull::LABEL).map(Revision),
+            preferred_node: preferred_node(task),
         }
     }
 
@@ -96,9 +103,11 @@ impl Record {
             (LOST, positive(self.is_lost.into())),
             (MUST_MOVE, positive(self.must_move.into())),
             (GLOBAL_JOB_LABEL, positive(self.is_global_job.into())),
+            (pull::LABEL, self.pull_for.map(|version| version.0)),
         ];
         let mut labels: BTreeMap<String, String> =
             numbers.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.to_string()))).collect();
+        labels.extend(self.preferred_node.map(|node| (PREFERRED_NODE_LABEL.to_owned(), node.to_string())));
         if !self.restarts.times_ms.is_empty() {
             let times: Vec<String> = self.restarts.times_ms.iter().map(u64::to_string).collect();
             labels.insert(RESTART_TIMES.to_owned(), times.join(","));

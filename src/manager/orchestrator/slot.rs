@@ -41,7 +41,9 @@ pub(super) fn step(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, deadline: Deadline)
         }
         (None, _) => refill(plan, slot),
         (Some(newer), Some(older)) => hand_over(plan, older, newer) || plan.start_if_due(slot, newer),
-        (Some(only), None) => plan.start_if_due(slot, only) || after_failed_attempt(plan, slot, only),
+        (Some(only), None) => {
+            plan.start_if_due(slot, only) || after_failed_attempt(plan, slot, only) || end_stale_pull(plan, only)
+        }
     };
     match newer {
         _ if is_taken => Step::Taken,
@@ -134,6 +136,15 @@ fn after_failed_attempt(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, serving: &Entr
         plan.set_record(serving.task, &Record { sequence: slot.next_sequence(), ..serving.record.clone() });
     }
     is_given_up
+}
+
+/// Withdraws the request for the image of a spec that the service no longer has.
+fn end_stale_pull(plan: &mut Plan<'_, '_>, entry: &Entry<'_>) -> bool {
+    let is_stale = entry.record.pull_for.is_some() && entry.record.pull_for != plan.view.service.spec_version;
+    if is_stale {
+        plan.set_record(entry.task, &Record { pull_for: None, ..entry.record.clone() });
+    }
+    is_stale
 }
 
 /// Ends the monitor period of a new task, or fails the slot if the task has not started in time.

@@ -4,6 +4,7 @@
 //! control ([`begin`]) and ends here: completed, paused or rolled back.
 
 use super::plan::Plan;
+use super::pull::{self, Pull};
 use super::record::{Cause, Record};
 use super::restart;
 use super::slot::{self, Deadline, Step};
@@ -51,8 +52,9 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], lacks_slot
         is_unfinished |= !is_excused && slot.wanted().any(|entry| view.is_monitored(entry));
         is_unfinished |= slot.wanted().count() > 1 && !slot.newest().is_some_and(|it| view.has_failed_update(it));
     }
-    // Slots that serve nobody go first.
-    due.sort_by_key(|(running, ..)| running.is_some());
+    // Slots that serve nobody go first, and then those whose pull has begun.
+    let is_pulling = |slot: &Slot<'_>| slot.wanted().any(|entry| entry.record.pull_for.is_some());
+    due.sort_by_key(|(running, _, slot)| (running.is_some(), !is_pulling(slot)));
     let config = view.update_config();
     let parallelism = usize::try_from(config.parallelism).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
     // With no task on a node, nothing shows that the new spec can run.
@@ -68,7 +70,18 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], lacks_slot
             needs_excused = true;
             continue;
         }
-        replace(plan, slot, cause);
+        let old = slot.wanted().next().filter(|_| stopped.is_some());
+        match old.map(|old| (old, pull::of(view, old))) {
+            Some((old, Pull::ToAsk)) => {
+                plan.set_record(old.task, &Record { pull_for: view.service.spec_version, ..old.record.clone() });
+            }
+            Some((_, Pull::UnderWay(_))) => {}
+            Some((old, Pull::Failed(why))) if !tolerates(view, failures(view, slots).len() + 1, slots.len()) => {
+                let node = view.node_of(old.task).map_or("", |node| &node.description.hostname);
+                return stop(plan, &format!("on {node}: {why}; task {} was not stopped", old.task.full_name()));
+            }
+            _ => replace(plan, slot, cause),
+        }
         in_flight += 1;
     }
     if needs_excused && view.is_updating() {
@@ -164,6 +177,8 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
         Some(newest) if view.had_no_node(newest) => newest.record.had_no_node,
         _ => view.service.spec_version.filter(|_| cause == Cause::Update && !slot.has_node()),
     };
+    let has_pulled = slot.wanted().any(|entry| entry.record.pull_for.is_some()) && cause == Cause::Update;
+    record.preferred_node = old.and_then(|old| old.node_id).filter(|_| has_pulled);
     if let Some(old) = old.filter(|_| stops_first) {
         plan.retire(old);
     }
@@ -177,16 +192,20 @@ fn failures<'s, 'a>(view: &View<'_>, slots: &[&'s Slot<'a>]) -> Vec<&'s Entry<'a
 
 /// Pauses or rolls back an update that has more failed slots than it tolerates. Returns whether it did.
 fn stop_after_failures(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) -> bool {
-    let (view, config) = (plan.view, plan.view.update_config());
-    let failed = failures(view, slots);
-    let is_tolerated = failed.len() as f32 / slots.len().max(1) as f32 <= config.max_failure_ratio;
-    if is_tolerated || config.failure_action == FailureAction::Continue {
+    let (view, failed) = (plan.view, failures(plan.view, slots));
+    if tolerates(view, failed.len(), slots.len()) {
         return false;
     }
     // The others have been restarted, and their successors have no error to show.
     let Some(culprit) = failed.iter().max_by_key(|entry| entry.task.status.state) else { return false };
     stop(plan, &failure(view, culprit));
     true
+}
+
+fn tolerates(view: &View<'_>, failed_slots: usize, all_slots: usize) -> bool {
+    let config = view.update_config();
+    let ratio = failed_slots as f32 / all_slots.max(1) as f32;
+    ratio <= config.max_failure_ratio || config.failure_action == FailureAction::Continue
 }
 
 /// Takes the failure action, which is not `continue`.

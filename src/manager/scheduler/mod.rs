@@ -23,10 +23,13 @@ mod spread;
 pub use filter::{Needs, Obstacle};
 use load::has_failed;
 pub use load::{Loads, NodeLoad, holds_resources};
-use spread::{Placer, place_quickly};
+use spread::{Placer, place_on, place_quickly};
 
 /// The status message of a start-first task that fits only once the task that it replaces has ended.
 pub const NEEDS_STOP_FIRST: &str = "waiting for the resources of the task that it replaces";
+
+/// The label of a task that names the node which the scheduler takes if it can.
+pub const PREFERRED_NODE_LABEL: &str = "skep.preferred-node";
 
 /// The controller.
 #[derive(Debug, Default)]
@@ -132,6 +135,10 @@ pub fn is_due(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.desired_state >= TaskState::Running && task.is_wanted()
 }
 
+pub fn preferred_node(task: &Task) -> Option<NodeId> {
+    task.annotations.labels.get(PREFERRED_NODE_LABEL)?.parse().ok()
+}
+
 /// The task of the same slot that runs on while `task` starts.
 pub fn outgoing<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     // The first task of a slot has no records, and replaces nothing.
@@ -171,7 +178,7 @@ impl<'a> Round<'a, '_> {
                 return;
             }
             let outgoing = outgoing(self.state, task);
-            if task.node_id.is_some() || outgoing.is_some() {
+            if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() {
                 self.schedule_alone(task, outgoing, batch);
                 (shared, error) = (None, None);
                 continue;
@@ -191,10 +198,12 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    /// Places a task that has its node already, or that replaces one which still runs.
+    /// Places a task that has its node already, prefers one, or replaces one which still runs.
     fn schedule_alone(&mut self, task: &'a Task, outgoing: Option<&Task>, batch: &mut Batch) {
         outgoing.inspect(|old| self.loads.count_replica(old, -1));
-        let placed = place_quickly(self.state, self.loads, task, self.now_ms)
+        let placed = preferred_node(task)
+            .and_then(|node| place_on(self.state, self.loads, task, node))
+            .or_else(|| place_quickly(self.state, self.loads, task, self.now_ms))
             .or_else(|| Placer::new(self.state, self.loads, task, self.now_ms).place(self.loads, task));
         let error = if placed.is_none() { self.no_node(task) } else { String::new() };
         outgoing.inspect(|old| self.loads.count_replica(old, 1));

@@ -68,6 +68,20 @@ pub(super) fn place_quickly(
     Some((node.id, generic))
 }
 
+/// As [`Placer::place`], with one node to choose from.
+pub(super) fn place_on(
+    state: &State,
+    loads: &mut Loads,
+    task: &Task,
+    id: NodeId,
+) -> Option<(NodeId, Vec<GenericResource>)> {
+    let needs = Needs::of(state, task);
+    let node = state.node(id).filter(|node| needs.obstacle(node, loads.of(id)).is_none())?;
+    let generic = needs.generic_resources(node, loads.of(id));
+    loads.claim(id, task, &generic, 1);
+    Some((id, generic))
+}
+
 /// Drained and down nodes are among the least loaded, and are looked at again for every task.
 const QUICK_NODES: usize = 256;
 

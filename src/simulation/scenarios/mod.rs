@@ -18,6 +18,7 @@ mod networks;
 mod nodes;
 mod overview;
 mod placement;
+mod pulls;
 mod reboots;
 mod restarts;
 mod shutdowns;

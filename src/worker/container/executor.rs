@@ -2,6 +2,7 @@
 //! shim's networks current.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -14,11 +15,11 @@ use super::view::ContainerHandle;
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
+use crate::base::types::object::{Task, TaskState};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
 use crate::worker::executor::access::Helpers;
-use crate::worker::executor::pool::{Limits, Pool};
+use crate::worker::executor::pool::{Limits, Pool, await_pull};
 use crate::worker::executor::{Detach, Executor, Launch, NodeInfo, Reporter};
 use crate::worker::process::ProcessExecutor;
 use crate::worker::shim::ShimHandle;
@@ -100,6 +101,18 @@ impl Executor for ContainerExecutor {
             shared.networks.set_overlays(overlays);
             shared.wake_networks.wake();
         }
+    }
+
+    fn pull(&self, task: &Task, progress: &dyn Fn(String) -> bool) -> Result<(), String> {
+        let Some((shared, spec)) = self.shared.get().zip(task.spec.container()) else { return Ok(()) };
+        let fetch = shared.images.fetch(task, spec);
+        await_pull(progress, || {
+            shared.images.pool.resume();
+            match fetch.progress() {
+                Progress::Pulling(text) => ControlFlow::Continue(text),
+                Progress::Done(result) => ControlFlow::Break(result.map(drop)),
+            }
+        })
     }
 
     fn helpers(&self) -> Option<Helpers> {

@@ -9,13 +9,14 @@ use std::time::Duration;
 use super::discovery::Discovery;
 use super::logs::Log;
 use super::monitor::Monitor;
+use super::pull;
 use super::record::Records;
 use super::table::Shared;
 use super::task::{Order, Task};
 use crate::base::sys::thread;
 use crate::base::sys::wake::Wake;
 use crate::base::types::ObjectId;
-use crate::base::types::object::TaskState;
+use crate::base::types::object::{self, TaskState};
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::{DOCKER_EXECUTOR, LogPage, LogPosition, Route};
 use crate::worker::executor::access::Helpers;
@@ -160,6 +161,12 @@ impl Executor for DockerExecutor {
     fn attachments(&self) -> Vec<ObjectId> {
         let Some(table) = self.shared.get().map(|shared| shared.table()) else { return Vec::new() };
         table.entries.iter().filter(|(_, entry)| entry.record.is_attachment).map(|(id, _)| *id).collect()
+    }
+
+    fn pull(&self, task: &object::Task, progress: &dyn Fn(String) -> bool) -> Result<(), String> {
+        let Some((shared, spec)) = self.shared.get().zip(task.spec.container()) else { return Ok(()) };
+        let engine = shared.table().engine.clone().ok_or("the engine does not answer")?;
+        pull::ahead(shared, &engine, task, spec, progress)
     }
 
     fn helpers(&self) -> Option<Helpers> {

@@ -2,21 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, Read as _};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde_json::Value;
 
-use super::engine::{Engine, EngineError, text};
+use super::engine::{Engine, EngineError, if_found, text};
 use super::load;
-use super::task::Step;
-use crate::base::http::{Query, Request};
+use super::table::Shared;
+use crate::base::http::{Query, Request, encode_path};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::object::{ContainerSpec, Sensitive, Task};
 use crate::base::types::workload::{image, pushed};
 use crate::base::types::{ObjectId, base64};
 use crate::worker::executor::access::ManagerSlot;
-use crate::worker::executor::pool::{Limits, Pool, lock};
+use crate::worker::executor::pool::{Limits, Pool, await_pull, lock};
 use crate::worker::image::Pushed;
 
 pub struct Pulls {
@@ -49,7 +50,7 @@ impl Pulls {
     }
 
     /// Joins a pull of the spec's image that is under way, or begins one.
-    pub fn join(&self, step: &Step<'_>, task: &Task, spec: &ContainerSpec) -> Arc<Pull> {
+    pub fn join(&self, shared: &Arc<Shared>, engine: &Arc<Engine>, task: &Task, spec: &ContainerSpec) -> Arc<Pull> {
         let (pushed, task) = (load::tag(task).zip(pushed::digest_of(task).map(str::to_owned)), task.id);
         let mut pulls = lock(&self.pulls);
         pulls.retain(|pull| pull.upgrade().is_some_and(|pull| matches!(pull.progress(), Progress::Pulling(_))));
@@ -68,7 +69,7 @@ impl Pulls {
             tasks: Mutex::new(vec![task]),
         });
         pulls.push(Arc::downgrade(&pull));
-        let (shared, engine, weak) = (step.shared.clone(), step.engine.clone(), Arc::downgrade(&pull));
+        let (shared, engine, weak) = (shared.clone(), engine.clone(), Arc::downgrade(&pull));
         self.pool.submit(&spec.image, move || {
             let result = match weak.upgrade().and_then(|pull| pull.pushed.clone()) {
                 Some((tag, digest)) => run_load(&engine, shared.node.manager.clone(), &tag, &digest, &weak),
@@ -101,6 +102,33 @@ impl Pull {
             _ => Err(refused("the stored registry credentials are not base64".to_owned())),
         }
     }
+}
+
+/// Gets the image of a task that has yet to be assigned, by the rules of a start.
+pub fn ahead(
+    shared: &Arc<Shared>,
+    engine: &Arc<Engine>,
+    task: &Task,
+    spec: &ContainerSpec,
+    progress: &dyn Fn(String) -> bool,
+) -> Result<(), String> {
+    let name = load::name(task, spec);
+    let path = format!("/images/{}/json", encode_path(&name));
+    let has_image = || if_found(engine.call("GET", &path, None)).is_ok_and(|found| found.is_some());
+    if (image::is_pinned(&spec.image) || name != spec.image) && has_image() {
+        return Ok(());
+    }
+    let pull = shared.pulls.join(shared, engine, task, spec);
+    await_pull(progress, || {
+        shared.pulls.pool.resume();
+        match pull.progress() {
+            Progress::Pulling(text) => ControlFlow::Continue(text),
+            Progress::Failed(why) if !has_image() => {
+                ControlFlow::Break(Err(format!("cannot pull {}: {why}", spec.image)))
+            }
+            Progress::Done | Progress::Failed(_) => ControlFlow::Break(Ok(())),
+        }
+    })
 }
 
 fn run_load(

@@ -186,7 +186,7 @@ impl Task {
         {
             return Ok(image);
         }
-        let pull = self.pull.get_or_insert_with(|| step.shared.pulls.join(step, task, spec));
+        let pull = self.pull.get_or_insert_with(|| step.shared.pulls.join(step.shared, &step.engine, task, spec));
         let error = match Arc::clone(pull).progress() {
             Progress::Pulling(message) => return Err(Obstacle::Wait(message)),
             Progress::Done => "the engine does not have it afterwards".to_owned(),

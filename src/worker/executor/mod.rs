@@ -90,6 +90,14 @@ pub trait Executor: Send + Sync {
         Vec::new()
     }
 
+    /// Gets the image of a task that is about to start, which has only its image. `progress` takes a text for people, and
+    /// returns whether to go on. Called on a thread that may block.
+    #[doc(hidden)]
+    fn pull(&self, task: &Task, progress: &dyn Fn(String) -> bool) -> Result<(), String> {
+        let _ = (task, progress);
+        Ok(())
+    }
+
     /// How exec, forwarded ports and usage reach its tasks. Only skep's own executors have a way.
     #[doc(hidden)]
     fn helpers(&self) -> Option<access::Helpers> {

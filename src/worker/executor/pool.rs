@@ -5,6 +5,7 @@
 //! are free, so one group takes at most half of [`Limits::threads`], the next one half of the rest, and so on.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -122,6 +123,22 @@ impl<J> Queue<J> {
         group.running -= 1;
         if group.running == 0 && group.waiting.is_empty() {
             self.groups.remove(&name);
+        }
+    }
+}
+
+/// Waits for a pull in a pool, and tells `progress` its text every two seconds, until that wants no more.
+pub fn await_pull(
+    progress: &dyn Fn(String) -> bool,
+    mut look: impl FnMut() -> ControlFlow<Result<(), String>, String>,
+) -> Result<(), String> {
+    let mut looks = 0_u64;
+    loop {
+        looks += 1;
+        match look() {
+            ControlFlow::Break(result) => return result,
+            ControlFlow::Continue(text) if looks % 100 == 25 && !progress(text.clone()) => return Ok(()),
+            ControlFlow::Continue(_) => std::thread::sleep(Duration::from_millis(20)),
         }
     }
 }

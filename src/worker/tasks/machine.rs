@@ -15,6 +15,7 @@ use crate::base::template::NodeFields;
 use crate::base::types::object::{Task, TaskState, TaskStatus};
 use crate::base::types::workload::Route;
 use crate::base::types::workload::network::{Overlay, overlays_of};
+use crate::base::types::workload::pull::{self, PullState};
 use crate::base::types::workload::status::{STOPPED_FOR_SHUTDOWN, bounded};
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
@@ -48,7 +49,13 @@ pub struct Machine {
     shutdown: Shutdown,
     /// The tasks that the shutdown leaves alone.
     spared: BTreeSet<ObjectId>,
+    /// The pulls that running tasks wait for, with their states once they have any.
+    pulls: BTreeMap<PullKey, Option<PullState>>,
+    pulls_changed: bool,
 }
+
+/// A service, and the version of its spec.
+pub type PullKey = (ObjectId, Revision);
 
 /// A request to an executor.
 #[derive(Debug)]
@@ -62,6 +69,9 @@ pub enum Effect {
     Networks(Vec<Overlay>),
     /// To every executor.
     Peers(Option<Vec<String>>),
+    /// Its states are for [`Machine::pull_state`].
+    Pull(usize, PullKey, Box<Task>),
+    CancelPull(PullKey),
 }
 
 /// A manager sent a set that is older than one the node has had. The node must connect again.
@@ -100,6 +110,25 @@ struct Entry {
     is_told_to_stop: bool,
     /// Its key in `unconfirmed`.
     report_at: Option<Instant>,
+    /// The task that will replace it, with the pull of its image.
+    next: Option<(PullKey, Box<Task>)>,
+    /// The state of that pull for the status, and when either has last changed.
+    note: Option<(Revision, PullState, Timestamp)>,
+}
+
+impl Entry {
+    /// The time by which the stored status is recognised as [`Self::report`].
+    fn reported_at(&self, status: &TaskStatus) -> Timestamp {
+        self.note.as_ref().filter(|_| status.state == TaskState::Running).map_or(status.timestamp, |note| note.2)
+    }
+
+    fn report(&self) -> Option<TaskStatus> {
+        let mut status = self.status.clone()?;
+        if let Some((version, state, timestamp)) = self.note.as_ref().filter(|_| status.state == TaskState::Running) {
+            (status.message, status.timestamp) = (pull::with_note(&status.message, *version, state), *timestamp);
+        }
+        Some(bounded(status))
+    }
 }
 
 impl Machine {
@@ -127,6 +156,8 @@ impl Machine {
             unconfirmed: BTreeSet::new(),
             shutdown: Shutdown::default(),
             spared: BTreeSet::new(),
+            pulls: BTreeMap::new(),
+            pulls_changed: false,
         }
     }
 
@@ -150,6 +181,7 @@ impl Machine {
         if let Some(readiness) = &reports.readiness {
             self.executors[executor].readiness = Some(readiness.clone());
             self.dirty.extend(self.tasks.keys());
+            self.pulls_changed = true;
         }
         if let Some(inventory) = reports.inventory {
             for (id, entry) in &mut self.tasks {
@@ -172,6 +204,11 @@ impl Machine {
             entry.holder = Some(executor);
             self.observe(id, status);
         }
+    }
+
+    pub fn pull_state(&mut self, key: PullKey, state: PullState) {
+        self.pulls.entry(key).and_modify(|known| *known = Some(state));
+        self.pulls_changed = true;
     }
 
     /// Starts no more tasks, and stops all but `spared` once the shutdown `is_announced` to the leader. May be repeated.
@@ -203,6 +240,9 @@ impl Machine {
         if std::mem::take(&mut self.overlays_changed) {
             effects.push(Effect::Networks(self.overlays.values().cloned().collect()));
             self.dirty.append(&mut self.awaiting_overlays);
+        }
+        if std::mem::take(&mut self.pulls_changed) {
+            self.follow_pulls(now_ms, &mut effects);
         }
         let may_start = self.lease.take_confirmation(now);
         if may_start {
@@ -238,7 +278,7 @@ impl Machine {
             && let Some(&(_, id)) = self.unconfirmed.first().filter(|(at, _)| *at <= now && self.incoming.is_none())
         {
             self.schedule_report(id, Some(now + REPEAT));
-            if let Some(status) = self.tasks.get(&id).and_then(|entry| entry.status.clone()) {
+            if let Some(status) = self.tasks.get(&id).and_then(Entry::report) {
                 bytes += envelope::encoded_len(&(id, &status));
                 statuses.push((id, status));
             }
@@ -289,6 +329,32 @@ impl Machine {
         stops
     }
 
+    /// Begins and cancels pulls, and notes their states in the tasks that wait for them.
+    fn follow_pulls(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        let mut wanted = BTreeSet::new();
+        for (id, entry) in &mut self.tasks {
+            let mut note = None;
+            if let Some(((key, next), holder)) = entry.next.as_ref().zip(entry.holder) {
+                wanted.insert(*key);
+                let state = self.pulls.entry(*key).or_insert_with(|| {
+                    effects.push(Effect::Pull(holder, *key, next.clone()));
+                    None
+                });
+                note = state.as_ref().map(|state| (key.1, state));
+            }
+            if note != entry.note.as_ref().map(|(version, state, _)| (*version, state)) {
+                // Two reports in one millisecond must differ too.
+                let before = entry.status.as_ref().map_or(0, |status| entry.reported_at(status).0);
+                let timestamp = Timestamp(now_ms.max(before + 1));
+                entry.note = note.map(|(version, state)| (version, state.clone(), timestamp));
+                self.dirty.insert(*id);
+                self.unconfirmed.remove(&(entry.report_at.take().unwrap_or_default(), *id));
+            }
+        }
+        effects.extend(self.pulls.keys().filter(|key| !wanted.contains(key)).copied().map(Effect::CancelPull));
+        self.pulls.retain(|key, _| wanted.contains(key));
+    }
+
     fn replace_set(&mut self, lineage: Lineage, revision: Revision) -> Result<(), OutdatedSet> {
         // Revisions compare only within one lineage: a restore may lower them.
         if self.synced.is_some_and(|(known, newest)| known == lineage && revision < newest) {
@@ -301,9 +367,10 @@ impl Machine {
         self.overlays.clear();
         self.peers.clear();
         (self.routes_changed, self.overlays_changed, self.peers_changed) = (true, true, true);
+        self.pulls_changed = true;
         self.unconfirmed.clear();
         for (id, entry) in &mut self.tasks {
-            (entry.assigned, entry.report_at) = (None, None);
+            (entry.assigned, entry.report_at, entry.next) = (None, None, None);
             self.dirty.insert(*id);
         }
         self.incoming.take().into_iter().flatten().for_each(|record| self.apply(record));
@@ -321,7 +388,14 @@ impl Machine {
             }
             Assignment::TaskRemoved(id) => {
                 self.dirty.insert(id);
-                self.tasks.entry(id).or_default().assigned = None;
+                let entry = self.tasks.entry(id).or_default();
+                entry.assigned = None;
+                self.pulls_changed |= entry.next.take().is_some();
+            }
+            Assignment::Pull { task, next } => {
+                self.pulls_changed = true;
+                let keyed = |next: Box<Task>| Some((next.service_id.zip(next.spec_version)?, next));
+                self.tasks.entry(task).and_modify(|entry| entry.next = next.and_then(keyed));
             }
             Assignment::File(file) => {
                 self.files.insert(file.id, File { data: Arc::new(file.data), is_template: file.is_template });
@@ -429,6 +503,7 @@ impl Machine {
         if (TaskState::Accepted..=TaskState::Rejected).contains(&status.state)
             && entry.status.as_ref().is_none_or(is_news)
         {
+            entry.note.iter_mut().for_each(|note| note.2 = status.timestamp.max(Timestamp(note.2.0 + 1)));
             entry.status = Some(status);
             self.schedule_report(id, None);
         }
@@ -438,7 +513,7 @@ impl Machine {
         let Some(entry) = self.tasks.get(&id) else { return };
         let is_unconfirmed = entry.assigned.as_ref().zip(entry.status.as_ref()).is_some_and(|(stored, own)| {
             !stored.state.is_terminal()
-                && (stored.state < own.state || stored.state == own.state && stored.timestamp != own.timestamp)
+                && (stored.state < own.state || stored.state == own.state && stored.timestamp != entry.reported_at(own))
         });
         self.schedule_report(id, is_unconfirmed.then_some(entry.report_at.unwrap_or_default()));
     }

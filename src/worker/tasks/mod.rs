@@ -19,12 +19,15 @@ mod launch;
 mod lease;
 mod machine;
 mod meters;
+mod pulls;
 pub mod reach;
 mod run;
 mod shutdown;
 mod streams;
 
 pub use lease::LeaseRequest;
+#[cfg(test)]
+pub use machine::PullKey;
 pub use machine::{Effect, Machine};
 pub use meters::METRIC_PREFIXES;
 pub use run::{Connector, TaskManager};

@@ -11,6 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
 use super::meters::Meters;
+use super::pulls::Pulls;
 use super::streams::{StreamOptions, Streams};
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Metrics;
@@ -90,6 +91,7 @@ impl TaskManager {
         let streams = Streams::new(streams, node.manager.clone(), shared.wake.clone(), metrics);
         let runner = Runner {
             streams,
+            pulls: Pulls::default(),
             machine: Machine::new(fields, names),
             executors: executors.into_iter().map(attach).collect(),
             connector,
@@ -170,6 +172,7 @@ impl Shared {
 struct Runner {
     machine: Machine,
     streams: Streams,
+    pulls: Pulls,
     executors: Vec<(Arc<dyn Executor>, Reporter)>,
     connector: Box<dyn Connector>,
     shared: Arc<Shared>,
@@ -211,6 +214,7 @@ impl Runner {
                 return self.executors.iter().for_each(|(executor, _)| executor.detach(detach));
             }
             self.take_reports();
+            self.pulls.take_states().for_each(|(key, state)| self.machine.pull_state(key, state));
             self.follow_shutdown();
             let received = if is_readable { self.receive() } else { Ok(()) };
             self.machine.decide(uptime(), wall_ms()).into_iter().for_each(|effect| self.carry_out(effect));
@@ -292,7 +296,7 @@ impl Runner {
         }
     }
 
-    fn carry_out(&self, effect: Effect) {
+    fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Start(executor, launch) => {
                 self.meters.starts.add(1);
@@ -303,6 +307,10 @@ impl Runner {
             Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
             Effect::Peers(hosts) => self.executors.iter().for_each(|(executor, _)| executor.peers(hosts.as_deref())),
             Effect::Networks(overlays) => self.executors.iter().for_each(|(executor, _)| executor.networks(&overlays)),
+            Effect::Pull(executor, key, task) => {
+                self.pulls.begin(key, self.executors[executor].0.clone(), task, self.shared.wake.clone());
+            }
+            Effect::CancelPull(key) => self.pulls.cancel(key),
         }
     }
 

@@ -23,7 +23,7 @@ impl TaskStatus {
 
     /// The settings of a running task that have no effect on its node, such as `limits are not enforced`.
     pub(crate) fn warnings(&self) -> Option<&str> {
-        self.message
+        super::pull::without_note(&self.message)
             .strip_prefix("started; ")
             .filter(|_| self.state == TaskState::Running)
             .and_then(super::image::without_note)

@@ -312,6 +312,12 @@ pub(crate) enum Assignment {
     ReadUsage {
         request: u64,
     },
+    /// Asks the node to pull the image of the task that will replace `task`, or with `None` no longer. That task has only
+    /// its service, its version and its image. Sent only at feature level 4.
+    Pull {
+        task: ObjectId,
+        next: Option<Box<Task>>,
+    },
 }
 
 /// What the store says of a task.

@@ -8,6 +8,7 @@ use super::fleet::Counts;
 use crate::base::sys::time::{Instant, wall_ms};
 use crate::base::template::NodeFields;
 use crate::base::types::object::{TaskState, TaskStatus};
+use crate::base::types::workload::pull::PullState;
 use crate::base::types::workload::wire::{Assignment, NodeCall};
 use crate::base::types::{Code, ObjectId, Status, Timestamp};
 use crate::transport::client::ClientError;
@@ -137,7 +138,8 @@ impl SimulatedNode {
                 self.count_end(id, counts);
                 counts.held -= usize::from(self.tasks.remove(&id).is_some());
             }
-            Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_) => {}
+            Effect::Pull(_, key, _) => self.machine.pull_state(key, PullState::Pulled),
+            Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_) | Effect::CancelPull(_) => {}
         }
     }
 

@@ -1,0 +1,44 @@
+//! Runs the pulls that precede an update, each on a thread of its own.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::machine::PullKey;
+use crate::base::sys::thread;
+use crate::base::sys::wake::Wake;
+use crate::base::types::object::Task;
+use crate::base::types::workload::pull::PullState;
+use crate::worker::executor::Executor;
+use crate::worker::executor::pool::lock;
+
+/// The latest state of each pull, until it is taken. A pull whose entry is gone gives up.
+#[derive(Default)]
+pub struct Pulls(BTreeMap<PullKey, Arc<Mutex<Option<PullState>>>>);
+
+impl Pulls {
+    /// `wake` is woken when [`Self::take_states`] has something.
+    pub fn begin(&mut self, key: PullKey, executor: Arc<dyn Executor>, task: Box<Task>, wake: Wake) {
+        let latest = self.0.entry(key).insert_entry(Arc::default()).into_mut();
+        let weak = Arc::downgrade(latest);
+        let publish = move |state| {
+            let is_wanted = weak.upgrade().map(|latest| *lock(&latest) = Some(state)).is_some();
+            wake.wake();
+            is_wanted
+        };
+        let run = move || {
+            let result = executor.pull(&task, &|text| publish(PullState::Pulling(text)));
+            publish(result.map_or_else(PullState::Failed, |()| PullState::Pulled));
+        };
+        if let Err(error) = thread::spawn("pull-ahead", run) {
+            *lock(latest) = Some(PullState::Failed(format!("cannot start a thread: {error}")));
+        }
+    }
+
+    pub fn cancel(&mut self, key: PullKey) {
+        self.0.remove(&key);
+    }
+
+    pub fn take_states(&self) -> impl Iterator<Item = (PullKey, PullState)> {
+        self.0.iter().filter_map(|(key, latest)| Some((*key, lock(latest).take()?)))
+    }
+}
