@@ -13,3 +13,4 @@ pub mod roles;
 pub(crate) mod scheduler;
 pub(crate) mod settings;
 pub mod term;
+pub(crate) mod volumes;

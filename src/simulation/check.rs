@@ -18,6 +18,7 @@ mod endings;
 mod routes;
 mod specs;
 mod timers;
+mod volumes;
 
 pub use specs::is_refused;
 
@@ -107,6 +108,13 @@ impl Checker {
                 on_node.filter(|it| (TaskState::Assigned..=TaskState::Running).contains(&it.status.state)),
             );
         }
+    }
+
+    /// After every change of the store, with what runs on the nodes.
+    pub fn assigned(before: &State, state: &State, nodes: &[SimNode]) {
+        let is_assigned = |task: &Task| task.status.state == TaskState::Assigned;
+        let new = changed_tasks(before, state).filter(|(old, task)| is_assigned(task) && !old.is_some_and(is_assigned));
+        new.for_each(|(_, task)| volumes::assigned(state, task, nodes));
     }
 
     /// An executor was told to start a task.
@@ -379,6 +387,18 @@ mod tests {
     fn an_assignment_without_the_resources_that_were_reserved() {
         let (mut world, task) = running(&Spec::replicated("a", 1).generic("gpu", 1));
         forge(&mut world, Task { slot: 2, assigned_generic_resources: Vec::new(), ..task });
+    }
+
+    #[test]
+    #[should_panic(expected = "promise 15: b.1")]
+    fn a_task_that_is_assigned_away_from_its_claimed_volume() {
+        let mut world = World::new(1, 2);
+        world.create(&Spec::replicated("b", 1).in_container().volume("data").label("skep.volumes", "pin"));
+        world.settle();
+        let task = world.tasks("b").remove(0);
+        let status = TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() };
+        let other = world.nodes.iter().map(|node| node.id).find(|id| Some(*id) != task.node_id);
+        forge(&mut world, Task { node_id: other, status, desired_state: TaskState::Shutdown, ..task });
     }
 
     #[test]

@@ -51,7 +51,7 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
     for _ in 0..2 {
         let network = world.state().by_name(Kind::Network, pick(world, &NETWORKS)).map(|stored| stored.object.id());
         let network = network.filter(|id| spec.0.task.networks.iter().all(|it| it.target != *id));
-        spec = match world.random.below(16) {
+        spec = match world.random.below(20) {
             0 => spec.memory(pick(world, &[GIB, 3 * GIB])),
             1 => spec.constraint("node.labels.disk==ssd"),
             2 => spec.placement(|placement| placement.max_replicas = 1),
@@ -63,6 +63,12 @@ fn random_spec(world: &mut World, name: &str) -> Spec {
             11 => spec.cpus(pick(world, &[1, 3])),
             12 => spec.generic(pick(world, &["gpu", "licence"]), pick(world, &[1, 2])),
             13 => spec.label("skep.disconnect.wait", "10s"),
+            14 | 15 if spec.0.task.container().is_some_and(|it| it.mounts.is_empty()) => {
+                let volume = pick(world, &["shared", &format!("{name}-{{{{.Task.Slot}}}}")]).to_owned();
+                let spec = spec.volume(&volume);
+                if world.random.below(3) == 0 { spec } else { spec.label("skep.volumes", "pin") }
+            }
+            16 | 17 => spec.container(|it| it.image = pick(world, &["one", "two", "two", "missing"]).to_owned()),
             _ => spec,
         };
     }
@@ -187,6 +193,8 @@ fn explore(seed: u64) {
     };
     world.try_write(history).unwrap();
     (1..=NODES as usize).for_each(|number| world.equip(number));
+    // The last node keeps an older version.
+    (1..NODES as usize).for_each(|number| world.change_node(number, |node| node.description.state_feature_level()));
     world.create_secret("key");
     NETWORKS.into_iter().for_each(|name| renew_network(&mut world, name));
     world.trouble = pick(&mut world, &[0, 5, 20]);

@@ -93,6 +93,12 @@ impl Spec {
         self.container(|container| container.env.push(entry.to_owned()))
     }
 
+    pub fn volume(self, name: &str) -> Self {
+        let (kind, source, target) = (MountKind::Volume(VolumeOptions::default()), name.to_owned(), format!("/{name}"));
+        let mount = Mount { kind, source, target, read_only: false, consistency: MountConsistency::Default };
+        self.container(|container| container.mounts.push(mount))
+    }
+
     pub fn secret(self, name: &str) -> Self {
         let target = Some(FileTarget { name: "key".to_owned(), mode: 0o444, ..FileTarget::default() });
         let secret = SecretReference { secret_name: name.to_owned(), target, ..SecretReference::default() };

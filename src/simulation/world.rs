@@ -336,6 +336,7 @@ impl World {
         let apply::Effect::Outcome(outcome) = self.leader.apply(&entry).unwrap() else { panic!("it is a change") };
         self.follower_backlog.push_back(entry);
         self.checker.committed(self.now_ms, &before, &self.state());
+        Checker::assigned(&before, &self.state(), &self.nodes);
         outcome
     }
 

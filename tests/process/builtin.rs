@@ -159,6 +159,10 @@ fn a_container_sees_the_same_as_on_docker() {
             "ulimit -n; ulimit -Hn",
         ),
         (
+            "--shm-size 3M --device /dev/loop0:/dev/own:r".to_owned(),
+            "head -c0 /dev/own; echo $?; (true >/dev/own) 2>&1; echo $?",
+        ),
+        (
             "--hostname own --host db:10.1.2.3 --dns 10.9.9.9 --dns-search test --dns-option ndots:2".to_owned(),
             "hostname; grep db /etc/hosts; grep '^[a-z]' /etc/resolv.conf | sort",
         ),
@@ -271,6 +275,60 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
     let all = site.tasks("web");
     site.run("service rm web").ok();
     site.await_clean(&all);
+}
+
+fn has_every_capability() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let bounds = status.lines().find_map(|line| line.strip_prefix("CapBnd:")).unwrap();
+    (u64::from_str_radix(bounds.trim(), 16).unwrap() + 1).is_power_of_two()
+}
+
+#[test]
+fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors() {
+    let Some(mut site) = Site::start() else { return };
+    site.add_engine_node();
+    let (dir, node) = (site.host.path(), &site.swarm.managers[0]);
+    for (name, port) in [("m1", 8081), ("m2", 8082)] {
+        // Docker 20.10 starts no privileged container on a machine that withholds a capability from root.
+        let is_privileged = name == "m1" || has_every_capability();
+        let placed =
+            format!("image: {IMAGE}, deploy: {{placement: {{constraints: [node.hostname=={name}]}}}}, init: true");
+        let file = format!(
+            "services:
+               db: {{{placed}, command: httpd -f -h /www, volumes: ['data:/www'], ports: ['127.0.0.1:{port}:80'],
+                    devices: [/dev/loop0], tmpfs: ['/t:mode=700'], security_opt: [no-new-privileges]}}
+               root: {{{placed}, command: sleep 1000, privileged: {is_privileged}, depends_on: [db]}}\nvolumes: {{data: }}"
+        );
+        std::fs::write(dir.join("compose.yaml"), file).unwrap();
+        let deploy = || site.run(&format!("stack deploy --compose -c {}/compose.yaml {name}", dir.display()));
+        let inside = |service: &str, script: &str| run_on(node, &format!("exec {name}_{service}.1 sh -c '{script}'"));
+        let remove = || site.run(&format!("stack rm --detach=false {name}")).ok();
+        deploy().ok();
+        inside("db", "echo kept >/www/index.html && head -c0 /dev/loop0 && grep NoNewPrivs.*1 /proc/self/status").ok();
+        assert_ne!(inside("db", "mknod /dev/other b 7 1 && head -c0 /dev/other").code, Some(0));
+        let as_root = "head -c0 /dev/loop1 && mount -t tmpfs t /www && echo 1 >/proc/sys/net/ipv4/ip_forward";
+        assert_eq!(inside("root", as_root).code == Some(0), is_privileged);
+        remove();
+        deploy().ok();
+        assert_eq!(
+            eventually("the slot has a name", || Some(inside("root", "wget -qO- db.1"))
+                .filter(|it| it.code == Some(0)))
+            .ok(),
+            "kept"
+        );
+        let connects = |address| site.host.inside(|| TcpStream::connect((address, port)).is_ok());
+        assert_eq!(["127.0.0.1", ADDRESS].map(connects), [true, false]);
+        let listed = site.run("--json volume ls").json();
+        assert!(listed[0]["node"] == name && listed[0]["size_bytes"].as_u64() > Some(0), "{listed}");
+        remove();
+        eventually("the volume is deleted", || {
+            (site.run(&format!("volume rm --yes {name}_data")).code == Some(0)).then_some(())
+        });
+    }
+    assert!(!node.dir.join("volumes/m1_data").exists() && !site.host.docker("volume ls -q").contains("m2_data"));
+    site.run(&format!("service create -d --name stick --device /dev/absent {IMAGE}")).ok();
+    let why = || site.run("service why stick").ok();
+    eventually("why names the device", || why().contains("2 lack the device /dev/absent").then_some(()));
 }
 
 #[test]

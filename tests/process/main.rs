@@ -65,6 +65,7 @@ mod swarm;
 mod tokens;
 mod tools;
 mod updates;
+mod volumes;
 mod watch;
 mod web;
 mod workers;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::object::{
-    ContainerSpec, Driver, MountKind, Node, NodeState, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec,
+    ContainerSpec, Driver, Mount, MountKind, Node, NodeState, Protocol, Runtime, Service, ServiceMode, Task, TaskSpec,
     TaskState,
 };
 use super::{NodeId, ObjectId};
@@ -15,6 +15,7 @@ use super::{NodeId, ObjectId};
 pub(crate) mod addresses;
 pub(crate) mod capabilities;
 pub(crate) mod change;
+pub(crate) mod devices;
 pub(crate) mod docker_socket;
 pub(crate) mod image;
 pub(crate) mod log_details;
@@ -25,6 +26,7 @@ pub(crate) mod pull;
 pub(crate) mod pushed;
 pub(crate) mod status;
 pub(crate) mod stream;
+pub(crate) mod volumes;
 pub(crate) mod wire;
 
 /// The image that means: run the command as a process on the node.
@@ -70,12 +72,16 @@ impl ContainerSpec {
 
     /// Whether it mounts a named volume whose data lies on its node.
     pub(crate) fn has_local_volume(&self) -> bool {
+        self.local_volumes().next().is_some()
+    }
+
+    pub(crate) fn local_volumes(&self) -> impl Iterator<Item = &Mount> {
         let is_remote = |driver: &Driver| {
             let kind = driver.options.get("type").map_or("", String::as_str);
             !matches!(driver.name.as_str(), "" | "local") || matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3" | "ceph")
         };
-        self.mounts.iter().filter(|mount| !mount.source.is_empty()).any(
-            |mount| matches!(&mount.kind, MountKind::Volume(volume) if !volume.driver.as_ref().is_some_and(is_remote)),
+        self.mounts.iter().filter(|mount| !mount.source.is_empty()).filter(
+            move |mount| matches!(&mount.kind, MountKind::Volume(volume) if !volume.driver.as_ref().is_some_and(is_remote)),
         )
     }
 }

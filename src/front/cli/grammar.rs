@@ -31,6 +31,7 @@ use super::workload::reach::forward::ForwardArgs;
 use super::workload::reach::top::TopArgs;
 use super::workload::service::{ServiceCommand, TaskCommand};
 use super::workload::stack::StackCommand;
+use super::workload::volume::VolumeCommand;
 
 /// Docker Swarm mode in one binary: run services across a group of machines
 #[derive(Clone, Debug, Parser)]
@@ -101,6 +102,9 @@ pub enum Command {
     /// Manage the images that the swarm holds without a registry
     #[command(subcommand)]
     Image(ImageCommand),
+    /// Manage the volumes that are pinned to nodes
+    #[command(subcommand)]
+    Volume(VolumeCommand),
     /// Manage overlay networks
     #[command(subcommand)]
     Network(NetworkCommand),

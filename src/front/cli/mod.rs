@@ -31,7 +31,7 @@
 //! |---|---|
 //! | `common` | what the commands share |
 //! | `daemon` | `run`, `shim`, `shutdown`, `install` |
-//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `exec`, `port-forward`, `top` |
+//! | `workload` | `service`, `task`, `network`, `stack`, `image`, `volume`, `exec`, `port-forward`, `top` |
 //! | `recovery` | `backup`, `recover`, `wal`, `snapshot`, `doctor`, `debug` |
 //! | `swarm` | `status`, `node`, `cluster`, `token`, `ca`, `raft`, `secret` and the other stored objects |
 //! | `bench` | `bench` |
@@ -124,6 +124,7 @@ fn dispatch(Cli { common, command }: &Cli) -> Result<Exit, CommandError> {
         Command::PortForward(args) => connected(&|context| workload::reach::forward::run(context, args)),
         Command::Top(args) => connected(&|context| workload::reach::top::run(context, args)),
         Command::Image(command) => workload::image::image(common, command, output()),
+        Command::Volume(command) => connected(&|context| workload::volume::volume(context, command)),
         Command::DialStdio => daemon::dial_stdio::run(common),
         Command::Run(args) => daemon::start::run_node(common, args),
         Command::Shim(args) => daemon::shim::run(common, args),

@@ -9,6 +9,7 @@ use super::{DataSpec, NAMESPACE_LABEL, Stack};
 use crate::base::types::api::{Filter, Write};
 use crate::base::types::object::{ConfigSpec, SecretSpec};
 use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::workload::{Convergence, ServiceSummary};
 use crate::base::types::{Code, Kind, Object, ObjectId};
 use crate::transport::client::{Client, ClientError, Written};
 
@@ -24,7 +25,11 @@ impl Swarm<'_> {
     pub fn plan_deploy(&mut self, stack: &Stack, prune: bool, warnings: &mut Warnings) -> Result<Plan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
+        let is_failed =
+            |it: &&ServiceSummary| it.service.spec.mode.is_job() && matches!(it.tasks, Convergence::Failed { .. });
         let existing = Existing {
+            failed_jobs: services.iter().filter(is_failed).map(|summary| summary.service.id).collect(),
+            here: self.client.hello().node_id,
             services: services.into_iter().map(|summary| summary.service).collect(),
             networks: self.client.networks(&all, false, self.timeout)?,
             data: self.stored_data(stack)?,

@@ -11,11 +11,12 @@ use serde_json::json;
 use super::node::{Map, Node, Value, Warnings};
 use super::variables::Variables;
 use super::yaml::{MAX_EXPANDED_BYTES, MAX_VALUES};
-use super::{Files, check_service_count, fields};
+use super::{Dialect, Files, check_service_count, fields};
 use crate::base::types::Status;
 use crate::base::types::object::PortConfig;
 use crate::front::syntax::mounts::PROPAGATIONS;
 use crate::front::syntax::ports;
+use crate::front::syntax::values::choice;
 use crate::manager::settings::limits::MAX_PORTS;
 
 pub struct Expander<'a> {
@@ -25,12 +26,14 @@ pub struct Expander<'a> {
     pub files: &'a dyn Files,
     pub warnings: &'a mut Warnings,
     pub env_files: &'a mut EnvFiles,
+    pub dialect: Dialect,
 }
 
 /// The files that services have named in `env_file`.
 #[derive(Default)]
 pub struct EnvFiles {
-    read: BTreeMap<PathBuf, Vec<String>>,
+    /// By their paths, and whether they have Compose's format.
+    read: BTreeMap<(PathBuf, bool), Vec<String>>,
     /// The variables of all uses, those that others override included.
     used: Size,
 }
@@ -42,12 +45,10 @@ impl Expander<'_> {
         let mut size = Size::default();
         for service in entries(root, "services") {
             self.service(service)?;
-            size.add(service);
-            if size.values > MAX_VALUES || size.bytes > MAX_EXPANDED_BYTES {
-                let limits = format!("{MAX_VALUES} values or {} MiB of text", MAX_EXPANDED_BYTES >> 20);
-                let error = service.error(format!("in long form, the services have more than {limits}"));
-                return Err(error.with_hint("use smaller port ranges and env files, or several stacks"));
-            }
+            size.add_service(service)?;
+        }
+        if self.dialect == Dialect::Compose {
+            rewrite(root, &["include"], |node| each(node, |item| self.include(item)))?;
         }
         for section in ["networks", "volumes", "secrets", "configs"] {
             for object in entries(root, section) {
@@ -79,11 +80,39 @@ impl Expander<'_> {
         for network in entries(service, "networks") {
             rewrite(network, &["driver_opts"], |node| self.pairs(node))?;
         }
-        rewrite(service, &["ports"], port_list)?;
+        rewrite(service, &["ports"], |node| port_list(node, self.dialect))?;
+        if self.dialect == Dialect::Compose {
+            self.compose_keys(service)?;
+        }
         rewrite(service, &["volumes"], |node| each(node, |item| self.volume(item)))?;
         rewrite(service, &["secrets"], |node| each(node, |item| Ok(as_map(item, "source"))))?;
         rewrite(service, &["configs"], |node| each(node, |item| Ok(as_map(item, "source"))))?;
         self.environment(service)
+    }
+
+    fn compose_keys(&mut self, service: &mut Node) -> Result<(), Status> {
+        rewrite(service, &["depends_on"], networks)?;
+        for dependency in entries(service, "depends_on").filter(|node| node.is_null()) {
+            *dependency = dependency.with_map([("condition", dependency.with_text("service_started"))]);
+        }
+        rewrite(service, &["tmpfs"], |node| Ok(as_list(node)))?;
+        rewrite(service, &["extends"], |node| Ok(as_map(node, "service")))?;
+        rewrite(service, &["extends", "file"], |node| self.path(node))?;
+        let option = |item: &Node| match item.text()?.split_once([':', '=']) {
+            Some(("seccomp", file)) if !["unconfined", "builtin"].contains(&file.trim()) => {
+                Ok(item.with_text(format!("seccomp={}", self.path(&item.with_text(file))?.text()?)))
+            }
+            _ => Ok(item.clone()),
+        };
+        rewrite(service, &["security_opt"], |node| each(node, option))
+    }
+
+    fn include(&self, item: &Node) -> Result<Node, Status> {
+        let mut item = as_map(item, "path");
+        for key in ["path", "env_file"] {
+            rewrite(&mut item, &[key], |node| each(&as_list(node), |path| self.path(path)))?;
+        }
+        rewrite(&mut item, &["project_directory"], |node| self.path(node)).map(|()| item)
     }
 
     /// A mapping of strings, from a mapping or from a list of `KEY=VALUE`. A key alone has the value null.
@@ -134,7 +163,8 @@ impl Expander<'_> {
         let own = keys.remove("environment").filter(|node| !node.is_null());
         variables.extend(own.as_ref().map(Node::map).transpose()?.cloned().unwrap_or_default());
         for (name, node) in &mut variables {
-            if let Some(value) = self.variables.get(name).filter(|_| node.is_null() || node.text().ok() == Some("")) {
+            let is_open = node.is_null() || self.dialect == Dialect::Stack && node.text().ok() == Some("");
+            if let Some(value) = self.variables.get(name).filter(|_| is_open) {
                 *node = node.with_text(value);
             } else if node.is_null() {
                 // Any other text may be a value that has lost its `=`.
@@ -151,12 +181,17 @@ impl Expander<'_> {
     fn env_files(&mut self, items: &[Node]) -> Result<Map, Status> {
         let (mut variables, mut seen) = (Map::new(), BTreeSet::new());
         for item in items.iter().rev() {
+            let mut format = self.dialect;
             let (path, is_required) = fields::read(&as_map(item, "path"), |fields| {
+                if format == Dialect::Compose {
+                    format = fields.parse("format", |text| choice(text, &[("raw", Dialect::Stack)]))?.unwrap_or(format);
+                }
                 Ok((self.path(fields.require("path")?)?, fields.get("required").map_or(Ok(true), Node::boolean)?))
             })?;
             let path = PathBuf::from(path.text()?);
             if (is_required || self.files.exists(&path)) && seen.insert(path.clone()) {
-                for (name, node) in self.env_file(item, path)?.iter().rev().map(|variable| pair(item, variable)) {
+                for (name, node) in self.env_file(item, path, format)?.iter().rev().map(|variable| pair(item, variable))
+                {
                     variables.entry(name).or_insert(node);
                 }
             }
@@ -165,12 +200,17 @@ impl Expander<'_> {
     }
 
     /// Reads each file once, and counts each use.
-    fn env_file(&mut self, item: &Node, path: PathBuf) -> Result<&[String], Status> {
-        let variables = match self.env_files.read.entry(path) {
+    fn env_file(&mut self, item: &Node, path: PathBuf, format: Dialect) -> Result<&[String], Status> {
+        let variables = match self.env_files.read.entry((path, format == Dialect::Compose)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let mut warnings = Vec::new();
-                let variables = self.files.env_file(entry.key(), &mut warnings);
+                let variables = match entry.key() {
+                    (path, true) => {
+                        self.files.source(path).and_then(|it| self.variables.of_env_file(&it, self.warnings))
+                    }
+                    (path, false) => self.files.env_file(path, &mut warnings),
+                };
                 warnings.into_iter().for_each(|warning| self.warnings.push(warning));
                 entry.insert(variables.map_err(|status| item.error(status.message).with_hint(status.hint))?)
             }
@@ -195,6 +235,12 @@ impl Expander<'_> {
         let mut volume = if is_long { item.clone() } else { short_volume(item, self.warnings)? };
         if volume.get("type").is_some_and(|kind| kind.text().ok() == Some("bind")) {
             rewrite(&mut volume, &["source"], |source| self.path(source))?;
+            // As `docker run -v` does.
+            if let (false, Dialect::Compose, Value::Map(keys)) = (is_long, self.dialect, &mut volume.value) {
+                let mut options = keys.get("bind").map(Node::map).transpose()?.cloned().unwrap_or_default();
+                options.insert("create_host_path".to_owned(), item.with_plain(true));
+                keys.insert("bind".to_owned(), item.with_map(options));
+            }
         }
         Ok(volume)
     }
@@ -223,12 +269,22 @@ impl Expander<'_> {
 }
 
 #[derive(Default)]
-struct Size {
+pub struct Size {
     values: usize,
     bytes: usize,
 }
 
 impl Size {
+    pub fn add_service(&mut self, service: &Node) -> Result<(), Status> {
+        self.add(service);
+        if self.values <= MAX_VALUES && self.bytes <= MAX_EXPANDED_BYTES {
+            return Ok(());
+        }
+        let limits = format!("{MAX_VALUES} values or {} MiB of text", MAX_EXPANDED_BYTES >> 20);
+        let error = service.error(format!("in long form, the services have more than {limits}"));
+        Err(error.with_hint("use smaller port ranges and env files, or several stacks"))
+    }
+
     fn add(&mut self, node: &Node) {
         self.values += 1;
         match &node.value {
@@ -244,7 +300,7 @@ impl Size {
 }
 
 /// The values of the mapping `key` of `node`.
-fn entries<'a>(node: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mut Node> + use<'a> {
+pub fn entries<'a>(node: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mut Node> + use<'a> {
     let map = match child(node, key) {
         Some(Node { value: Value::Map(map), .. }) => Some(map),
         _ => None,
@@ -326,6 +382,7 @@ fn hosts(node: &Node) -> Result<Node, Status> {
     Ok(node.with(Value::List(hosts.into_iter().map(|(text, at)| at.with_text(text)).collect())))
 }
 
+/// Also for `depends_on`.
 fn networks(node: &Node) -> Result<Node, Status> {
     let Value::List(items) = &node.value else { return Ok(node.clone()) };
     let entries = items.iter().map(|item| Ok((item.text()?, item.with(Value::Null))));
@@ -333,7 +390,7 @@ fn networks(node: &Node) -> Result<Node, Status> {
 }
 
 /// One entry for each port of a range.
-fn port_list(node: &Node) -> Result<Node, Status> {
+fn port_list(node: &Node, dialect: Dialect) -> Result<Node, Status> {
     let mut expanded = Vec::new();
     for item in node.list()? {
         refuse_split_short_form(item, "8080:80", |key| {
@@ -343,11 +400,19 @@ fn port_list(node: &Node) -> Result<Node, Status> {
             expanded.push(item.clone());
             continue;
         }
-        let ports = item.parse(|text| ports::parse(text.strip_prefix("0.0.0.0:").unwrap_or(text)))?;
+        let text = item.text()?;
+        let address = text.rmatch_indices(':').nth(1).map(|(at, _)| (&text[..at], &text[at + 1..]));
+        let (address, rest) = match address {
+            Some((address, rest)) if dialect == Dialect::Compose || address == "0.0.0.0" => (address, rest),
+            Some(_) => return Err(item.error(WITHOUT_ADDRESS).with_hint(WITH_COMPOSE)),
+            None => ("", text),
+        };
+        let ports = ports::parse(rest).map_err(|why| item.error(why))?;
+        let address = Some(address.trim_matches(['[', ']'])).filter(|it| !["", "0.0.0.0"].contains(it));
         if expanded.len() + ports.count() > MAX_PORTS {
             return Err(item.error(format!("a service publishes at most {MAX_PORTS} ports")));
         }
-        expanded.extend(ports.iter().map(|port| long_port(item, &port)));
+        expanded.extend(ports.iter().map(|port| long_port(item, &port, address)));
     }
     Ok(node.with(Value::List(expanded)))
 }
@@ -362,7 +427,7 @@ fn refuse_split_short_form(item: &Node, example: &str, is_short: impl Fn(&str) -
     }
 }
 
-fn long_port(at: &Node, port: &PortConfig) -> Node {
+fn long_port(at: &Node, port: &PortConfig, address: Option<&str>) -> Node {
     let word = |value: serde_json::Value| at.with_text(value.as_str().unwrap_or_default());
     let published = (port.published_port != 0).then(|| ("published", at.with_plain(port.published_port)));
     let keys = [
@@ -370,7 +435,7 @@ fn long_port(at: &Node, port: &PortConfig) -> Node {
         ("protocol", word(json!(port.protocol))),
         ("mode", word(json!(port.publish_mode))),
     ];
-    at.with_map(keys.into_iter().chain(published))
+    at.with_map(keys.into_iter().chain(published).chain(address.map(|address| ("host_ip", at.with_text(address)))))
 }
 
 /// `[SOURCE:]TARGET[:OPTION,...]`. The source is a path if it begins with `/`, `.` or `~`, and else a volume.
@@ -406,5 +471,7 @@ fn short_volume(item: &Node, warnings: &mut Warnings) -> Result<Node, Status> {
     Ok(item.with_map(keys))
 }
 
+pub const WITHOUT_ADDRESS: &str = "a port is published on each node's own address; leave out the IP address";
+pub const WITH_COMPOSE: &str = "it works with --compose";
 const MAX_ENV_FILE_VARIABLES: usize = 4 * MAX_VALUES;
 const MAX_ENV_FILE_BYTES: usize = 4 * MAX_EXPANDED_BYTES;

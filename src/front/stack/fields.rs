@@ -22,6 +22,11 @@ pub fn read<'a, T>(node: &'a Node, read: impl FnOnce(&mut Fields<'a>) -> Result<
     Ok(result)
 }
 
+/// As [`read`], for a mapping whose keys another reader checks.
+pub fn read_some<'a, T>(node: &'a Node, read: impl FnOnce(&mut Fields<'a>) -> Result<T, Status>) -> Result<T, Status> {
+    read(&mut Fields { node, known: Vec::new() })
+}
+
 impl<'a> Fields<'a> {
     /// The value of `key`, unless it is absent or null.
     pub fn get(&mut self, key: &'static str) -> Option<&'a Node> {
@@ -105,8 +110,12 @@ impl<'a> Fields<'a> {
 
     /// Accepts `keys`, and warns of those that are there.
     pub fn ignore(&mut self, keys: &[&'static str], warnings: &mut Warnings) {
+        self.ignore_because(keys, "has no effect in a stack", warnings);
+    }
+
+    pub fn ignore_because(&mut self, keys: &[&'static str], warning: &str, warnings: &mut Warnings) {
         for node in keys.iter().filter_map(|key| self.get(key)) {
-            warnings.add(&node.location, "has no effect in a stack");
+            warnings.add(&node.location, warning);
         }
     }
 

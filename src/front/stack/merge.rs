@@ -2,10 +2,16 @@
 //!
 //! Mappings are merged key by key, lists are joined, and a later single value wins. [`Rule`] has the exceptions.
 
+use super::Dialect;
 use super::node::{Node, Value, Warnings};
 
-pub fn merge(base: &mut Node, later: Node, warnings: &mut Warnings) {
-    merge_at(&[], base, later, warnings);
+pub fn merge(base: &mut Node, later: Node, dialect: Dialect, warnings: &mut Warnings) {
+    merge_at(&[], base, later, dialect, warnings);
+}
+
+/// Merges a service into the one that it extends.
+pub fn extend(base: &mut Node, own: Node, warnings: &mut Warnings) {
+    merge_at(&["services", ""], base, own, Dialect::Compose, warnings);
 }
 
 enum Rule {
@@ -15,8 +21,18 @@ enum Rule {
     ReplaceItems(fn(&Node) -> String),
 }
 
-fn rule(path: &[&str], base: &Node, later: &Node) -> Rule {
+fn rule(path: &[&str], base: &Node, later: &Node, dialect: Dialect) -> Rule {
+    let is_compose = dialect == Dialect::Compose;
     match path {
+        [_, _] if is_compose => Rule::Merge,
+        ["services", _, "ports"] if is_compose => Rule::ReplaceItems(|port| {
+            format!("{} {} {}", port_identity(port), text(port, "target"), text(port, "host_ip"))
+        }),
+        ["services", _, "cap_add" | "cap_drop" | "dns" | "dns_search" | "dns_opt" | "security_opt" | "profiles"]
+            if is_compose =>
+        {
+            Rule::ReplaceItems(|item| item.text().unwrap_or_default().to_owned())
+        }
         ["networks" | "volumes" | "secrets" | "configs", _] => Rule::Replace,
         ["services", _, rest @ ..] => match rest {
             ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits", _] | ["networks", _, "aliases"] => {
@@ -32,8 +48,8 @@ fn rule(path: &[&str], base: &Node, later: &Node) -> Rule {
     }
 }
 
-fn merge_at(path: &[&str], base: &mut Node, later: Node, warnings: &mut Warnings) {
-    let rule = rule(path, base, &later);
+fn merge_at(path: &[&str], base: &mut Node, later: Node, dialect: Dialect, warnings: &mut Warnings) {
+    let rule = rule(path, base, &later, dialect);
     let is_joined = !matches!(rule, Rule::Replace) && matches!(later.value, Value::List(_));
     // An entry of `environment` or `networks` needs no value.
     let needs_value = matches!(path, ["services", _, _, ..]) && !matches!(path, [_, _, "environment" | "networks", _]);
@@ -45,7 +61,7 @@ fn merge_at(path: &[&str], base: &mut Node, later: Node, warnings: &mut Warnings
         (Rule::Merge, Value::Map(map), Value::Map(entries)) => {
             for (key, node) in entries {
                 match map.get_mut(&key) {
-                    Some(earlier) => merge_at(&[path, &[key.as_str()]].concat(), earlier, node, warnings),
+                    Some(earlier) => merge_at(&[path, &[key.as_str()]].concat(), earlier, node, dialect, warnings),
                     None => drop(map.insert(key, node)),
                 }
             }
@@ -58,7 +74,7 @@ fn merge_at(path: &[&str], base: &mut Node, later: Node, warnings: &mut Warnings
             items.sort_by_cached_key(identity);
         }
         (_, earlier, value) => {
-            if is_empty(&value) && !is_empty(earlier) {
+            if is_empty(&value) && !is_empty(earlier) && dialect == Dialect::Stack {
                 warnings.add(&later.location, "this replaces the value of an earlier file, which docker may keep");
             }
             *base = Node { location: later.location, value };

@@ -1,7 +1,8 @@
 //! Stacks: from Compose files to services, networks, secrets and configs.
 //!
 //! A file means what it means to `docker stack deploy`, and objects get the same names and labels, so the two tools can take
-//! turns on one stack. The swarm itself knows no stacks.
+//! turns on one stack. The swarm itself knows no stacks. In [`Dialect::Compose`] a file means what it means to
+//! `docker compose` instead.
 //!
 //! ```text
 //! each file:  yaml -> variables -> expand     all files:  merge -> convert     with the swarm:  plan -> deploy
@@ -20,6 +21,7 @@ mod convert;
 mod deploy;
 mod expand;
 mod fields;
+mod load;
 mod merge;
 mod node;
 mod plan;
@@ -43,6 +45,8 @@ use crate::base::types::{Code, Kind, Status};
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 /// The label that holds a service's image as the file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+const EXTENSION: &str = "x-skep";
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 const MAX_SERVICES: usize = 1000;
 /// A stack file or `.env` file is smaller than this.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
@@ -65,11 +69,31 @@ pub struct Input {
     pub profiles: Vec<String>,
     /// The absolute directory at which relative paths begin.
     pub directory: PathBuf,
+    /// The stack's name, if the command has one.
+    pub name: Option<String>,
+    /// A file may ask for Compose's itself.
+    pub dialect: Dialect,
+}
+
+/// Whose reading of a file applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    Stack,
+    Compose,
+}
+
+/// What a service waits for in another before a deploy writes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    Started,
+    Healthy,
+    Completed,
 }
 
 /// Reads the files that a stack file names.
 pub trait Files {
     fn exists(&self, path: &Path) -> bool;
+    fn source(&self, path: &Path) -> Result<Source, Status>;
     /// The `NAME=VALUE` lines of a service's `env_file`.
     fn env_file(&self, path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, Status>;
     /// The bytes of a file, if they are fewer than `limit`.
@@ -82,6 +106,9 @@ pub struct Project {
     variables: Variables,
     /// The keys of the services that were left out.
     inactive: BTreeSet<String>,
+    dialect: Dialect,
+    /// Compose's name for a project that has none.
+    default_name: Option<String>,
 }
 
 /// What a stack should consist of. Objects refer to each other by name.
@@ -126,27 +153,35 @@ struct ServiceDefinition {
     spec: ServiceSpec,
     /// The name of each network in `spec.task.networks`.
     networks: Vec<String>,
+    /// By the names of other services.
+    after: BTreeMap<String, Condition>,
+    /// Another service waits for its completion.
+    is_awaited_job: bool,
+    /// Unless it has constraints, it stays on the node of its first deploy.
+    needs_one_machine: bool,
 }
 
 impl Project {
     pub fn load(input: Input, files: &dyn Files, warnings: &mut Warnings) -> Result<Self, Status> {
-        let mut variables = Variables::new(input.environment);
+        let parsed = input.files.iter().map(|source| yaml::parse(&source.name, &source.text, warnings));
+        let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
+        let asks_for_compose = parsed.iter().map(asks_for_compose).collect::<Result<Vec<_>, _>>()?.contains(&true);
+        let dialect = if asks_for_compose { Dialect::Compose } else { input.dialect };
+        let mut variables = Variables::new(input.environment, dialect);
         input.env_files.iter().try_for_each(|source| variables.read_dotenv(source, warnings))?;
-        let (mut merged, env_files) = (None, &mut expand::EnvFiles::default());
-        for source in &input.files {
-            let parsed = yaml::parse(&source.name, &source.text, warnings)?;
-            // Extensions have served as anchors by now. A variable that only they use need not be set.
-            let sections = parsed.map()?.iter().filter(|(key, _)| !key.starts_with("x-"));
-            let mut root = parsed.with_map(sections.map(|(key, node)| (key, node.clone())));
-            variables.interpolate(&mut root, warnings)?;
-            let mut expander =
-                expand::Expander { directory: &input.directory, variables: &variables, files, warnings, env_files };
-            expander.file(&mut root)?;
-            match &mut merged {
-                Some(base) => merge::merge(base, root, warnings),
-                None => merged = Some(root),
+        let mut loader = load::Loader::new(files, dialect, warnings);
+        let mut default_name = None;
+        if dialect == Dialect::Compose {
+            if input.env_files.is_empty() {
+                loader.read_dotenv(&input.directory, &mut variables)?;
             }
+            let written =
+                parsed.iter().rev().find_map(|file| file.get("name")?.text().ok().filter(|it| !it.contains('$')));
+            let name = variables.get(PROJECT_NAME).or(written).map(str::to_owned);
+            default_name = name.or_else(|| project_name(&input.directory));
+            input.name.iter().chain(&default_name).take(1).for_each(|name| variables.set_default(PROJECT_NAME, name));
         }
+        let merged = loader.merged(&parsed, &input.directory, &mut variables, 0)?;
         let mut root = merged.ok_or_else(|| Status::new(Code::InvalidArgument, "no stack file is given"))?;
         let mut profiles: Vec<&str> = input.profiles.iter().map(String::as_str).collect();
         for profile in profiles.iter().filter(|profile| !["*", ""].contains(profile) && !has_profile(&root, profile)) {
@@ -156,12 +191,16 @@ impl Project {
             profiles.extend(variables.get("COMPOSE_PROFILES").unwrap_or_default().split(',').map(str::trim));
         }
         let inactive = remove_inactive(&mut root, &profiles)?;
-        Ok(Self { root, variables, inactive })
+        if let (Dialect::Compose, marker, Value::Map(sections)) = (dialect, root.with_plain(true), &mut root.value) {
+            // So that the printed file means the same.
+            sections.insert(EXTENSION.to_owned(), marker.with_map([("compose", marker.clone())]));
+        }
+        Ok(Self { root, variables, inactive, dialect, default_name })
     }
 
-    /// The top-level `name`.
+    /// The top-level `name`, or Compose's default.
     pub fn name(&self) -> Result<Option<&str>, Status> {
-        self.root.get("name").map(Node::text).transpose()
+        Ok(self.root.get("name").map(Node::text).transpose()?.or(self.default_name.as_deref()))
     }
 
     /// Checks the tree as [`Self::stack`] does, except that the data of secrets and configs is not read.
@@ -187,6 +226,19 @@ impl Stack {
     pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {
         self.services.iter_mut().map(|service| &mut service.spec)
     }
+}
+
+/// `x-skep: {compose: true}`.
+fn asks_for_compose(file: &Node) -> Result<bool, Status> {
+    // Any other value may be a user's own, from before this key had a meaning.
+    file.get(EXTENSION).and_then(|extension| extension.get("compose")).map_or(Ok(false), Node::boolean)
+}
+
+/// As Compose derives it from the project's directory.
+fn project_name(directory: &Path) -> Option<String> {
+    let mut name = directory.file_name()?.to_string_lossy().to_lowercase();
+    name.retain(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    Some(name.trim_start_matches(['-', '_']).to_owned()).filter(|name| !name.is_empty())
 }
 
 fn check_service_count<'a>(mut services: impl Iterator<Item = &'a Node>) -> Result<(), Status> {

@@ -13,11 +13,12 @@ use serde_json::{Value, json};
 
 use super::node::Warnings;
 use super::{
-    DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack, ports,
+    Condition, DataDefinition, DataSpec, IMAGE_LABEL, NAMESPACE_LABEL, NetworkDefinition, ServiceDefinition, Stack,
+    ports,
 };
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
 use crate::base::types::workload::image;
-use crate::base::types::{Code, Kind, ObjectId, Status};
+use crate::base::types::{Code, Kind, NodeId, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::settings::TaskTemplate;
 
@@ -27,6 +28,10 @@ pub(super) struct Existing {
     pub services: Vec<Service>,
     pub networks: Vec<Network>,
     pub data: Vec<StoredData>,
+    /// The jobs whose last run has failed.
+    pub failed_jobs: BTreeSet<ObjectId>,
+    /// The node of the manager that was asked.
+    pub here: NodeId,
 }
 
 /// A secret or config.
@@ -54,6 +59,8 @@ pub struct Step {
     /// What an update changes.
     pub changes: Vec<Change>,
     pub replaces_tasks: bool,
+    /// What must hold of the services of earlier steps before this one is taken.
+    pub after: BTreeMap<String, Condition>,
     pub(super) operation: Operation,
 }
 
@@ -123,7 +130,20 @@ impl Action {
 
 impl Step {
     pub(super) fn new(kind: Kind, name: &str, id: Option<ObjectId>, operation: Operation) -> Self {
-        Self { kind, name: name.to_owned(), id, changes: Vec::new(), replaces_tasks: false, operation }
+        Self {
+            kind,
+            name: name.to_owned(),
+            id,
+            changes: Vec::new(),
+            replaces_tasks: false,
+            after: BTreeMap::new(),
+            operation,
+        }
+    }
+
+    /// The spec of the service that it creates.
+    pub fn created(&self) -> Option<&ServiceSpec> {
+        if let Operation::CreateService(service) = &self.operation { Some(&service.spec) } else { None }
     }
 
     pub const fn action(&self) -> Action {
@@ -153,7 +173,7 @@ impl Plan {
         }
         // Before the other services, which may take over their ports.
         planner.orphans(prune, warnings);
-        planner.services()?;
+        planner.services(warnings)?;
         planner.old_versions();
         Ok(planner.plan)
     }
@@ -287,13 +307,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn services(&mut self) -> Result<(), Status> {
+    fn services(&mut self, warnings: &mut Warnings) -> Result<(), Status> {
         let pruned: BTreeSet<ObjectId> =
             self.plan.steps.iter().filter(|step| step.kind == Kind::Service).filter_map(|step| step.id).collect();
         let staying: Vec<&Service> = self.existing.services.iter().filter(|it| !pruned.contains(&it.id)).collect();
         for index in ports::write_order(&self.stack.services, &staying)? {
-            let step = self.service(&self.stack.services[index])?;
-            self.plan.steps.push(step);
+            let definition = &self.stack.services[index];
+            let step = self.service(definition, warnings)?;
+            self.plan.steps.push(Step { after: definition.after.clone(), ..step });
         }
         Ok(())
     }
@@ -305,15 +326,18 @@ impl<'a> Planner<'a> {
         stored.map(|it| &it.spec).or_else(|| declared.find_map(|it| it.spec.as_ref()))
     }
 
-    fn service(&self, definition: &ServiceDefinition) -> Result<Step, Status> {
+    fn service(&self, definition: &ServiceDefinition, warnings: &mut Warnings) -> Result<Step, Status> {
         let mut new = definition.clone();
         new.resolve_networks(&self.plan.networks);
         self.resolve_data(&mut new.spec);
         let (name, location) = (&definition.spec.annotations.name, &definition.location);
         let networks: Vec<_> = definition.networks.iter().filter_map(|name| self.network_spec(name)).collect();
         check_isolation(&new.spec.task, &networks).map_err(|it| location.error(it.message).with_hint(it.hint))?;
-        let Some(old) = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name))
-        else {
+        let old = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name));
+        if definition.needs_one_machine {
+            self.keep_on_one_node(old, &mut new, warnings);
+        }
+        let Some(old) = old else {
             return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
         };
         let old_name = &old.spec.annotations.name;
@@ -327,6 +351,9 @@ impl<'a> Planner<'a> {
             return Err(location.error(why).with_hint(hint));
         }
         carry_over(&old.spec, &mut new.spec);
+        // What depends on a job that has failed would never be deployed otherwise.
+        new.spec.task.force_update +=
+            u64::from(definition.is_awaited_job && self.existing.failed_jobs.contains(&old.id));
         let mut changes = changed_fields(&old.spec, &new.spec);
         // Writing the same spec resumes a paused update, and clears the failure of one that was rolled back.
         let state = old.update_status.as_ref().map(|status| status.state);
@@ -338,6 +365,24 @@ impl<'a> Planner<'a> {
         let replaces_tasks = TaskTemplate::of(&old.spec) != TaskTemplate::of(&new.spec);
         let operation = if changes.is_empty() { Operation::Keep } else { Operation::UpdateService(new.into()) };
         Ok(Step { changes, replaces_tasks, ..Step::new(Kind::Service, name, Some(old.id), operation) })
+    }
+
+    /// The node is that of the first deploy, so a deploy through another manager moves nothing.
+    fn keep_on_one_node(&self, old: Option<&Service>, new: &mut ServiceDefinition, warnings: &mut Warnings) {
+        let constraints = &mut new.spec.task.placement.get_or_insert_default().constraints;
+        if !constraints.is_empty() {
+            return;
+        }
+        let earlier = old.and_then(|old| old.spec.task.placement.as_ref()).map_or(&[][..], |it| &it.constraints);
+        constraints.extend(earlier.iter().find(|constraint| constraint.starts_with("node.id==")).cloned());
+        if constraints.is_empty() {
+            constraints.push(format!("node.id=={}", self.existing.here));
+            warnings.push(
+                "services with a bind mount or a port at one address run on this manager's node, and so do those that \
+                 share their volumes; deploy.placement.constraints chooses another"
+                    .to_owned(),
+            );
+        }
     }
 
     fn resolve_data(&self, spec: &mut ServiceSpec) {

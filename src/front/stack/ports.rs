@@ -63,6 +63,11 @@ enum Attempt {
 impl<'a> Trial<'a> {
     fn write(&mut self, service: &'a ServiceDefinition) -> Result<Attempt, Status> {
         let (name, location) = (service.spec.annotations.name.as_str(), &service.location);
+        if let Some(other) = service.after.keys().find(|other| self.pending.contains(other.as_str())) {
+            return Ok(Attempt::Waits(
+                location.error(format!("{name} waits for {other}, which waits for one of its ports")),
+            ));
+        }
         let former = self.endpoints.get(name).copied();
         let ports = choose_ports(&service.spec, former, |port| self.held.rivals(port).next().is_none())
             .map_err(|status| location.error(status.message).with_hint("name a published port, as in 8080:80"))?;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Source;
 use super::node::{Location, Node, Value, Warnings};
 use super::yaml::MAX_EXPANDED_BYTES;
+use super::{Dialect, Source};
 use crate::base::types::Status;
 
 /// The variables of the caller's environment and of `.env` files. The environment wins.
@@ -15,11 +15,31 @@ pub struct Variables {
     from_files: BTreeMap<String, String>,
     /// All that was substituted so far.
     substituted_bytes: usize,
+    dialect: Dialect,
 }
 
 impl Variables {
-    pub const fn new(environment: BTreeMap<String, String>) -> Self {
-        Self { environment, from_files: BTreeMap::new(), substituted_bytes: 0 }
+    pub const fn new(environment: BTreeMap<String, String>, dialect: Dialect) -> Self {
+        Self { environment, from_files: BTreeMap::new(), substituted_bytes: 0, dialect }
+    }
+
+    /// All of these override the files of an included project.
+    pub fn for_included(&self) -> Self {
+        let all = self.from_files.clone().into_iter().chain(self.environment.clone()).collect();
+        Self { substituted_bytes: self.substituted_bytes, ..Self::new(all, self.dialect) }
+    }
+
+    pub fn set_default(&mut self, name: &str, value: &str) {
+        self.from_files.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
+
+    /// The `NAME=VALUE` lines of a service's `env_file` in Compose's format. A name alone takes its value from here.
+    pub fn of_env_file(&self, source: &Source, warnings: &mut Warnings) -> Result<Vec<String>, Status> {
+        let mut own = self.for_included();
+        own.read_dotenv(source, warnings)?;
+        let inherited = source.text.lines().map(str::trim).filter(|line| is_dotenv_name(line));
+        let inherited = inherited.filter_map(|name| Some(format!("{name}={}", self.get(name)?)));
+        Ok(inherited.chain(own.from_files.iter().map(|(name, value)| format!("{name}={value}"))).collect())
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -75,7 +95,8 @@ impl Variables {
         warnings: &mut Warnings,
     ) -> Result<String, Status> {
         // In a default, Docker takes every `$` literally. Only `${` has a meaning there for skep.
-        let marker = if depth == 0 { "$" } else { "${" };
+        let is_compose = self.dialect == Dialect::Compose;
+        let marker = if depth == 0 || is_compose { "$" } else { "${" };
         let (mut result, mut rest) = (String::new(), text);
         while let Some(start) = rest.find(marker) {
             result += &rest[..start];
@@ -85,10 +106,15 @@ impl Variables {
                 rest = after;
                 continue;
             }
+            if is_compose && !rest.starts_with(|next: char| next.is_ascii_alphabetic() || "_{".contains(next)) {
+                result.push('$');
+                continue;
+            }
             let (reference, after) = Reference::parse(rest).ok_or_else(|| {
                 at.error("a $ begins no variable").with_hint("write ${NAME} or ${NAME:-default}, or $$ for a $ sign")
             })?;
-            if !rest.starts_with('{') && after.strip_prefix(':').unwrap_or(after).starts_with(['-', '?']) {
+            if !is_compose && !rest.starts_with('{') && after.strip_prefix(':').unwrap_or(after).starts_with(['-', '?'])
+            {
                 let name = reference.name;
                 warnings.add(at, format!("docker takes the text after ${name} for a default; write ${{{name}}}"));
             }
@@ -108,7 +134,7 @@ impl Variables {
         let Reference { name, operator, argument } = *reference;
         if depth > MAX_NESTING {
             return Err(at.error(format!("variables are nested more than {MAX_NESTING} deep")));
-        } else if depth > 0 {
+        } else if depth > 0 && self.dialect == Dialect::Stack {
             warnings.add(at, format!("docker does not substitute ${{{name}}} inside another variable"));
         }
         let value = self.get(name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
@@ -231,7 +257,7 @@ mod tests {
     /// The text after substitution, and the number of warnings.
     fn check(dotenv: &str, text: &str) -> Result<(String, usize), String> {
         let environment = [("SET", "v"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let (mut variables, mut warnings) = (Variables::new(environment.into()), Warnings::default());
+        let (mut variables, mut warnings) = (Variables::new(environment.into(), Dialect::Stack), Warnings::default());
         let source = Source { name: ".env".to_owned(), text: dotenv.to_owned() };
         let at = Location { file: "f".into(), line: 1, key: "".into() };
         let result = variables.read_dotenv(&source, &mut warnings);

@@ -10,7 +10,7 @@ use crate::base::types::object::{
     CaSettings, Cluster, ClusterSpec, JoinTokens, RootCa, RootRotation, Runtime, Secret, SecretSpec, Sensitive,
     TaskSpec, Token,
 };
-use crate::base::types::workload::pushed;
+use crate::base::types::workload::{pushed, volumes};
 
 /// A copy of `object` without anything that must stay inside the managers.
 pub fn redact(object: &Object) -> Object {
@@ -49,7 +49,7 @@ pub(super) fn shown(object: &Object) -> Cow<'_, Object> {
 pub fn is_internal(object: &Object) -> bool {
     match object {
         Object::Secret(secret) => secret.internal,
-        Object::Resource(resource) => resource.kind_bytes() == pushed::KIND.as_bytes(),
+        Object::Resource(resource) => [pushed::KIND, volumes::KIND].map(str::as_bytes).contains(&resource.kind_bytes()),
         _ => false,
     }
 }

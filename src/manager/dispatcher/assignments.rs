@@ -17,12 +17,13 @@ use crate::base::codec::envelope;
 use crate::base::types::object::{ContainerSpec, PublishMode, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
-use crate::base::types::workload::{Route, docker_socket, pull};
+use crate::base::types::workload::{Route, devices, docker_socket, pull};
 use crate::base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::{Cursor, State, Store};
 use crate::manager::allocator::networks::lacks_addresses;
 use crate::manager::controller::Changed;
 use crate::manager::images::names;
+use crate::manager::volumes;
 
 /// All assignment streams of one manager. `K` names a stream; a later stream has no particular key.
 #[derive(Debug)]
@@ -35,6 +36,8 @@ pub struct Assignments<K> {
     /// The routes of each service that has any, as the streams send them.
     routes: BTreeMap<ObjectId, Arc<Vec<Route>>>,
     overlays: Overlays,
+    /// The devices that services ask for. `None` if that must be computed again.
+    devices: Option<Arc<BTreeSet<String>>>,
     /// Streams that have become worth a pull.
     woken: BTreeSet<K>,
 }
@@ -51,6 +54,7 @@ struct Stream {
     overlays: BTreeMap<ObjectId, (usize, Option<Arc<Overlay>>)>,
     dirty_overlays: BTreeSet<ObjectId>,
     peers: PeerFeed,
+    devices: Option<Arc<BTreeSet<String>>>,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
@@ -76,6 +80,7 @@ impl<K> Default for Assignments<K> {
             by_node: BTreeMap::new(),
             routes: BTreeMap::new(),
             overlays: Overlays::default(),
+            devices: None,
             woken: BTreeSet::new(),
         }
     }
@@ -103,6 +108,7 @@ impl<K: Copy + Ord> Assignments<K> {
             overlays: BTreeMap::new(),
             dirty_overlays: BTreeSet::new(),
             peers: PeerFeed::default(),
+            devices: None,
             heartbeat_ms: None,
             is_synced: false,
             to_confirm: None,
@@ -181,6 +187,7 @@ impl<K: Copy + Ord> Assignments<K> {
     /// The next bytes of a stream, at most `room`; `None` if there is nothing to send.
     pub fn pull(&mut self, key: K, state: &State, room: usize) -> Option<Bytes> {
         let stream = self.streams.get_mut(&key)?;
+        stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
         stream.fill(state, &self.routes, &mut self.overlays);
         let part = stream.outbox.split_to(stream.outbox.len().min(room).min(PART_BYTES)).freeze();
         if stream.outbox.is_empty() {
@@ -205,18 +212,25 @@ impl<K: Copy + Ord> Assignments<K> {
                 }
             }
             Changed::Service { old, new } => {
+                if old.into_iter().chain(new).any(|it| it.spec.annotations.labels.contains_key(devices::DEVICES_LABEL))
+                {
+                    self.devices = None;
+                    self.woken.extend(self.streams.keys());
+                }
                 services.extend(old.into_iter().chain(new).filter(|it| has_routes(it)).map(|it| it.id))
             }
             Changed::Node { old, new } => {
                 if old.is_some_and(|old| new.is_none_or(|new| changes_routes(old, new))) {
                     services.extend(self.routes.keys());
                 }
+                // It may have been upgraded.
+                self.woken.extend(new.and_then(|node| self.by_node.get(&node.id)).into_iter().flatten());
                 let Some(node) = new.or(old).filter(|_| peers::is_changed(old, new)) else { return };
                 for (key, stream) in &mut self.streams {
                     self.woken.extend(stream.peers.mark(stream.node, node.id).then_some(*key));
                 }
             }
-            Changed::Network { .. } => {}
+            Changed::Network { .. } | Changed::Claim => {}
             Changed::Cluster => self.woken.extend(self.streams.keys()),
         }
     }
@@ -224,7 +238,7 @@ impl<K: Copy + Ord> Assignments<K> {
     /// The watch ring has moved past the cursor.
     fn mark_everything(&mut self, store: &Store) {
         let (state, cursor) = store.view_and_watch();
-        self.cursor = Some(cursor);
+        (self.cursor, self.devices) = (Some(cursor), None);
         for (key, stream) in &mut self.streams {
             let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
@@ -292,6 +306,14 @@ impl Stream {
         }
     }
 
+    fn sync_devices(&mut self, state: &State, wanted: &Arc<BTreeSet<String>>) {
+        let level = || state.node(self.node).and_then(|node| node.description.feature_level());
+        if self.devices.as_ref() != Some(wanted) && level() >= Some(devices::LEVEL) {
+            self.devices = Some(wanted.clone());
+            self.push(&Assignment::Devices((**wanted).clone()));
+        }
+    }
+
     fn sync_overlay(&mut self, id: ObjectId, overlay: Option<Arc<Overlay>>) {
         let (Some((_, sent)), Some(overlay)) = (self.overlays.get_mut(&id), overlay) else { return };
         if sent.replace(overlay.clone()).is_none_or(|before| !Arc::ptr_eq(&before, &overlay)) {
@@ -340,6 +362,7 @@ impl Stream {
             before.map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files);
         if is_changed {
             let whole = (is_new && may_start).then(|| names::labelled(state, docker_socket::guarded(task.clone())));
+            let whole = whole.map(|task| volumes::labelled(state, task));
             let (desired_state, state, timestamp) = progress;
             let (executor, task) = (task.spec.executor().to_owned(), whole.map(Box::new));
             self.push(&Assignment::Task(AssignedTask { id, executor, desired_state, state, timestamp, task }));
@@ -394,6 +417,16 @@ impl Stream {
         );
         self.outbox.put_slice(&bytes);
     }
+}
+
+/// Those of previous specs come last. A slot keeps such a spec while an update is paused.
+fn wanted_devices(state: &State) -> BTreeSet<String> {
+    let mut wanted = devices::paths(state.services().map(|service| &service.spec));
+    let previous = devices::paths(state.services().filter_map(|service| service.previous_spec.as_deref()));
+    let further =
+        Vec::from_iter(previous.difference(&wanted).take(devices::MAX_PATHS.saturating_sub(wanted.len())).cloned());
+    wanted.extend(further);
+    wanted
 }
 
 /// A task of the service with only what a pull needs.

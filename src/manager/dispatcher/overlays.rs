@@ -38,7 +38,7 @@ impl Overlays {
             Changed::Node { old: Some(old), new: Some(new) }
                 if old.status == new.status && old.takes_traffic() == new.takes_traffic() => {}
             Changed::Node { old: Some(_), .. } => changed.extend(self.ids()),
-            Changed::Node { old: None, .. } | Changed::Cluster => {}
+            Changed::Node { old: None, .. } | Changed::Cluster | Changed::Claim => {}
         }
     }
 
@@ -87,7 +87,7 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
             address: of_node,
         });
         let names = match service {
-            Some(_) => with_short_id(task_names(task, node), task),
+            Some(_) => with_short_id([task_names(task, node), slot_names(task, &attachment.aliases)].concat(), task),
             // A stopped standalone container keeps its address, and has no names.
             None if task.status.state == TaskState::Running && !task.is_serving() => Vec::new(),
             None => with_short_id(attachment.aliases.clone(), task),
@@ -137,6 +137,12 @@ fn task_names(task: &Task, node: &Node) -> Vec<String> {
     };
     let is_name = is_valid && (1..=MAX_HOSTNAME_BYTES).contains(&spec.hostname.len());
     std::iter::once(task.full_name()).chain(is_name.then_some(spec.hostname)).collect()
+}
+
+/// Such as `db.1`, for the service's name and each alias.
+fn slot_names(task: &Task, aliases: &[String]) -> Vec<String> {
+    let names = std::iter::once(&task.service_annotations.name).chain(aliases).filter(|_| !task.is_global());
+    Vec::from_iter(BTreeSet::from_iter(names.map(|name| format!("{name}.{}", task.slot))))
 }
 
 /// Adds the start of its container's id, which is the container's host name unless it was given one.

@@ -1,4 +1,5 @@
-//! The lines in the leader's log about workloads: drains, rollbacks, paused updates, failed jobs and tasks killed for memory.
+//! The lines in the leader's log about workloads: drains, rollbacks, paused updates, failed jobs, tasks killed for memory, and
+//! data that a task has left behind.
 //!
 //! A line is written when its change has been committed, so a refused or repeated proposal writes none. What was so at the
 //! beginning of the term is the former leader's to report.
@@ -15,6 +16,7 @@ use crate::base::types::{NodeId, ObjectId, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::scheduler::holds_resources;
+use crate::manager::volumes;
 
 /// Takes the lines.
 pub type Sink = Box<dyn FnMut(Level, String) + Send>;
@@ -118,6 +120,10 @@ impl EventLog {
         let is_over = new.status.state > TaskState::Complete || !new.is_wanted();
         if new.job_iteration.is_some() && is_over {
             self.dirty_jobs.extend(new.service_id.map(|job| (job, Some(new.id))));
+        }
+        let is_assignment = old.is_some_and(|old| old.node_id.is_none()) && new.node_id.is_some();
+        if let Some(left) = is_assignment.then(|| volumes::left_behind(state, new)).flatten() {
+            self.write(Level::Warn, format!("{}: {left}", describe(state, new)));
         }
         if new.status.was_out_of_memory() && !old.is_some_and(|old| old.status.was_out_of_memory()) {
             if self.kills.named.len() < NAMED_KILLS && self.kills.named.insert(new.service_id) {

@@ -33,6 +33,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::Allocator;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::scheduler::Scheduler;
+use crate::manager::volumes;
 
 mod enforcer;
 mod events;
@@ -64,6 +65,7 @@ pub fn controllers() -> Vec<Box<dyn Controller>> {
         Box::new(Allocator::default()),
         Box::new(enforcer::Enforcer::default()),
         Box::new(reaper::Reaper::default()),
+        Box::new(volumes::Keeper::default()),
     ]
 }
 
@@ -113,7 +115,7 @@ impl Controller for Orchestrator {
                 on_node.for_each(|task| self.mark(task));
                 self.services.extend(self.global.iter().copied());
             }
-            Changed::Network { .. } | Changed::Cluster => {}
+            Changed::Network { .. } | Changed::Cluster | Changed::Claim => {}
         }
     }
 

@@ -4,13 +4,13 @@ use super::record::Record;
 use super::restart;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::object::{
-    Annotations, Endpoint, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState, TaskStatus,
-    UpdateState, UpdateStatus,
+    Annotations, ContainerSpec, Endpoint, NetworkAttachment, NetworkAttachmentConfig, Service, Task, TaskState,
+    TaskStatus, UpdateState, UpdateStatus,
 };
 use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::workload::docker_socket;
-use crate::base::types::{Expect, Kind, Operation, Timestamp};
+use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
 use crate::manager::controller::Batch;
+use crate::manager::settings::TASK_LABELS;
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
 pub(super) struct Plan<'p, 'a> {
@@ -65,6 +65,10 @@ impl<'p, 'a> Plan<'p, 'a> {
         let must_wait = must_wait || record.delay_ms > 0 || self.has_stopping_task(slot);
         let endpoint = service.spec.endpoint.clone().map(|spec| Box::new(Endpoint { spec, ..Endpoint::default() }));
         let spec = model.map_or(&service.spec.task, |model| &model.spec);
+        if node_id.is_none() && spec.container().is_some_and(ContainerSpec::has_local_volume) {
+            record.data_node = data_node(slot);
+            record.preferred_node = record.preferred_node.or(record.data_node.filter(|_| stays(slot, &record)));
+        }
         let default_log_driver = || self.view.state.cluster()?.spec.default_log_driver.clone();
         self.guard();
         let task = Task {
@@ -192,13 +196,31 @@ impl<'p, 'a> Plan<'p, 'a> {
     }
 }
 
-/// A copy of `model` has its mounts, so it keeps its kind of Docker socket too.
+/// Where the slot has last run with a local volume.
+fn data_node(slot: &Slot<'_>) -> Option<NodeId> {
+    let has_run = |task: &&Task| {
+        let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume);
+        has_volume && task.status.state >= TaskState::Starting && task.status.state != TaskState::Rejected
+    };
+    let last = slot.entries.last()?;
+    slot.running().or(Some(last.task)).filter(has_run).and_then(|task| task.node_id).or(last.record.data_node)
+}
+
+/// Whether the next task should be with its data. A rebalance asks for the opposite, and a node that rejects the task again
+/// and again will not run it.
+fn stays(slot: &Slot<'_>, next: &Record) -> bool {
+    let is_rejected = slot.entries.last().is_some_and(|last| last.task.status.state == TaskState::Rejected);
+    !(slot.wanted().any(|entry| entry.record.must_move) || is_rejected && next.restarts.quick_failures >= REJECTIONS)
+}
+
+const REJECTIONS: u64 = 5;
+
+/// A copy of `model` keeps the labels that are part of a task.
 fn service_annotations(service: &Service, model: Option<&Task>) -> Annotations {
     let mut annotations = Annotations { indices: Default::default(), ..service.spec.annotations.clone() };
-    if let Some(model) = model {
-        let label = model.service_annotations.labels.get_key_value(docker_socket::LABEL);
-        annotations.labels.remove(docker_socket::LABEL);
-        annotations.labels.extend(label.map(|(key, value)| (key.clone(), value.clone())));
+    for (model, key) in model.into_iter().flat_map(|model| TASK_LABELS.map(|key| (model, key))) {
+        annotations.labels.remove(key);
+        annotations.labels.extend(model.service_annotations.labels.get(key).map(|it| (key.to_owned(), it.clone())));
     }
     annotations
 }

@@ -9,6 +9,7 @@ use crate::base::types::duration::short_duration;
 use crate::base::types::object::{Service, ServiceMode, Task, TaskState, UpdateState};
 use crate::base::types::workload::{Convergence, ServiceSummary};
 use crate::consensus::store::State;
+use crate::manager::volumes;
 
 /// Why a slot has no running task, or why its task is about to be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,7 +167,11 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
     let predecessor = slot.entries.iter().rev().find(|earlier| earlier.record.sequence < entry.record.sequence);
     Holdup::Waiting(match view.node_of(task) {
         Some(node) if view.awaits_node(task) => {
-            format!("waits for node {}, which was shut down; a drain ends the wait", node.description.hostname)
+            let end = match volumes::claims(view.state, task).first() {
+                Some(claim) => format!("its volume {} is pinned there", claim.name),
+                None => "a drain ends the wait".to_owned(),
+            };
+            format!("waits for node {}, which was shut down; {end}", node.description.hostname)
         }
         _ if status.state.is_terminal() => format!("{}, and is about to be replaced", ending(view, task)),
         Some(node) if view.is_unreachable(task) => {

@@ -12,6 +12,7 @@ use crate::base::types::object::Task;
 use crate::base::types::workload::{GLOBAL_JOB_LABEL, pull};
 use crate::base::types::{NodeId, Revision};
 use crate::manager::scheduler::{PREFERRED_NODE_LABEL, preferred_node};
+use crate::manager::volumes::{DATA_NODE_LABEL, data_node};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -39,6 +40,8 @@ pub struct Record {
     pub pull_for: Option<Revision>,
     /// The scheduler takes this node if it can.
     pub preferred_node: Option<NodeId>,
+    /// Where the slot last ran with a local volume.
+    pub data_node: Option<NodeId>,
 }
 
 /// The restarts of a slot with one task template.
@@ -83,6 +86,7 @@ impl Record {
             is_global_job: labels.contains_key(GLOBAL_JOB_LABEL),
             pull_for: number(pull::LABEL).map(Revision),
             preferred_node: preferred_node(task),
+            data_node: data_node(task),
         }
     }
 
@@ -107,7 +111,8 @@ impl Record {
         ];
         let mut labels: BTreeMap<String, String> =
             numbers.into_iter().filter_map(|(key, number)| Some((key.to_owned(), number?.to_string()))).collect();
-        labels.extend(self.preferred_node.map(|node| (PREFERRED_NODE_LABEL.to_owned(), node.to_string())));
+        let nodes = [(PREFERRED_NODE_LABEL, self.preferred_node), (DATA_NODE_LABEL, self.data_node)];
+        labels.extend(nodes.into_iter().filter_map(|(key, node)| Some((key.to_owned(), node?.to_string()))));
         if !self.restarts.times_ms.is_empty() {
             let times: Vec<String> = self.restarts.times_ms.iter().map(u64::to_string).collect();
             labels.insert(RESTART_TIMES.to_owned(), times.join(","));

@@ -85,9 +85,13 @@ impl Agenda {
 }
 
 /// The slots to remove: first those that do not run, then those on the nodes with the most replicas, then the highest.
+/// With pinned volumes only the highest, because the next scale-up must find the data of the free numbers.
 fn surplus<'s, 'a>(plan: &Plan<'_, '_>, occupied: &[&'s Slot<'a>], count: usize) -> Vec<&'s Slot<'a>> {
     if count == 0 {
         return Vec::new();
+    }
+    if plan.view.is_bound {
+        return occupied.iter().rev().take(count).copied().collect();
     }
     let mut on_node = BTreeMap::new();
     let mut ranked = Vec::new();

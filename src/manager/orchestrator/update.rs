@@ -20,6 +20,7 @@ use crate::base::types::{Code, Expect, Kind, Object, Operation, Selector, Status
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, networks};
 use crate::manager::settings::{self, TaskTemplate};
+use crate::manager::volumes;
 
 /// Takes the next step in each slot, and begins as many replacements as the service allows. `lacks_slots`: the caller has
 /// more to fill, so an update cannot complete yet.
@@ -282,6 +283,7 @@ pub fn begin(
     let mut service = Service { spec, ..old.clone() };
     let mut demands = allocate_ports(state, &mut service)?;
     demands.extend(require_references(state, &service)?);
+    demands.extend(volumes::writes::pin(state, &service)?);
     let was = old.update_status.as_ref().map_or(UpdateState::Unknown, |status| status.state);
     let is_paused = matches!(was, UpdateState::Paused | UpdateState::RollbackPaused);
     let is_unfinished = is_paused || matches!(was, UpdateState::Updating | UpdateState::RollbackStarted);

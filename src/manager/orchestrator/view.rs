@@ -6,15 +6,18 @@ use std::collections::BTreeMap;
 
 use super::record::Record;
 use crate::base::types::object::{
-    Availability, MembershipState, Node, NodeState, Service, Task, TaskSpec, TaskState, UpdateConfig, UpdateState,
+    Availability, MembershipState, Node, NodeState, Service, Task, TaskSpec, TaskState, UpdateConfig, UpdateOrder,
+    UpdateState,
 };
 use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::devices::{Device, HostAccess};
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::constraint::{Constraint, has_platform};
 use crate::manager::controller::Clock;
 use crate::manager::scheduler::{holds_resources, slot_tasks};
 use crate::manager::settings::{self, Settings, TaskTemplate};
+use crate::manager::volumes;
 
 pub(super) struct View<'a> {
     /// The wall clock, for times that are stored or shown. Waits are measured on `clock`.
@@ -23,7 +26,10 @@ pub(super) struct View<'a> {
     pub state: &'a State,
     pub service: &'a Service,
     pub settings: Settings,
+    /// Its tasks stay with pinned volumes.
+    pub is_bound: bool,
     constraints: Vec<Constraint>,
+    devices: Vec<Device>,
     template: TaskTemplate,
     /// For each older spec version, whether its tasks run the present template.
     same_template: RefCell<BTreeMap<Option<Revision>, bool>>,
@@ -74,7 +80,9 @@ impl<'a> View<'a> {
             state,
             service,
             settings: Settings::of(&service.spec),
+            is_bound: volumes::is_bound(state, service),
             constraints: Constraint::of(&service.spec.task),
+            devices: HostAccess::of(&service.spec.annotations.labels).devices,
             template: TaskTemplate::of(&service.spec),
             same_template: RefCell::default(),
             next_deadline_ms: Cell::new(None),
@@ -156,11 +164,9 @@ impl<'a> View<'a> {
     /// How tasks are replaced now: during a rollback by its own settings.
     pub fn update_config(&self) -> UpdateConfig {
         let spec = &self.service.spec;
-        settings::update_config(if self.update_state() == UpdateState::RollbackStarted {
-            spec.rollback
-        } else {
-            spec.update
-        })
+        let is_rollback = self.update_state() == UpdateState::RollbackStarted;
+        let config = settings::update_config(if is_rollback { spec.rollback } else { spec.update });
+        if self.is_bound { UpdateConfig { order: UpdateOrder::StopFirst, ..config } } else { config }
     }
 
     pub fn node_of(&self, task: &Task) -> Option<&'a Node> {
@@ -231,6 +237,7 @@ impl<'a> View<'a> {
             && node.spec.availability == Availability::Active
             && node.spec.membership == MembershipState::Accepted
             && self.belongs_on(node)
+            && self.devices.iter().all(|device| node.description.has_device(&device.source) != Some(false))
     }
 
     /// Whether a new task could be made in this slot.

@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::base::types::duration::short_duration;
-use crate::base::types::object::{Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Task};
+use crate::base::types::object::{
+    Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Service, Task,
+};
 use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::devices::{self, HostAccess};
+use crate::base::types::workload::volumes::{self as volume_types, Claim};
 use crate::base::types::workload::{docker_socket, stream};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::constraint::{Constraint, has_platform};
 use crate::manager::images::names;
+use crate::manager::volumes::{self, Ties};
 
 /// What a task needs of a node.
 #[derive(Debug)]
@@ -18,6 +23,12 @@ pub struct Needs<'a> {
     task: &'a Task,
     constraints: Vec<Constraint>,
     is_image_pushed: bool,
+    host_access: HostAccess,
+    pub ties: Ties<'a>,
+    /// The constraints of the services that share its volumes, each with the service's name.
+    others_constraints: Vec<(&'a str, Constraint)>,
+    /// The volume that an earlier task of its slot may still write to.
+    busy_volume: Option<String>,
 }
 
 /// The first thing that keeps a task off a node.
@@ -25,6 +36,12 @@ pub struct Needs<'a> {
 pub enum Obstacle<'a> {
     Constraint(&'a Constraint),
     Platform,
+    /// The node does not have this claim.
+    Volume(&'a Claim),
+    VolumeInUse(&'a str),
+    /// A service that shares a volume with the task cannot run on the node.
+    OtherService(&'a str),
+    Device(&'a str),
     Down {
         since_ms: u64,
     },
@@ -54,21 +71,37 @@ pub enum Obstacle<'a> {
 }
 
 impl<'a> Needs<'a> {
-    pub fn of(state: &State, task: &'a Task) -> Self {
+    pub fn of(state: &'a State, task: &'a Task) -> Self {
         let is_image_pushed = names::digest_of(state, &task.spec).is_some();
-        Self { task, constraints: Constraint::of(&task.spec), is_image_pushed }
+        let ties = Ties::of(state, task);
+        let of_other = |other: &&'a Service| {
+            let name = other.spec.annotations.name.as_str();
+            Constraint::of(&other.spec.task).into_iter().map(move |constraint| (name, constraint))
+        };
+        Self {
+            task,
+            constraints: Constraint::of(&task.spec),
+            is_image_pushed,
+            host_access: HostAccess::of(&task.service_annotations.labels),
+            others_constraints: ties.others.iter().flat_map(of_other).collect(),
+            busy_volume: volumes::other_writer(state, task, &ties.claims).map(|(_, name)| name),
+            ties,
+        }
     }
 
-    /// The nodes to consider: the task's own if it was made for one, else all.
+    /// The nodes to consider: the task's own if it was made for one, or that of its volumes, or else all.
     pub fn nodes<'s>(&self, state: &'s State) -> impl Iterator<Item = &'s Node> + use<'s> {
-        let all = self.task.node_id.is_none().then(|| state.nodes());
-        self.task.node_id.and_then(|id| state.node(id)).into_iter().chain(all.into_iter().flatten())
+        let only = self.task.node_id.or(self.ties.claims.first().map(|claim| claim.node));
+        let all = only.is_none().then(|| state.nodes());
+        only.and_then(|id| state.node(id)).into_iter().chain(all.into_iter().flatten())
     }
 
     pub fn obstacle<'o>(&'o self, node: &'o Node, load: &NodeLoad) -> Option<Obstacle<'o>> {
         self.mismatch(node)
             .or_else(|| self.unavailability(node))
             .or_else(|| self.outdated(node))
+            .or_else(|| self.missing_device(node))
+            .or_else(|| self.busy_volume.as_deref().map(Obstacle::VolumeInUse))
             .or_else(|| self.shortage(node, load))
     }
 
@@ -78,8 +111,17 @@ impl<'a> Needs<'a> {
     }
 
     fn mismatch(&self, node: &Node) -> Option<Obstacle<'_>> {
-        let unmet = self.constraints.iter().find(|constraint| !constraint.holds(node));
-        unmet.map(Obstacle::Constraint).or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform))
+        let elsewhere = self.ties.claims.iter().find(|claim| claim.node != node.id).map(Obstacle::Volume);
+        let of_other = || self.others_constraints.iter().find(|(_, constraint)| !constraint.holds(node));
+        elsewhere
+            .or_else(|| self.constraints.iter().find(|constraint| !constraint.holds(node)).map(Obstacle::Constraint))
+            .or_else(|| (!has_platform(&self.task.spec, node)).then_some(Obstacle::Platform))
+            .or_else(|| of_other().map(|(service, _)| Obstacle::OtherService(service)))
+    }
+
+    fn missing_device(&self, node: &Node) -> Option<Obstacle<'_>> {
+        let mut sources = self.host_access.devices.iter().map(|device| device.source.as_str());
+        sources.find(|source| node.description.has_device(source) != Some(true)).map(Obstacle::Device)
     }
 
     fn unavailability<'o>(&'o self, node: &'o Node) -> Option<Obstacle<'o>> {
@@ -99,13 +141,21 @@ impl<'a> Needs<'a> {
     }
 
     fn outdated(&self, node: &Node) -> Option<Obstacle<'_>> {
-        // An older node would ask a registry for the name.
-        if self.is_image_pushed && node.description.feature_level() < Some(stream::LEVEL) {
-            return Some(Obstacle::Outdated("pushed images"));
-        }
-        let is_outdated = docker_socket::is_read_only(&self.task.service_annotations.labels)
-            && node.description.feature_level().is_none_or(|level| level < docker_socket::LEVEL);
-        is_outdated.then_some(Obstacle::Outdated(docker_socket::LABEL))
+        let labels = &self.task.service_annotations.labels;
+        let has_process_volume = self.task.spec.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
+        // An older node would ask a registry for a pushed name, and ignore the others.
+        let features = [
+            (self.is_image_pushed, stream::LEVEL, "pushed images"),
+            (docker_socket::is_read_only(labels), docker_socket::LEVEL, docker_socket::LABEL),
+            (
+                self.host_access != HostAccess::default(),
+                devices::LEVEL,
+                "devices, privileges, --shm-size and the addresses of ports",
+            ),
+            (has_process_volume, volume_types::LEVEL, "the volumes of a process"),
+        ];
+        let mut needed = features.into_iter().filter(|(is_needed, ..)| *is_needed);
+        needed.find(|(_, level, _)| node.description.feature_level() < Some(*level)).map(|it| Obstacle::Outdated(it.2))
     }
 
     fn shortage(&self, node: &Node, load: &NodeLoad) -> Option<Obstacle<'_>> {
@@ -149,6 +199,10 @@ impl Obstacle<'_> {
         match self {
             Self::Constraint(_) => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
+            Self::Volume(_) => "its pinned volumes are on different nodes",
+            Self::VolumeInUse(_) => "an earlier task still has its pinned volume",
+            Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
+            Self::Device(_) => "missing device",
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
             Self::NoExecutor(_) | Self::ExecutorUnavailable(_) => "missing executor",
             Self::Outdated(_) => "outdated version of skep",
@@ -187,6 +241,10 @@ impl Obstacle<'_> {
         let what = match self {
             Self::Constraint(constraint) => format!("{lacks} {constraint}"),
             Self::Platform => format!("{has} another platform"),
+            Self::Volume(claim) => format!("{lacks} volume {}, which is pinned to {}", claim.name, claim.hostname),
+            Self::VolumeInUse(name) => format!("still {has} an earlier task of the slot with volume {name}"),
+            Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
+            Self::Device(path) => format!("{lacks} the device {path}"),
             // A time that lies ahead is of another clock, and gives no age.
             Self::Down { since_ms } => match now_ms.checked_sub(*since_ms) {
                 Some(age_ms) => format!("{is} down for {}{or_more}", short_duration(age_ms)),

@@ -9,11 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{GenericResource, Task, TaskState, TaskStatus};
+use crate::base::types::object::{ContainerSpec, GenericResource, Service, Task, TaskState, TaskStatus};
 use crate::base::types::workload::change::TaskEdit;
+use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{NodeId, ObjectId, Revision, Selector, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+use crate::manager::volumes::{self, Ties};
 
 mod filter;
 mod load;
@@ -60,7 +62,9 @@ impl Controller for Scheduler {
                 self.retry_all = true;
                 new.or(old).into_iter().for_each(|node| self.loads.list(node.id, new.is_some()));
             }
-            Changed::Service { .. } | Changed::Network { .. } | Changed::Cluster => {}
+            Changed::Claim => self.retry_all = true,
+            Changed::Service { old, new } => self.retry_all |= old.into_iter().chain(new).any(has_local_volume),
+            Changed::Network { .. } | Changed::Cluster => {}
         }
     }
 
@@ -72,7 +76,14 @@ impl Controller for Scheduler {
         for task in std::mem::take(&mut self.failed).into_iter().filter_map(|id| state.task(id)) {
             self.loads.add_failure(task, clock.entered_ms(task));
         }
-        let mut round = Round { now_ms, wall_ms: clock.wall_ms(), state, loads: &mut self.loads, claims: Vec::new() };
+        let mut round = Round {
+            now_ms,
+            wall_ms: clock.wall_ms(),
+            state,
+            loads: &mut self.loads,
+            claims: Vec::new(),
+            volumes: BTreeSet::new(),
+        };
         self.dirty.drain(now_ms, batch, |group, batch| {
             round.schedule(self.pending.get(&group).into_iter().flatten().filter_map(|id| state.task(*id)), batch);
             None
@@ -158,6 +169,10 @@ pub fn slot_tasks<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a
     state.tasks(selector).filter(move |other| other.service_id == service)
 }
 
+fn has_local_volume(service: &Service) -> bool {
+    service.spec.task.container().is_some_and(ContainerSpec::has_local_volume)
+}
+
 /// The decisions of one batch.
 struct Round<'a, 'l> {
     /// The steady time.
@@ -167,6 +182,8 @@ struct Round<'a, 'l> {
     loads: &'l mut Loads,
     /// What was added to `loads` for assignments that are not committed yet.
     claims: Vec<(&'a Task, NodeId, Vec<GenericResource>)>,
+    /// The volumes whose claims the batch writes.
+    volumes: BTreeSet<String>,
 }
 
 impl<'a> Round<'a, '_> {
@@ -178,7 +195,9 @@ impl<'a> Round<'a, '_> {
                 return;
             }
             let outgoing = outgoing(self.state, task);
-            if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() {
+            // The names of volumes may differ from slot to slot.
+            let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume);
+            if task.node_id.is_some() || outgoing.is_some() || preferred_node(task).is_some() || has_volume {
                 self.schedule_alone(task, outgoing, batch);
                 (shared, error) = (None, None);
                 continue;
@@ -198,8 +217,16 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    /// Places a task that has its node already, prefers one, or replaces one which still runs.
+    /// Places a task that has its node already, prefers one, has local volumes, or replaces one which still runs.
     fn schedule_alone(&mut self, task: &'a Task, outgoing: Option<&Task>, batch: &mut Batch) {
+        let Ties { claims, unclaimed, others } = Ties::of(self.state, task);
+        let own = volumes::names(task);
+        let claims = Vec::from_iter(claims.into_iter().filter(|claim| own.contains(&claim.name)));
+        let names = Vec::from_iter(claims.iter().map(|claim| claim.name.clone()).chain(unclaimed.iter().cloned()));
+        // The change of those claims gives the task its turn.
+        if names.iter().any(|name| self.volumes.contains(name)) || !others.is_empty() && !self.volumes.is_empty() {
+            return;
+        }
         outgoing.inspect(|old| self.loads.count_replica(old, -1));
         let placed = preferred_node(task)
             .and_then(|node| place_on(self.state, self.loads, task, node))
@@ -208,9 +235,18 @@ impl<'a> Round<'a, '_> {
         let error = if placed.is_none() { self.no_node(task) } else { String::new() };
         outgoing.inspect(|old| self.loads.count_replica(old, 1));
         if let Some((node, generic)) = placed {
+            let new = unclaimed.iter().map(|name| volumes::new_claim(self.state, name, node));
+            claims.into_iter().chain(new).flat_map(|it| volumes::write(self.state, &it)).for_each(|it| batch.push(it));
+            own.iter()
+                .filter(|name| !names.contains(name))
+                .for_each(|name| batch.push(volumes::require_unclaimed(name)));
+            self.volumes.extend(names);
             return self.assign(task, node, generic, batch);
         }
         let fits_afterwards = outgoing.is_some_and(|old| {
+            if !claims.is_empty() {
+                return true;
+            }
             self.loads.count(old, -1);
             let fits = Placer::new(self.state, self.loads, task, self.now_ms).has_candidate();
             self.loads.count(old, 1);
@@ -228,7 +264,14 @@ impl<'a> Round<'a, '_> {
         let needs = Needs::of(self.state, task);
         let obstacles = needs.nodes(self.state).filter_map(|node| needs.obstacle(node, self.loads.of(node.id)));
         let kinds: BTreeSet<&str> = obstacles.map(|obstacle| obstacle.kind()).collect();
-        format!("no suitable node ({})", Vec::from_iter(kinds).join("; "))
+        let kinds = Vec::from_iter(kinds).join("; ");
+        match needs.ties.claims.first() {
+            Some(Claim { name, hostname, .. }) => {
+                let kinds = if kinds.is_empty() { "that node was removed" } else { &kinds };
+                format!("no suitable node (volume {name} is pinned to {hostname}; {kinds})")
+            }
+            None => format!("no suitable node ({kinds})"),
+        }
     }
 
     fn explain(&self, task: &Task, message: &str, error: &str, batch: &mut Batch) {

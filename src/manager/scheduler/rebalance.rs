@@ -7,11 +7,14 @@ use super::spread::Placer;
 use crate::base::types::object::{Availability, NodeState, Service, Task};
 use crate::base::types::{NodeId, Selector};
 use crate::consensus::store::State;
+use crate::manager::volumes;
 
 /// The tasks to replace, each with the node that its replacement would get now.
 pub fn plan<'a>(state: &'a State, service: &Service, now_ms: u64) -> Vec<(&'a Task, NodeId)> {
     let mut on_node: BTreeMap<NodeId, Vec<&Task>> = BTreeMap::new();
-    for task in state.tasks(Selector::Service(service.id)).filter(|task| task.is_wanted() && holds_resources(task)) {
+    let is_movable =
+        |task: &&Task| task.is_wanted() && holds_resources(task) && volumes::claims(state, task).is_empty();
+    for task in state.tasks(Selector::Service(service.id)).filter(is_movable) {
         // A paused node keeps its tasks, and those of a drained or down node move anyway.
         let node = task.node_id.and_then(|id| state.node(id));
         let node =

@@ -13,7 +13,8 @@ use crate::base::types::object::{
     ContainerSpec, PortConfig, PublishMode, RestartCondition, RestartPolicy, Runtime, ServiceSpec, Task, TaskSpec,
     UpdateConfig,
 };
-use crate::base::types::workload::{docker_socket, image};
+use crate::base::types::workload::devices::{self, HostAccess};
+use crate::base::types::workload::{docker_socket, image, volumes};
 use crate::base::types::{Code, Status};
 
 use schedule::Schedule;
@@ -85,6 +86,10 @@ impl Settings {
             // Tasks carry this label, and `docker_socket` reads it.
             (docker_socket::LABEL, docker_socket::READ_ONLY) => {}
             (docker_socket::LABEL, _) => return Err("it must be read-only".to_owned()),
+            (volumes::LABEL, volumes::PIN) => {}
+            (volumes::LABEL, _) => return Err("it must be pin".to_owned()),
+            // Tasks carry these labels.
+            _ if devices::LABELS.contains(&key) => HostAccess::default().set(key, value)?,
             (SCHEDULE_LABEL, _) => self.schedule = Some(Schedule::parse(value)?),
             _ => return Err("skep has no such setting".to_owned()),
         }
@@ -94,8 +99,11 @@ impl Settings {
 
 /// Refuses a label that a manager of the swarm's feature level cannot read. As leader, it would drop all of the settings.
 pub fn check_level(labels: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Status> {
-    if docker_socket::is_read_only(labels) && feature_level < docker_socket::LEVEL {
-        let message = format!("label {} needs feature level {}", docker_socket::LABEL, docker_socket::LEVEL);
+    let of_devices = devices::LABELS.map(|label| (label, devices::LEVEL));
+    let mut levels =
+        [(docker_socket::LABEL, docker_socket::LEVEL), (volumes::LABEL, volumes::LEVEL)].into_iter().chain(of_devices);
+    if let Some((label, level)) = levels.find(|(label, level)| labels.contains_key(*label) && feature_level < *level) {
+        let message = format!("label {label} needs feature level {level}");
         return Err(Status::new(Code::FailedPrecondition, message).with_hint("upgrade every manager"));
     }
     let is_new = |(key, value): &(&str, &str)| is_duration_label(key) && !duration::is_read_at_level_3(value);
@@ -124,7 +132,17 @@ const DEADLINE_LABEL: &str = "skep.update.deadline";
 pub const SCHEDULE_LABEL: &str = "skep.schedule";
 /// The labels, for hints.
 pub const LABELS: &str = "skep.disconnect.wait=10m|never, skep.update.deadline=10m|never, skep.schedule='0 3 * * *', \
-                          skep.proxy-protocol=v1|v2, skep.dns.unready=true, skep.docker-socket=read-only";
+                          skep.proxy-protocol=v1|v2, skep.dns.unready=true, skep.docker-socket=read-only, \
+                          skep.volumes=pin, skep.devices=/dev/A,/dev/B, skep.privileged=true, skep.shm-size=256m, \
+                          skep.port-addresses=127.0.0.1:8080:80";
+/// The service labels that change the task itself, so that a change replaces it.
+pub const TASK_LABELS: [&str; 5] = [
+    docker_socket::LABEL,
+    devices::DEVICES_LABEL,
+    devices::PRIVILEGED_LABEL,
+    devices::SHM_SIZE_LABEL,
+    devices::PORT_ADDRESSES_LABEL,
+];
 
 /// How tasks are replaced, with Docker's defaults where the spec has none.
 pub fn update_config(config: Option<UpdateConfig>) -> UpdateConfig {
@@ -167,6 +185,7 @@ pub struct TaskTemplate {
     spec: TaskSpec,
     ports: Vec<PortConfig>,
     has_read_only_socket: bool,
+    host_access: HostAccess,
 }
 
 impl TaskTemplate {
@@ -215,7 +234,12 @@ impl TaskTemplate {
         let mut ports: Vec<PortConfig> = ports.iter().map(seen_by_task).collect();
         ports.sort();
         ports.dedup();
-        Self { spec, ports, has_read_only_socket: docker_socket::is_read_only(service_labels) }
+        Self {
+            spec,
+            ports,
+            has_read_only_socket: docker_socket::is_read_only(service_labels),
+            host_access: HostAccess::of(service_labels),
+        }
     }
 
     pub fn of(spec: &ServiceSpec) -> Self {

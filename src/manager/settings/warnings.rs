@@ -6,10 +6,10 @@
 use super::{DEADLINE_LABEL, SCHEDULE_LABEL, Settings, duration, is_duration_label, own_labels, ports};
 use crate::base::types::object::{
     ContainerSpec, FailureAction, GenericResource, HealthConfig, MountConsistency, MountKind, NetworkSpec, Protocol,
-    PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
+    PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateOrder,
 };
-use crate::base::types::workload::docker_socket;
 use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
+use crate::base::types::workload::{docker_socket, volumes};
 use crate::manager::constraint::Key;
 
 pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
@@ -20,6 +20,7 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
     warnings.unsupported(spec);
     if let Some(container) = spec.task.container() {
         warnings.container(container);
+        warnings.pinning(container, spec);
         if let Some(check) = &container.healthcheck {
             warnings.health(check, container.is_host());
         }
@@ -76,6 +77,27 @@ impl Warnings {
         let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
         let is_unused = docker_socket::is_read_only(labels) && !mounts.any(|it| matches!(it.kind, MountKind::Bind(_)));
         self.ignored_if(is_unused, "label skep.docker-socket", "the service does not mount /var/run/docker.sock");
+    }
+
+    fn pinning(&mut self, container: &ContainerSpec, spec: &ServiceSpec) {
+        if !volumes::is_pinned(&spec.annotations.labels) {
+            return;
+        }
+        let (field, is_global) = ("label skep.volumes", spec.mode.is_global());
+        self.ignored_if(is_global, field, "the tasks of a global service never change their node");
+        self.ignored_if(!is_global && !container.has_local_volume(), field, "the service has no local named volume");
+        let is_bound = !is_global && container.has_local_volume();
+        for (what, config) in [("update", spec.update), ("rollback", spec.rollback)] {
+            let is_ignored = is_bound && config.is_some_and(|config| config.order == UpdateOrder::StartFirst);
+            self.ignored_if(is_ignored, &format!("{what}-order start-first"), "a pinned volume has one writer");
+        }
+        let shared = container.local_volumes().find(|mount| !mount.source.contains("{{"));
+        if let (Some(mount), ServiceMode::Replicated { replicas: 2.. }) = (shared, spec.mode) {
+            let name = &mount.source;
+            self.0.push(format!(
+                "all replicas share the pinned volume {name:.80} on one node; {name:.80}-{{{{.Task.Slot}}}} gives each its own"
+            ));
+        }
     }
 
     fn policies(&mut self, spec: &ServiceSpec) {
@@ -176,6 +198,7 @@ impl Warnings {
             let is_overridden = match name {
                 "PORT" => !ports(spec).is_empty(),
                 "SKEP_SECRETS_DIR" | "SKEP_CONFIGS_DIR" => has_files,
+                "SKEP_VOLUMES_DIR" => !container.mounts.is_empty(),
                 _ => match name.strip_prefix("SKEP_PORT_") {
                     Some(target) => ports(spec).iter().any(|port| port.target_port.to_string() == target),
                     None => PROCESS_VARIABLES.contains(&name),

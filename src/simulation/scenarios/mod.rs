@@ -25,6 +25,7 @@ mod shutdowns;
 mod tools;
 mod unplaced;
 mod updates;
+mod volumes;
 
 const CRASH: Program = Program::Exit { after_ms: 100, code: 1 };
 

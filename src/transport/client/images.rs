@@ -1,4 +1,4 @@
-//! Pushed images, and the reads that lead to the tasks behind containers and figures.
+//! Pushed images, pinned volumes, and the reads that lead to the tasks behind containers and figures.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use super::{Client, ClientError};
 use crate::base::types::workload::TaskSummary;
 use crate::base::types::workload::pushed::ImageSummary;
 use crate::base::types::workload::stream::LEVEL;
+use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::workload::wire::{RunningTask, WorkloadAnswer, WorkloadRead};
 
 impl Client {
@@ -18,6 +19,20 @@ impl Client {
             match self.read_workload(WorkloadRead::Images { after }, stale, timeout)? {
                 WorkloadAnswer::Images(page) if page.is_empty() => break,
                 WorkloadAnswer::Images(page) => all.extend(page),
+                _ => return Err(self.unexpected()),
+            }
+        }
+        Ok(all)
+    }
+
+    /// All claims, in order of name. An older manager has none.
+    pub(crate) fn volumes(&mut self, stale: bool, timeout: Duration) -> Result<Vec<VolumeSummary>, ClientError> {
+        let mut all = Vec::<VolumeSummary>::new();
+        while self.hello.feature_level >= LEVEL {
+            let after = all.last().map(|volume| volume.claim.name.clone()).unwrap_or_default();
+            match self.read_workload(WorkloadRead::Volumes { after }, stale, timeout)? {
+                WorkloadAnswer::Volumes(page) if page.is_empty() => break,
+                WorkloadAnswer::Volumes(page) => all.extend(page),
                 _ => return Err(self.unexpected()),
             }
         }

@@ -8,7 +8,7 @@ use crate::base::codec::frame::FrameKind;
 use crate::base::pki::tls::STREAM_PROTOCOL;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::Task;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage};
+use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use crate::base::types::{Code, NodeId, Status};
 use crate::transport::stream::{Stream, naming, unexpected};
 
@@ -60,10 +60,16 @@ impl Dialer {
         action: TaskAction,
         timeout: Duration,
     ) -> Result<T, Status> {
-        match self.reach(task, action, timeout)?.receive().map_err(of_manager)? {
-            Message::Json(text) => serde_json::from_str(&text).map_err(|_| unexpected()),
-            _ => Err(unexpected()),
-        }
+        receive_json(&self.reach(task, action, timeout)?)
+    }
+
+    pub fn ask_for_volumes<T: serde::de::DeserializeOwned>(
+        &self,
+        node: NodeId,
+        action: VolumeAction,
+        timeout: Duration,
+    ) -> Result<T, Status> {
+        receive_json(&self.request(Request::Volumes { node, action }, timeout)?)
     }
 
     /// Asks nodes what their tasks use, and waits at most `timeout` for them.
@@ -97,6 +103,13 @@ impl Dialer {
         }
         connection.send(FrameKind::Hello, 0, STREAM_PROTOCOL, deadline).map_err(ClientError::into_status)?;
         connection.into_stream().map_err(ClientError::into_status)
+    }
+}
+
+fn receive_json<T: serde::de::DeserializeOwned>(stream: &Stream) -> Result<T, Status> {
+    match stream.receive().map_err(of_manager)? {
+        Message::Json(text) => serde_json::from_str(&text).map_err(|_| unexpected()),
+        _ => Err(unexpected()),
     }
 }
 

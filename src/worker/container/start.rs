@@ -13,6 +13,7 @@ use crate::base::types::workload::docker_socket;
 use crate::base::types::workload::image::note;
 use crate::base::types::workload::network::overlays_of;
 use crate::base::types::workload::process::check_ulimits;
+use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::choice::ContainerKind;
 use crate::worker::executor::container::{self, Description};
 use crate::worker::executor::ignored::Ignored;
@@ -69,7 +70,9 @@ fn prepare(shared: &Shared, launch: &Launch, image: &Image) -> Result<shim::Cont
     let has_overlays = overlays_of(task).next().is_some();
     let is_on_host = !has_overlays && !task.networks.is_empty();
     let mut ignored = ignored(task, spec, Ignored::of(task, spec, node, is_on_host, health_check.is_some()));
-    let devices = inspect_volumes(&Volumes::of(&node.data_dir), spec, &mut ignored)?;
+    let all_volumes = Volumes::of(&node.data_dir);
+    check_not_vanished(task, |name| all_volumes.is_whole(name))?;
+    let devices = inspect_volumes(&all_volumes, spec, &mut ignored)?;
     let sockets = [layout::api_socket(&node.data_dir, false)];
     let spec = read_only_socket::apply(task, spec, &node.data_dir, Some(&shared.api_socket), &sockets, &devices)?;
 
@@ -80,7 +83,7 @@ fn prepare(shared: &Shared, launch: &Launch, image: &Image) -> Result<shim::Cont
     let ports = container::mapped_ports(task, is_on_host, &reservation.ports);
     let network = match is_on_host {
         true => networks::on_host(&description),
-        false => shared.networks.join(task, &description, container::bindings(&ports, node))?,
+        false => shared.networks.join(task, &description, container::bindings(task, &ports, node))?,
     };
     let drain = match ports.iter().any(|port| port.publish_mode == PublishMode::Ingress) {
         _ if has_overlays => OVERLAY_DRAIN,

@@ -18,6 +18,7 @@ use crate::worker::image::Image;
 use crate::worker::oci::bundle::{ANONYMOUS_VOLUMES, Plan};
 use crate::worker::oci::job::Job;
 use crate::worker::oci::volumes::Volumes;
+use crate::worker::shim;
 use crate::worker::shim::layout::Layout;
 
 /// Leads to the executor once its node has started.
@@ -116,7 +117,8 @@ impl ContainerView {
     pub fn remove_volume(&self, name: &str) -> Result<(), RemoveError> {
         // Held until the volume has lost its name, so that no task is sent to the shim in between.
         let table = self.0.table();
-        match users(&table, name) {
+        let processes = shim::processes_with_volume(&self.0.node.data_dir, name).into_iter().map(|id| id.to_string());
+        match Vec::from_iter(users(&table, name).into_iter().chain(processes)) {
             _ if !table.is_connected => Err(RemoveError::Failed("the node's shim does not answer".to_owned())),
             users if users.is_empty() => self.volumes().discard(name).map_err(RemoveError::Failed),
             users => Err(RemoveError::InUse(users)),

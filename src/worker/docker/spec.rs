@@ -9,6 +9,7 @@ use super::engine::Engine;
 use super::mounts;
 use super::networks::Plan;
 use crate::base::types::object::{Apparmor, ContainerSpec, Privileges, Seccomp, Task};
+use crate::base::types::workload::devices::{Device, HostAccess};
 use crate::base::types::workload::network::HOST_NETWORK;
 use crate::worker::executor::container::{self, Binding, Description};
 use crate::worker::executor::health::HealthCheck;
@@ -61,6 +62,7 @@ pub fn body(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Val
         oom_score_adj,
         limits,
         log_driver,
+        host_access: HostAccess { devices, is_privileged, shm_bytes, port_addresses: _ },
     } = Description::new(launch, spec, setting.node);
     let bindings = port_bindings(&launch.task, setting);
     // Podman would take the value of a name without one from its own environment.
@@ -70,7 +72,12 @@ pub fn body(launch: &Launch, spec: &ContainerSpec, setting: &Setting<'_>) -> Val
     let swap = swap.map(|(swap, memory)| if swap < 0 { -1 } else { swap.saturating_add_unsigned(memory) });
     let ulimits = ulimits.iter().map(|it| json!({ "Name": it.name, "Soft": it.soft, "Hard": it.hard }));
     let mounts = mounts::all(launch, &mounts, file_targets, read_only, setting);
+    let device =
+        |it: &Device| json!({ "PathOnHost": it.source, "PathInContainer": it.target, "CgroupPermissions": it.access });
     let host_config = json!({
+        "Devices": Vec::from_iter(devices.iter().map(device)),
+        "Privileged": is_privileged.then_some(true),
+        "ShmSize": shm_bytes,
         "NetworkMode": setting.plan.mode,
         "Dns": setting.plan.nameservers,
         "DnsSearch": dns.search,
@@ -125,7 +132,7 @@ fn port_bindings(task: &Task, setting: &Setting<'_>) -> BTreeMap<String, Vec<Val
     let mut bindings = BTreeMap::<String, Vec<Value>>::new();
     if setting.plan.mode != HOST_NETWORK {
         let mapped = container::mapped_ports(task, false, &setting.reservation.ports);
-        for Binding { protocol, ip, port, target, .. } in container::bindings(&mapped, setting.node) {
+        for Binding { protocol, ip, port, target, .. } in container::bindings(task, &mapped, setting.node) {
             let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
             let binding = json!({ "HostIp": ip, "HostPort": port.to_string() });
             bindings.entry(format!("{target}/{}", container::protocol_name(protocol))).or_default().push(binding);

@@ -40,6 +40,12 @@ pub enum Obstacle {
     Engine(EngineError),
 }
 
+impl From<String> for Obstacle {
+    fn from(why: String) -> Self {
+        Self::Reject(why)
+    }
+}
+
 impl From<EngineError> for Obstacle {
     fn from(error: EngineError) -> Self {
         match error {
@@ -132,7 +138,7 @@ impl Task {
         self.record.drain_ms =
             plan.drain.max(if is_proxied { SHORTEST_DRAIN } else { Duration::ZERO }).as_millis() as u64;
 
-        let mut warnings = volumes::prepare(&step.engine, spec, &step.shared.node.data_dir)?;
+        let mut warnings = volumes::prepare(&step.engine, &launch.task, spec, &step.shared.node.data_dir)?;
         let seccomp_file = match spec.privileges.as_ref().and_then(|privileges| privileges.seccomp.as_ref()) {
             Some(Seccomp::Custom(profile)) if step.engine.is_podman => {
                 Some(step.shared.records.save_seccomp(self.id, profile).map_err(unwritable)?)

@@ -10,12 +10,14 @@ use serde_json::{Value, json};
 use super::engine::{Engine, EngineError, if_found, text};
 use super::start::Obstacle;
 use crate::base::http::encode_path;
-use crate::base::types::object::{ContainerSpec, Driver, MountKind, VolumeOptions};
+use crate::base::types::object::{ContainerSpec, Driver, MountKind, Task, VolumeOptions};
+use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::container::DATA_DIR_LABEL;
 use crate::worker::executor::volumes::{STACK_LABEL, difference};
 
 /// Returns warnings. A new volume gets the label by which `skep uninstall --purge` tells it from those of others.
-pub fn prepare(engine: &Engine, spec: &ContainerSpec, data_dir: &Path) -> Result<Vec<String>, Obstacle> {
+pub fn prepare(engine: &Engine, task: &Task, spec: &ContainerSpec, data_dir: &Path) -> Result<Vec<String>, Obstacle> {
+    check_not_vanished(task, |name| Ok::<_, Obstacle>(find(engine, name)?.is_some()))?;
     let mut warnings = Vec::new();
     for mount in spec.mounts.iter().filter(|mount| !mount.source.is_empty()) {
         let MountKind::Volume(volume) = &mount.kind else { continue };
@@ -31,21 +33,24 @@ pub fn prepare(engine: &Engine, spec: &ContainerSpec, data_dir: &Path) -> Result
     Ok(warnings)
 }
 
+fn find(engine: &Engine, name: &str) -> Result<Option<Value>, EngineError> {
+    if_found(engine.call("GET", &format!("/volumes/{}", encode_path(name)), None))
+}
+
 fn find_or_create(
     engine: &Engine,
     name: &str,
     driver: &Driver,
     labels: &BTreeMap<String, String>,
 ) -> Result<Value, Obstacle> {
-    let find = || if_found(engine.call("GET", &format!("/volumes/{}", encode_path(name)), None));
-    if let Some(found) = find()? {
+    if let Some(found) = find(engine, name)? {
         return Ok(found);
     }
     let body = json!({ "Name": name, "Driver": driver.name, "DriverOpts": driver.options, "Labels": labels });
     match engine.call("POST", "/volumes/create", Some(&body)) {
         // Another task may have been faster.
         Err(EngineError::Refused { message, .. }) => {
-            find()?.ok_or_else(|| Obstacle::Reject(format!("cannot create volume {name}: {message}")))
+            find(engine, name)?.ok_or_else(|| Obstacle::Reject(format!("cannot create volume {name}: {message}")))
         }
         created => Ok(created?),
     }

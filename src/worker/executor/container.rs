@@ -15,6 +15,7 @@ use crate::base::types::object::{
     ContainerSpec, DnsConfig, Driver, Isolation, Mount, MountKind, PortConfig, Privileges, Protocol, PublishMode, Task,
     TmpfsOptions, Ulimit,
 };
+use crate::base::types::workload::devices::HostAccess;
 use crate::base::types::workload::docker_socket::USUAL_PATHS;
 
 /// What a task asks of its container, before the defaults of the image apply. It holds no secret data.
@@ -51,6 +52,7 @@ pub struct Description {
     pub oom_score_adj: i64,
     pub limits: Limits,
     pub log_driver: Option<Driver>,
+    pub host_access: HostAccess,
 }
 
 impl Description {
@@ -87,6 +89,7 @@ impl Description {
             oom_score_adj: own.oom_score_adj,
             limits: Limits::new(task.spec.resources.as_ref(), own.pids_limit),
             log_driver: task.log_driver.clone().or_else(|| task.spec.log_driver.clone()),
+            host_access: HostAccess::of(&task.service_annotations.labels),
         }
     }
 }
@@ -136,18 +139,25 @@ pub struct Binding {
     pub is_public: bool,
 }
 
-/// A port behind the proxy is bound at the node's own address, and a port in host mode at the published addresses.
-pub fn bindings(mapped: &[PortConfig], node: &NodeInfo) -> Vec<Binding> {
+/// A port behind the proxy is bound at the node's own address, and a port in host mode at the addresses of its label or else at the
+/// published ones.
+pub fn bindings(task: &Task, mapped: &[PortConfig], node: &NodeInfo) -> Vec<Binding> {
     let mut modes = BTreeMap::<_, Vec<PublishMode>>::new();
     for port in mapped {
         let key = (port.target_port as u16, port.protocol, port.published_port as u16);
         modes.entry(key).or_default().push(port.publish_mode);
     }
-    let mut bindings = Vec::new();
+    let (mut bindings, addresses) = (Vec::new(), HostAccess::of(&task.service_annotations.labels).port_addresses);
     for ((target, protocol, port), modes) in modes {
         let (is_ingress, is_host) = (modes.contains(&PublishMode::Ingress), modes.contains(&PublishMode::Host));
         let is_public = is_host || node.listen_ip.is_ipv6();
-        let ips = node.exposure.container_ips(node.listen_ip, is_ingress, is_host);
+        let this = |it: &&PortConfig| {
+            (it.target_port, it.protocol, it.published_port) == (target.into(), protocol, port.into())
+        };
+        let own = addresses.iter().filter(|address| mapped.iter().filter(this).any(|port| address.is_for(port)));
+        let own = Vec::from_iter(own.map(|address| Some(address.ip)));
+        let mut ips = node.exposure.container_ips(node.listen_ip, is_ingress, is_host && own.is_empty());
+        ips.extend(own);
         bindings.extend(ips.into_iter().map(|ip| Binding { protocol, ip, port, target, is_public }));
     }
     bindings

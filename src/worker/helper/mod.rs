@@ -22,6 +22,7 @@ mod exec;
 mod process;
 mod target;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, BufReader};
 use std::os::unix::net::UnixStream;
@@ -87,6 +88,11 @@ fn answer() -> io::Result<()> {
             let _ = stream.send(&last);
             Ok(())
         }
+        Job::Devices(paths) => {
+            let found = BTreeMap::from_iter(paths.iter().map(|path| (path, oci::devices::exists(path))));
+            send(&connection, &Ok::<_, String>(found))
+        }
+        Job::DiskUsage(dir) => send(&connection, &oci::volumes::disk_usage(&dir).map_err(cannot("measure the volume"))),
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }
 }

@@ -1,4 +1,5 @@
-//! The directories of a task outside the data directory: its scratch directory, and its secrets and configs.
+//! The directories of a task outside the data directory: its scratch directory, its secrets and configs, and the way to its
+//! volumes.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
@@ -6,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::Access;
+use rustix::mount::UnmountFlags;
 use serde::{Deserialize, Serialize};
 
 use super::user::{Accounts, Credentials};
@@ -20,6 +22,11 @@ pub struct Directories {
     pub scratch: Option<PathBuf>,
     /// On a tmpfs. Contains `secrets` and `configs`.
     pub files: Option<PathBuf>,
+    /// On a tmpfs. Each entry is the mount of a named volume, or a link to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_names: Vec<String>,
 }
 
 /// For a shim that cannot write to `/run`.
@@ -29,10 +36,11 @@ pub const CONFIGS: &str = "configs";
 
 impl Directories {
     /// Chooses the paths, so that they can be recorded before they exist.
-    pub fn choose(has_files: bool) -> Result<Self, String> {
+    pub fn choose(has_files: bool, volume_names: Vec<String>) -> Result<Self, String> {
         let scratch = ["/var/tmp", "/tmp"].into_iter().find(|dir| is_writable(dir));
         let scratch = scratch.ok_or("cannot create a scratch directory: neither /var/tmp nor /tmp is writable")?;
-        Ok(Self { scratch: Some(random_name(scratch)), files: has_files.then(choose_on_tmpfs).transpose()? })
+        let [files, volumes] = [has_files, !volume_names.is_empty()].map(|has| has.then(choose_on_tmpfs).transpose());
+        Ok(Self { scratch: Some(random_name(scratch)), files: files?, volumes: volumes?, volume_names })
     }
 
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
@@ -73,8 +81,26 @@ impl Directories {
         if let Some(files) = &self.files {
             remove_tree(files);
         }
+        if let Some(Err(error)) = self.volumes.as_deref().filter(|dir| dir.exists()).map(detach_volumes) {
+            warn!("cannot detach the volumes of a task: {}", describe(&error));
+        }
         self.scratch.filter(|dir| fs::remove_dir(dir).is_err_and(|error| error.kind() != io::ErrorKind::NotFound))
     }
+}
+
+/// Removes only links and empty directories, so a volume that stays mounted loses nothing.
+fn detach_volumes(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_symlink() {
+            fs::remove_file(path)?;
+        } else {
+            // It fails for a directory whose mount was never made.
+            let _ = rustix::mount::unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+            fs::remove_dir(path)?;
+        }
+    }
+    fs::remove_dir(dir)
 }
 
 /// A path for a new directory of secrets and configs.

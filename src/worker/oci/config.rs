@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::seccomp::Profile;
+use crate::base::types::workload::devices::HostAccess;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -93,7 +94,24 @@ pub struct Linux {
     cgroups_path: PathBuf,
     resources: Resources,
     masked_paths: Vec<String>,
-    readonly_paths: [&'static str; 5],
+    readonly_paths: Vec<&'static str>,
+    devices: Vec<Device>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Device {
+    pub path: PathBuf,
+    #[serde(rename = "type")]
+    pub kind: &'static str,
+    pub major: u32,
+    pub minor: u32,
+    pub file_mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    /// For its rule.
+    #[serde(skip)]
+    pub access: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -107,13 +125,20 @@ struct Namespace {
 /// The shim writes the limits itself, so that it can say which the kernel lacks.
 #[derive(Debug, Serialize)]
 struct Resources {
-    devices: [DeviceRule; 1],
+    devices: Vec<DeviceRule>,
 }
 
-#[derive(Debug, Serialize)]
+/// What is left out matches every device.
+#[derive(Debug, Default, Serialize)]
 struct DeviceRule {
     allow: bool,
-    access: &'static str,
+    access: String,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    major: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    minor: Option<u32>,
 }
 
 impl Mount {
@@ -135,15 +160,17 @@ impl Mount {
     }
 
     /// The file systems of the kernel that every container has.
-    pub fn standard() -> Vec<Self> {
+    pub fn standard(access: &HostAccess) -> Vec<Self> {
+        let of_sys = if access.is_privileged { "nosuid,noexec,nodev,rw" } else { "nosuid,noexec,nodev,ro" };
+        let shm_bytes = access.shm_bytes.unwrap_or(64 << 20);
         vec![
             Self::new("proc", "/proc", "nosuid,noexec,nodev"),
             Self::new("tmpfs", "/dev", "nosuid,strictatime,mode=755,size=65536k"),
             Self::new("devpts", "/dev/pts", "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620,gid=5"),
-            Self::new("sysfs", "/sys", "nosuid,noexec,nodev,ro"),
-            Self::new("cgroup", "/sys/fs/cgroup", "nosuid,noexec,nodev,ro"),
+            Self::new("sysfs", "/sys", of_sys),
+            Self::new("cgroup", "/sys/fs/cgroup", of_sys),
             Self::new("mqueue", "/dev/mqueue", "nosuid,noexec,nodev"),
-            Self::new("tmpfs", "/dev/shm", "nosuid,noexec,nodev,mode=1777,size=65536k"),
+            Self::new("tmpfs", "/dev/shm", &format!("nosuid,noexec,nodev,mode=1777,size={shm_bytes}")),
         ]
     }
 }
@@ -164,14 +191,29 @@ impl Linux {
             cgroups_path: cgroup.to_owned(),
             // The runtime adds null, zero, random and terminals. A container may create device files, so this rule alone
             // keeps it off the disks.
-            resources: Resources { devices: [DeviceRule { allow: false, access: "rwm" }] },
+            resources: Resources { devices: vec![DeviceRule { access: "rwm".to_owned(), ..DeviceRule::default() }] },
             masked_paths: MASKED
                 .map(str::to_owned)
                 .into_iter()
                 .chain(throttles.take_while(|it| Path::new(it).exists()))
                 .collect(),
-            readonly_paths: ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"],
+            readonly_paths: vec!["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"],
+            devices: Vec::new(),
         }
+    }
+
+    /// In place of one with the same path.
+    pub fn add_device(&mut self, device: Device) {
+        let (kind, major, minor) = (Some(device.kind), Some(device.major), Some(device.minor));
+        self.resources.devices.push(DeviceRule { allow: true, access: device.access.clone(), kind, major, minor });
+        self.devices.retain(|other| other.path != device.path);
+        self.devices.push(device);
+    }
+
+    /// Allows every device, and masks nothing.
+    pub fn make_privileged(&mut self) {
+        self.resources.devices = vec![DeviceRule { allow: true, access: "rwm".to_owned(), ..DeviceRule::default() }];
+        (self.masked_paths, self.readonly_paths) = Default::default();
     }
 }
 

@@ -3,8 +3,10 @@
 //! For each connection to the socket of jobs, the shim starts a helper whose standard input is that connection. The daemon
 //! sends a [`Job`] as one line of JSON, and the helper answers with a `Result` in the same form.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,6 +34,10 @@ pub enum Job {
     /// Not answered in JSON: the connection goes on as a stream.
     Exec(ObjectId, ExecSpec),
     DeleteDiscardedVolumes,
+    /// Answered with whether each path is a device, or a directory of them.
+    Devices(BTreeSet<String>),
+    /// Answered with the bytes that a directory takes on its file system.
+    DiskUsage(PathBuf),
 }
 
 pub fn send(mut connection: &UnixStream, message: &impl Serialize) -> io::Result<()> {

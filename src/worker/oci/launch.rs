@@ -14,8 +14,9 @@ use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTI
 use super::config::{self, Capabilities, Config, Linux, Mount, Process, Rlimit, Root, User};
 use super::paths::{cannot, read_below};
 use super::seccomp::Profile;
-use super::{apparmor, capabilities, mounts, runtime, terminal};
+use super::{apparmor, capabilities, devices, mounts, runtime, terminal};
 use crate::base::types::object::{Apparmor, Privileges, Seccomp, Ulimit};
+use crate::base::types::workload::devices::HostAccess;
 use crate::worker::executor::container::Description;
 use crate::worker::linux::user::Accounts;
 
@@ -70,6 +71,7 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         capability_drop,
         ulimits,
         oom_score_adj,
+        host_access: HostAccess { devices: wanted_devices, is_privileged, shm_bytes: _, port_addresses: _ },
         // The daemon has applied these.
         image: _,
         labels: _,
@@ -83,7 +85,10 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
         open_stdin: _,
     } = plan.description.clone();
     let available = rustix::thread::capabilities(None).map_err(cannot("read the shim's capabilities"))?.permitted;
-    let capabilities = capabilities::resolve(&capability_add, &capability_drop, available)?;
+    let capabilities = match is_privileged {
+        true => capabilities::resolve(&["ALL".to_owned()], &[], available),
+        false => capabilities::resolve(&capability_add, &capability_drop, available),
+    }?;
     let mut mounts = mounts::prepare(plan, &mounts)?;
     let files = file_targets.iter().enumerate();
     mounts.extend(
@@ -98,9 +103,16 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
     }
     let mut linux = Linux::new(cgroup, plan.network.namespace.as_deref());
     linux.sysctl.extend(sysctls);
-    linux.seccomp = seccomp(&privileges, &capabilities)?;
+    let has_own_profile = matches!(privileges.seccomp, Some(Seccomp::Custom(_)));
+    linux.seccomp = seccomp(&privileges, &capabilities)?.filter(|_| !is_privileged || has_own_profile);
+    let own_devices = wanted_devices.iter().map(devices::resolve).collect::<Result<Vec<_>, _>>()?;
+    is_privileged.then(devices::all).into_iter().chain(own_devices).flatten().for_each(|it| linux.add_device(it));
+    if is_privileged {
+        linux.make_privileged();
+    }
     linux.rootfs_propagation = mounts::root_propagation(&mounts).unwrap_or(linux.rootfs_propagation);
-    let profile = if privileges.apparmor == Some(Apparmor::Disabled) { None } else { apparmor::load()? };
+    let is_unconfined = is_privileged || privileges.apparmor == Some(Apparmor::Disabled);
+    let profile = if is_unconfined { None } else { apparmor::load()? };
     let process = Process {
         terminal: tty,
         console_size: None,
@@ -147,7 +159,8 @@ fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> Result<O
 
 /// Adds the mounts that every container has, unless the spec has its own there. Each comes after those that it lies in.
 fn with_standard(plan: &Plan, own: Vec<Mount>) -> io::Result<Vec<Mount>> {
-    let (mut all, hostname) = (Mount::standard(), format!("{}\n", plan.description.hostname));
+    let (mut all, hostname) =
+        (Mount::standard(&plan.description.host_access), format!("{}\n", plan.description.hostname));
     for (name, text) in
         [("hosts", &plan.network.hosts), ("hostname", &hostname), ("resolv.conf", &plan.network.resolv_conf)]
     {

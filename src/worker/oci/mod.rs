@@ -20,6 +20,7 @@
 //! | `seccomp` | the default filter, and Docker's format of profiles |
 //! | `apparmor` | the default profile |
 //! | `config` | the runtime's `config.json` |
+//! | `devices` | the node's devices that a container gets |
 //! | `runtime` | chooses crun or runc |
 //! | `volumes` | named volumes, and the options of the `local` driver |
 //! | `mounts` | the root file system, and what is mounted into it |
@@ -32,6 +33,7 @@ pub mod apparmor;
 pub mod bundle;
 pub mod capabilities;
 mod config;
+pub mod devices;
 pub mod exec;
 pub mod job;
 pub mod launch;

@@ -87,7 +87,7 @@ fn try_start(runtime: &Path) -> io::Result<()> {
         hostname: "trial".to_owned(),
         process: Process { args, cwd: "/".into(), ..Process::default() },
         // `/proc` and `/dev`. A second sysfs cannot be mounted on top of the host's.
-        mounts: Mount::standard().into_iter().take(3).collect(),
+        mounts: Mount::standard(&Default::default()).into_iter().take(3).collect(),
         linux: Linux::new(&Path::new("/").join(&name), None),
     };
     fs::write(CONFIG, serde_json::to_vec(&config)?)?;

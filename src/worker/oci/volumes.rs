@@ -1,4 +1,4 @@
-//! The named volumes of built-in containers.
+//! The named volumes of built-in containers and of processes.
 //!
 //! ```text
 //! <data-dir>/volumes/NAME/  volume.json  labels and options
@@ -7,7 +7,7 @@
 //!
 //! Only [`Volumes::discard`] leads to the deletion of a volume's contents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -25,6 +25,7 @@ use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::time::wall_ms;
 use crate::base::sys::tree;
 use crate::base::types::object::VolumeOptions;
+use crate::base::types::workload::volumes::is_name;
 use crate::worker::executor::volumes::difference;
 use crate::worker::linux::programs;
 
@@ -56,11 +57,8 @@ impl Volumes {
 
     /// Takes the names that Docker takes, so no name is a path.
     pub fn dir(&self, name: &str) -> Result<PathBuf, String> {
-        let is_valid = name.len() <= 255
-            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
         let hint = "use letters, digits and `_.-`, or `type=bind` for a path";
-        is_valid.then(|| self.0.join(name)).ok_or_else(|| format!("{name:.80?} is no name for a volume: {hint}"))
+        is_name(name).then(|| self.0.join(name)).ok_or_else(|| format!("{name:.80?} is no name for a volume: {hint}"))
     }
 
     /// Where the contents of a volume without options are.
@@ -75,6 +73,12 @@ impl Volumes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(dir.join(DATA).exists().then(Volume::default)),
             read => read.map_err(cannot(&format!("read {}", dir.join(FILE).display()))),
         }
+    }
+
+    /// Whether the volume is there, with its contents.
+    pub fn is_whole(&self, name: &str) -> Result<bool, String> {
+        let has_contents = self.dir(name)?.join(DATA).exists();
+        Ok(self.find(name)?.is_some_and(|volume| has_contents || !volume.options.is_empty()))
     }
 
     /// Finds or creates a volume. Other launchers wait for it until the returned file is dropped.
@@ -129,6 +133,22 @@ impl Volumes {
         fs::create_dir(dir.join(DATA))?;
         [dir, &self.0, &self.0.join("..")].iter().try_for_each(|dir| File::open(dir)?.sync_all())
     }
+}
+
+/// As `du -x` counts it. Files may come and go meanwhile.
+pub fn disk_usage(dir: &Path) -> io::Result<u64> {
+    let (root, mut linked) = (fs::metadata(dir)?, BTreeSet::new());
+    let (mut blocks, mut dirs) = (root.blocks(), vec![dir.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let Some(file) = entry.metadata().ok().filter(|file| file.dev() == root.dev()) else { continue };
+            dirs.extend(file.is_dir().then(|| entry.path()));
+            if file.is_dir() || file.nlink() == 1 || linked.insert(file.ino()) {
+                blocks += file.blocks();
+            }
+        }
+    }
+    Ok(blocks * 512)
 }
 
 /// The options of the `local` driver, which is the only one.

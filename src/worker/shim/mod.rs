@@ -47,6 +47,7 @@
 //! | `record` | what the shim keeps of a task on disk |
 //! | `calls` | what a container needs of the shim |
 //! | `protocol` | the messages between the daemon and the shim |
+//! | `volumes` | gives a process its named volumes |
 //! | `prepare` | **starts the process of a task** |
 //! | `probe` | one run of a health check |
 //! | `task` | the life of one task |
@@ -78,6 +79,7 @@ mod server;
 mod spec;
 mod supervisor;
 mod task;
+mod volumes;
 
 pub use calls::{Answer, ApiTarget, Call, ContainerProcess, Needs, Reservation};
 pub(crate) use client::{ContainerObserver, HUNG, ShimHandle};
@@ -85,3 +87,4 @@ pub(crate) use daemon_ports::reclaim as reclaim_ports;
 pub(crate) use record::Record;
 pub use server::{ServeOptions, serve, stop};
 pub use spec::ContainerSpec;
+pub(crate) use volumes::processes_with_volume;

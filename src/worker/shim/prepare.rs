@@ -10,6 +10,7 @@ use super::output::Output;
 use super::protocol::Settings;
 use super::record::Record;
 use super::spec::ProcessSpec;
+use super::volumes;
 use crate::base::sys::time::monotonic;
 use crate::base::types::workload::process::Rotation;
 use crate::worker::linux::cgroup::Cgroup;
@@ -30,7 +31,8 @@ pub fn start(
 ) -> Result<(i32, Option<Output>), String> {
     let accounts = Accounts::load();
     let credentials = accounts.credentials(&spec.user, &spec.groups)?;
-    record.directories = Directories::choose(spec.has_files())?;
+    record.directories =
+        Directories::choose(spec.has_files(), spec.volumes.iter().map(|it| it.source.clone()).collect())?;
     record.status.ports = ports.assign(&spec.ports, &settings.task_ports, monotonic())?;
     (record.cgroup, record.limits_warning) = Cgroup::create(spec.id, &spec.limits);
     (record.stop_signal, record.stop_grace_ms, record.rotation) = (spec.stop_signal, spec.stop_grace_ms, spec.rotation);
@@ -44,6 +46,9 @@ pub fn start(
     let slot = Slot::open(dir, Role::Main).map_err(|error| cannot_write("write the task's record", &error))?;
 
     record.directories.create(&spec.secrets, &spec.configs, &environment.credentials, &accounts)?;
+    if let Some(volumes_dir) = &record.directories.volumes {
+        volumes::attach(&spec.volumes, volumes_dir, &environment.credentials)?;
+    }
     let (output, streams) = streams(spec.rotation, dir, &environment.credentials)
         .map_err(|error| cannot_write("create the task's output", &error))?;
     Ok((spawn(&spec.argv, &environment, &record.cgroup, streams, Some(slot))?, output))
@@ -60,6 +65,7 @@ fn environment(spec: &ProcessSpec, record: &Record, credentials: Credentials, ac
         variables.insert("SKEP_SECRETS_DIR".to_owned(), text(&files.join(SECRETS)));
         variables.insert("SKEP_CONFIGS_DIR".to_owned(), text(&files.join(CONFIGS)));
     }
+    variables.extend(record.directories.volumes.iter().map(|dir| ("SKEP_VOLUMES_DIR".to_owned(), text(dir))));
     let ports = &record.status.ports;
     variables.extend(ports.first().map(|port| ("PORT".to_owned(), port.published_port.to_string())));
     variables

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::ObjectId;
-use crate::base::types::object::{PortConfig, PublishMode, Task, Ulimit};
+use crate::base::types::object::{Mount, PortConfig, PublishMode, Task, Ulimit};
 use crate::base::types::workload::process::{Rotation, signal_number};
+use crate::base::types::workload::volumes::check_not_vanished;
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::spec::{DEFAULT_PATH, FileSpec, Limits, resource_variables};
 use crate::worker::executor::stop::DEFAULT_STOP_GRACE_MS;
 use crate::worker::executor::{Launch, NodeInfo, TaskFile};
 use crate::worker::linux::procfs::TASK_ID_VARIABLE;
 use crate::worker::oci::bundle::Plan;
+use crate::worker::oci::volumes::Volumes;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ProcessSpec {
@@ -37,6 +39,8 @@ pub struct ProcessSpec {
     pub ports: Vec<PortConfig>,
     pub secrets: Vec<FileSpec>,
     pub configs: Vec<FileSpec>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Mount>,
 }
 
 /// A built-in container. Its ports and files are reserved, and its network namespace exists.
@@ -61,6 +65,7 @@ impl ProcessSpec {
         if argv.is_empty() {
             return Err("the task has no command, and the image `host` has no default command".to_owned());
         }
+        check_not_vanished(task, |name| Volumes::of(&node.data_dir).is_whole(name))?;
         let files = |files: &[TaskFile]| {
             files.iter().map(|file| FileSpec { target: file.target.clone(), data: (*file.data).clone() }).collect()
         };
@@ -82,6 +87,7 @@ impl ProcessSpec {
             ports: task.endpoint.as_ref().map(|endpoint| endpoint.spec.ports.clone()).unwrap_or_default(),
             secrets: files(&launch.secrets),
             configs: files(&launch.configs),
+            volumes: container.mounts.clone(),
         })
     }
 

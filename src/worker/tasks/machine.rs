@@ -426,6 +426,7 @@ impl Machine {
             Assignment::Synced { .. }
             | Assignment::HeartbeatPeriod { .. }
             | Assignment::ReadLogs { .. }
+            | Assignment::Devices(_)
             | Assignment::OpenStream { .. }
             | Assignment::ReadUsage { .. } => {}
         }

@@ -15,8 +15,10 @@
 //!
 //! Not here: how a task runs (`executor`, `shim`), and the node's identity and session (`agent`).
 
+mod devices;
 mod launch;
 mod lease;
+mod local_api;
 mod machine;
 mod meters;
 mod pulls;
@@ -24,6 +26,7 @@ pub mod reach;
 mod run;
 mod shutdown;
 mod streams;
+mod volumes;
 
 pub use lease::LeaseRequest;
 #[cfg(test)]

@@ -1,9 +1,11 @@
-//! The daemon's side of the jobs that reach into a task. Each call blocks until its helper has answered.
+//! The daemon's side of the jobs that reach into a task, a volume or `/dev`. Each call blocks until its helper has answered.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
@@ -29,6 +31,18 @@ pub fn usage(helpers: &Helpers, tasks: Vec<ObjectId>) -> Result<Vec<(ObjectId, U
 
 pub fn processes(helpers: &Helpers, task: ObjectId) -> Result<Value, String> {
     answer(open(helpers, &Job::Processes(task), Some(TIMEOUT))?)
+}
+
+pub fn devices(helpers: &Helpers, paths: BTreeSet<String>) -> Result<BTreeMap<String, bool>, String> {
+    answer(open(helpers, &Job::Devices(paths), Some(TIMEOUT))?)
+}
+
+pub fn disk_usage(helpers: &Helpers, dir: PathBuf) -> Result<u64, String> {
+    answer(open(helpers, &Job::DiskUsage(dir), Some(6 * TIMEOUT))?)
+}
+
+pub fn delete_discarded_volumes(helpers: &Helpers) -> Result<(), String> {
+    answer(open(helpers, &Job::DeleteDiscardedVolumes, None)?)
 }
 
 pub fn connect(helpers: &Helpers, task: ObjectId, port: u16) -> Result<TcpStream, String> {

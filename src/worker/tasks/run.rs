@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::event::PollFlags;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::devices::Devices;
 use super::lease::LeaseRequest;
 use super::machine::{Effect, Machine};
 use super::meters::Meters;
@@ -60,6 +61,7 @@ struct SharedState {
     port_errors: BTreeMap<String, String>,
     engine_labels: BTreeMap<String, String>,
     engine_version: Option<String>,
+    devices: Devices,
     stop: Option<Detach>,
     shutdown: ShutdownState,
     /// The leader has stored a description that says so.
@@ -88,7 +90,7 @@ impl TaskManager {
             (executor, reporter)
         };
         let (log_reads, log_answers) = spawn_log_reader(shared.wake.clone(), metrics)?;
-        let streams = Streams::new(streams, node.manager.clone(), shared.wake.clone(), metrics);
+        let streams = Streams::new(streams, node, shared.wake.clone(), metrics);
         let runner = Runner {
             streams,
             pulls: Pulls::default(),
@@ -111,7 +113,7 @@ impl TaskManager {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Adds the executors, the engine's labels and version, and the ports that cannot be served, to the node's description.
+    /// Adds the executors, the engine's labels and version, devices, and the ports that cannot be served, to the node's description.
     pub fn describe(&self, description: &mut NodeDescription) {
         let state = self.shared.lock();
         for (name, readiness) in &state.readiness {
@@ -124,6 +126,7 @@ impl TaskManager {
         }
         description.engine_labels.clone_from(&state.engine_labels);
         state.engine_version.iter().for_each(|version| description.state_container_engine_version(version));
+        state.devices.found().iter().for_each(|(path, is_there)| description.add_device(path, *is_there));
         state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
     }
 
@@ -329,6 +332,7 @@ impl Runner {
                     self.link.iter_mut().for_each(|link| link.heartbeat_at = Instant::default());
                 }
                 Assignment::ReadLogs { request, tasks } => self.read_logs(request, tasks)?,
+                Assignment::Devices(wanted) => self.shared.lock().devices.watch(wanted, self.helpers()),
                 Assignment::OpenStream { ticket } => self.streams.open(ticket, self.helpers()),
                 Assignment::ReadUsage { request } => {
                     self.streams.read_usage(self.links, request, self.machine.running().collect(), self.helpers());

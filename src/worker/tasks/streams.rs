@@ -1,25 +1,24 @@
 //! Serves what the managers ask of this node's tasks: streams, each on threads of its own, and reads of usage.
 
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::reach;
-use crate::base::http::{Body, Request as HttpRequest, Response};
-use crate::base::sys::error::describe;
+use super::volumes::NodeVolumes;
+use super::{local_api, reach};
+use crate::base::http::Query;
 use crate::base::sys::metrics::{Gauge, Metrics};
 use crate::base::sys::queue::{Receiver, Sender, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::sys::wake::Wake;
-use crate::base::types::workload::docker_socket::LOCAL_ONLY_HEADER;
-use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage};
+use crate::base::types::workload::stream::{Message, Request, TaskAction, TaskUsage, VolumeAction};
 use crate::base::types::workload::wire::NodeCall;
 use crate::base::types::{Code, ObjectId, Status};
-use crate::transport::client::{Dialer, connect_unix};
+use crate::transport::client::Dialer;
 use crate::transport::stream::{Stream, join_socket, relay, unexpected};
+use crate::worker::executor::NodeInfo;
 use crate::worker::executor::access::{CONNECT_TIMEOUT, Helpers, ManagerSlot};
 use crate::worker::linux::budget::Pool;
 
@@ -34,6 +33,7 @@ pub struct StreamOptions {
 pub struct Streams {
     options: StreamOptions,
     manager: ManagerSlot,
+    data_dir: PathBuf,
     threads: Pool,
     served: Pool,
     usage_reads: Pool,
@@ -48,10 +48,11 @@ type Answer = (u64, NodeCall);
 
 impl Streams {
     /// `wake` is woken when [`Self::take_answer`] has something.
-    pub fn new(options: StreamOptions, manager: ManagerSlot, wake: Wake, metrics: &Metrics) -> Self {
+    pub fn new(options: StreamOptions, node: &NodeInfo, wake: Wake, metrics: &Metrics) -> Self {
         Self {
             options,
-            manager,
+            manager: node.manager.clone(),
+            data_dir: node.data_dir.clone(),
             threads: Pool::new(2 * MAX_STREAMS),
             served: Pool::new(MAX_STREAMS),
             usage_reads: Pool::new(MAX_USAGE_READS),
@@ -70,7 +71,7 @@ impl Streams {
     pub fn open(&self, ticket: u128, helpers: Option<Helpers>) {
         let (Some(claim), Ok(dialer)) = (self.threads.claim(1), self.manager.dialer()) else { return };
         let (options, served, is_stopped) = (self.options.clone(), self.served.claim(1), self.is_stopped.clone());
-        let open = self.open.clone();
+        let (open, data_dir) = (self.open.clone(), self.data_dir.clone());
         let run = move || {
             let stream = match dial_back(&dialer, ticket) {
                 Ok(stream) => stream,
@@ -78,7 +79,9 @@ impl Streams {
             };
             stream.guard(move || if is_stopped.load(Relaxed) { Err("the node stops".to_owned()) } else { Ok(()) });
             open.add(1);
-            stream.finish(served.as_ref().ok_or_else(busy).and_then(|_| serve(&stream, helpers.as_ref(), &options)));
+            stream.finish(
+                served.as_ref().ok_or_else(busy).and_then(|_| serve(&stream, helpers.as_ref(), &options, &data_dir)),
+            );
             open.sub(1);
             drop(claim);
         };
@@ -126,10 +129,19 @@ fn dial_back(dialer: &Dialer, ticket: u128) -> Result<Stream, Status> {
     }
 }
 
-fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions) -> Result<(), Status> {
-    let Message::Open(Request::Task { task, action, .. }) = stream.receive()? else { return Err(unexpected()) };
+fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions, data_dir: &Path) -> Result<(), Status> {
+    let request = stream.receive()?;
     let refused = |why: String| Status::new(Code::FailedPrecondition, why);
-    let helpers = helpers.ok_or_else(|| refused("the task's executor has no way to reach into it".to_owned()))?;
+    let helpers = helpers
+        .ok_or_else(|| refused("the node's executors have no way to reach into tasks and volumes".to_owned()))?;
+    let (task, action) = match request {
+        Message::Open(Request::Task { task, action, .. }) => (task, action),
+        Message::Open(Request::Volumes { action, .. }) => {
+            let volumes = NodeVolumes { data_dir, docker_socket: options.docker_socket.as_deref(), helpers };
+            return stream.send(&Message::Json(on_volumes(&volumes, action).map_err(refused)?.to_string()));
+        }
+        _ => return Err(unexpected()),
+    };
     let json = match action {
         TaskAction::Exec(_) if options.refuses_exec => {
             return Err(Status::new(Code::PermissionDenied, "the task's node runs with --no-exec"));
@@ -156,29 +168,23 @@ fn serve(stream: &Stream, helpers: Option<&Helpers>, options: &StreamOptions) ->
 /// What the node's Docker API says of a task's container; `null` if it has none.
 fn inspect(docker_socket: Option<&Path>, task: ObjectId) -> Result<String, String> {
     let socket = docker_socket.ok_or("the task's node has no Docker API")?;
-    let get = |target: String| -> std::io::Result<Option<serde_json::Value>> {
-        let connection = connect_unix(socket, CONNECT_TIMEOUT)?;
-        connection.set_read_timeout(Some(2 * CONNECT_TIMEOUT))?;
-        let request = HttpRequest::new("GET", target).with("Host", "skep").with("Connection", "close");
-        request.with(LOCAL_ONLY_HEADER, 1).write(&mut &connection)?;
-        let mut reader = BufReader::new(connection);
-        let response = Response::read(&mut reader)?;
-        let body: serde_json::Value =
-            serde_json::from_slice(&Body::new(reader, response.framing("GET")?).read_all(MAX_INSPECT_BYTES)?)?;
-        match response.status {
-            200 => Ok(Some(body)),
-            404 => Ok(None),
-            _ => Err(std::io::Error::other(body["message"].as_str().unwrap_or("it has refused").to_owned())),
-        }
-    };
     let filters = serde_json::json!({ "label": [format!("com.docker.swarm.task.id={task}")] });
-    let find = || {
-        let query = crate::base::http::Query::default().with("all", 1).with("filters", filters);
-        let listed = get(format!("/containers/json?{query}"))?.unwrap_or_default();
-        listed[0]["Id"].as_str().map_or(Ok(None), |id| get(format!("/containers/{id}/json")))
-    };
-    let found = find().map_err(|error| format!("the Docker API of the task's node: {}", describe(&error)))?;
-    Ok(found.unwrap_or_default().to_string())
+    let query = Query::default().with("all", 1).with("filters", filters);
+    let listed = local_api::call(socket, "GET", &format!("/containers/json?{query}"))?.unwrap_or_default();
+    let found = listed[0]["Id"].as_str().map(|id| local_api::call(socket, "GET", &format!("/containers/{id}/json")));
+    Ok(found.transpose()?.flatten().unwrap_or_default().to_string())
+}
+
+fn on_volumes(volumes: &NodeVolumes<'_>, action: VolumeAction) -> Result<serde_json::Value, String> {
+    match action {
+        VolumeAction::Measure(names) => {
+            let sizes = names.into_iter().map(|name| volumes.size_bytes(&name).map(|size| (name, size.into())));
+            sizes.collect::<Result<_, _>>().map(serde_json::Value::Object)
+        }
+        VolumeAction::Remove(name) => {
+            volumes.remove(&name).inspect(|()| info!("deleted the volume {name}")).map(|()| serde_json::Value::Null)
+        }
+    }
 }
 
 fn busy() -> Status {
@@ -192,4 +198,3 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 const MAX_USAGE_READS: usize = 8;
 /// So many fit into one call.
 const MAX_USAGE_TASKS: usize = 12_000;
-const MAX_INSPECT_BYTES: usize = 900 << 10;

@@ -10,6 +10,8 @@ const ENGINE_VERSION: &str = "EngineVersion";
 const EXECUTOR: &str = "Executor";
 const EXECUTOR_UNAVAILABLE: &str = "ExecutorUnavailable";
 const PORT_UNAVAILABLE: &str = "PortUnavailable";
+const DEVICE: &str = "Device";
+const DEVICE_MISSING: &str = "DeviceMissing";
 
 /// Why the executors of a node that shuts down are unavailable. In this form, older managers also give the node no tasks.
 pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
@@ -77,6 +79,16 @@ impl NodeDescription {
         if self.entries(PORT_UNAVAILABLE).count() < MAX_PORT_ERRORS {
             self.add_reason(PORT_UNAVAILABLE, port, reason);
         }
+    }
+
+    /// Whether the node has a device that a service asks for. `None` until it has looked.
+    pub(crate) fn has_device(&self, path: &str) -> Option<bool> {
+        let is_listed = |kind| self.entries(kind).any(|listed| listed == path);
+        is_listed(DEVICE).then_some(true).or(is_listed(DEVICE_MISSING).then_some(false))
+    }
+
+    pub(crate) fn add_device(&mut self, path: &str, is_there: bool) {
+        self.plugins.push((if is_there { DEVICE } else { DEVICE_MISSING }.to_owned(), path.to_owned()));
     }
 
     pub(super) fn entries(&self, wanted: &'static str) -> impl Iterator<Item = &str> {

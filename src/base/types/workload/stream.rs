@@ -83,6 +83,18 @@ pub enum Request {
     },
     /// Deletes the blobs that no image names. Answered with `Done`.
     Collect,
+    Volumes {
+        node: NodeId,
+        action: VolumeAction,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum VolumeAction {
+    /// Answered with the `Json` of each name with its bytes on disk, or with `null` if the node has no such volume.
+    Measure(Vec<String>),
+    /// Deletes a volume with its data. Answered with the `Json` of `null`.
+    Remove(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -9,6 +9,7 @@
 //!
 //! Variants are append-only: the encoding stores their position.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,7 @@ use super::network::Overlay;
 use super::overview::{Overview, RaftSample};
 use super::pushed::{ImageSummary, Version};
 use super::stream::TaskUsage;
+use super::volumes::VolumeSummary;
 use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::base::types::api::Filter;
 use crate::base::types::object::{
@@ -87,6 +89,11 @@ pub(crate) enum WorkloadWrite {
     RemoveImages {
         images: Vec<String>,
     },
+    /// Frees the claim of a volume, or binds it to `node`. Refused while a task runs with the volume.
+    ReleaseVolume {
+        name: String,
+        node: Option<String>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -140,6 +147,10 @@ pub(crate) enum WorkloadRead {
         services: Vec<String>,
         after: Option<ObjectId>,
     },
+    /// The first claims with names after this one, in order of name.
+    Volumes {
+        after: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -156,6 +167,7 @@ pub(crate) enum WorkloadAnswer {
     Images(Vec<ImageSummary>),
     FoundImages(Vec<Option<ImageSummary>>),
     RunningTasks(Page<RunningTask>),
+    Volumes(Vec<VolumeSummary>),
 }
 
 /// What `skep top` and the metrics show of a task besides its usage.
@@ -318,6 +330,8 @@ pub(crate) enum Assignment {
         task: ObjectId,
         next: Option<Box<Task>>,
     },
+    /// The devices that services ask for. The node says in its description which of them it has. Sent only at feature level 4.
+    Devices(BTreeSet<String>),
 }
 
 /// What the store says of a task.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::base::sys::time::monotonic;
 use crate::base::types::api::{Answer, MemberReport, QueryKind, RaftState, Write};
 use crate::base::types::object::{Availability, Kind};
+use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::{Code, MemberRole, Object, ObjectId, Role};
 use crate::front::cli::common::args::{LsArgs, ObjectArg, ObjectsArg, RoleArg, VersionArg, WriteArgs};
 use crate::front::cli::common::context::{CommandContext, unexpected};
@@ -20,7 +21,7 @@ use crate::front::cli::common::output::{tell, word};
 use crate::front::cli::common::parse::{self, FilterTerm};
 use crate::front::cli::common::steps::{ids, inspect, list, pairs, write_and_show};
 use crate::front::cli::common::{labels, objects, several};
-use crate::front::cli::workload::service::{TaskListArgs, drain, node_ps};
+use crate::front::cli::workload::service::{TaskListArgs, drain, node_ps, pinned};
 use crate::front::docker_api::node_documents;
 use crate::front::syntax::values::{self, choice};
 use crate::manager::control::even_managers;
@@ -236,6 +237,12 @@ pub fn node(context: &mut CommandContext, command: &NodeCommand) -> Ended {
             };
             write_and_show(context, write, request, || format!("cannot update node {}", clean(&object.object)))?;
             context.out.flush()?;
+            if drains {
+                let is_there = |it: &VolumeSummary| {
+                    it.claim.hostname.eq_ignore_ascii_case(&node) || it.claim.node.to_string().starts_with(&node)
+                };
+                pinned::report(context, is_there, "its tasks stop and wait until the node is active again");
+            }
             if *wait && drains {
                 drain::wait(context, &node)?;
             }

@@ -8,6 +8,7 @@
 //! | `network` | `skep network` |
 //! | `stack` | `skep stack` |
 //! | `image` | `skep image` |
+//! | `volume` | `skep volume` |
 //! | `reach` | `skep exec`, `skep port-forward` and `skep top` |
 
 pub mod image;
@@ -15,3 +16,4 @@ pub mod network;
 pub mod reach;
 pub mod service;
 pub mod stack;
+pub mod volume;

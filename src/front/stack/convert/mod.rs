@@ -1,8 +1,10 @@
 //! From the merged tree to specs, as `docker stack deploy` sends them. Every key is checked on the way.
 
+mod compose;
 mod deploy;
 mod mounts;
 mod objects;
+mod order;
 mod service;
 mod unused;
 
@@ -10,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fields::{self, Fields};
 use super::node::{Location, Node, Warnings};
-use super::{DataDefinition, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack};
+use super::{
+    Condition, DataDefinition, Dialect, Files, NAMESPACE_LABEL, NetworkDefinition, Project, ServiceDefinition, Stack,
+};
 use crate::base::types::object::VolumeOptions;
 use crate::base::types::{Code, Kind, Status};
 use crate::manager::control::workload::check_network;
@@ -34,6 +38,9 @@ pub fn stack(
         data: BTreeMap::new(),
         used: BTreeSet::new(),
         data_bytes: 0,
+        is_compose: project.dialect == Dialect::Compose,
+        awaited_to_complete: BTreeSet::new(),
+        link_aliases: BTreeMap::new(),
     };
     // The top-level keys first: a misspelt section would otherwise show as a missing declaration.
     let services = fields::read(&project.root, |fields| converter.sections(fields))?;
@@ -41,7 +48,10 @@ pub fn stack(
         return Err(project.root.error("the file has no services"));
     }
     super::check_service_count(services.iter().map(|(_, node)| *node))?;
-    let services = services.into_iter().map(|(key, node)| converter.service(key, node)).collect::<Result<_, _>>()?;
+    let after = services.iter().map(|(_, node)| converter.dependencies(node)).collect::<Result<Vec<_>, _>>()?;
+    let services = services.into_iter().zip(after).map(|((key, node), after)| converter.service(key, node, after));
+    let mut services = order::sort(services.collect::<Result<_, _>>()?)?;
+    order::join_placements(&mut services);
     converter.warn_of_unused_declarations();
     converter.finish(services)
 }
@@ -59,6 +69,11 @@ struct Converter<'a> {
     used: BTreeSet<(Kind, String)>,
     /// The data of the secrets and configs that were read so far.
     data_bytes: usize,
+    is_compose: bool,
+    /// The keys of the services whose completion another waits for.
+    awaited_to_complete: BTreeSet<&'a str>,
+    /// By the key of a service, the other names that `links` give it.
+    link_aliases: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
 struct VolumeDefinition {
@@ -70,7 +85,7 @@ struct VolumeDefinition {
 impl<'a> Converter<'a> {
     /// Reads the declarations, and returns the services.
     fn sections(&mut self, fields: &mut Fields<'a>) -> Result<Vec<(&'a String, &'a Node)>, Status> {
-        fields.refuse(&[("include", "name each file with its own -c")])?;
+        fields.refuse(&[("include", "name each file with its own -c; it also works with --compose")])?;
         fields.text("version")?;
         fields.text("name")?;
         for (key, node) in fields.named("networks")? {
@@ -93,8 +108,26 @@ impl<'a> Converter<'a> {
         Ok(fields.named("services")?.collect())
     }
 
+    /// By the names of the services that `service` waits for. Call it for all before any is converted.
+    fn dependencies(&mut self, service: &'a Node) -> Result<BTreeMap<String, Condition>, Status> {
+        if !self.is_compose {
+            return Ok(BTreeMap::new());
+        }
+        for (_, key, alias) in order::links(service)?.into_iter().filter(|(_, key, alias)| key != alias) {
+            self.link_aliases.entry(key).or_default().insert(alias);
+        }
+        let all = order::dependencies(self.project, service, self.warnings)?;
+        self.awaited_to_complete.extend(all.iter().filter(|it| *it.1 == Condition::Completed).map(|(key, _)| *key));
+        Ok(all.into_iter().map(|(key, condition)| (self.service_name(key), condition)).collect())
+    }
+
+    /// Compose allows a dot in a key, and Swarm does not in a name.
+    fn service_name(&self, key: &str) -> String {
+        self.scoped(&if self.is_compose { key.replace('.', "-") } else { key.to_owned() })
+    }
+
     fn finish(self, services: Vec<ServiceDefinition>) -> Result<Stack, Status> {
-        let inactive = self.project.inactive.iter().map(|key| self.scoped(key)).collect();
+        let inactive = self.project.inactive.iter().map(|key| self.service_name(key)).collect();
         let Self { networks, data, used, .. } = self;
         let networks = networks.into_iter().filter(|(key, _)| used.contains(&(Kind::Network, key.clone())));
         let networks: Vec<_> = networks.map(|(_, network)| network).collect();

@@ -32,7 +32,13 @@ impl Converter<'_> {
             let kind = match kind.text()? {
                 "volume" => MountKind::Volume(self.volume_options(node, &mut source, fields)?),
                 "bind" if source.is_empty() => return Err(node.error("a bind mount needs a source")),
-                "bind" => MountKind::Bind(fields.nested("bind", bind_options)?.unwrap_or_default()),
+                "bind" => MountKind::Bind({
+                    let read = |fields: &mut Fields| {
+                        fields.ignore(if self.is_compose { &["selinux"] } else { &[] }, self.warnings);
+                        bind_options(fields)
+                    };
+                    fields.nested("bind", read)?.unwrap_or_default()
+                }),
                 "tmpfs" if !source.is_empty() => return Err(node.error("a tmpfs mount has no source")),
                 "tmpfs" => MountKind::Tmpfs(fields.nested("tmpfs", tmpfs_options)?.unwrap_or_default()),
                 "npipe" => MountKind::Npipe,

@@ -13,14 +13,14 @@ use crate::front::stack::{DataDefinition, DataSpec, Files, NetworkDefinition};
 use crate::manager::control::workload as checks;
 
 impl Converter<'_> {
-    pub(super) fn network(&self, key: &str, node: &Node) -> Result<NetworkDefinition, Status> {
+    pub(super) fn network(&mut self, key: &str, node: &Node) -> Result<NetworkDefinition, Status> {
         fields::read(node, |fields| {
             let (name, is_external) = self.identity(key, fields)?;
             let mut driver = driver(fields)?;
             if driver.name.is_empty() {
                 OVERLAY_DRIVER.clone_into(&mut driver.name);
             }
-            let spec = NetworkSpec {
+            let mut spec = NetworkSpec {
                 annotations: Annotations { name: name.clone(), labels: self.labels(fields)?, ..Default::default() },
                 driver: Some(driver),
                 ipv6: fields.flag("enable_ipv6")?,
@@ -29,8 +29,22 @@ impl Converter<'_> {
                 ipam: fields.nested("ipam", ipam)?.filter(|ipam| *ipam != Ipam::default()),
                 ..NetworkSpec::default()
             };
+            if self.is_compose {
+                self.make_overlay(node, &mut spec);
+            }
             Ok(NetworkDefinition { location: node.location.clone(), name, spec: (!is_external).then_some(spec) })
         })
+    }
+
+    /// A network of Compose is a bridge on one machine, which any container may join.
+    fn make_overlay(&mut self, node: &Node, spec: &mut NetworkSpec) {
+        spec.driver.iter_mut().filter(|it| it.name == "bridge").for_each(|it| OVERLAY_DRIVER.clone_into(&mut it.name));
+        let subnets = spec.ipam.iter_mut().flat_map(|ipam| ipam.configs.extract_if(.., |it| it.subnet.contains(':')));
+        if subnets.count() > 0 || spec.ipv6 {
+            self.warnings.add(&node.location, "IPv6 has no effect: an overlay has only IPv4");
+        }
+        (spec.ipv6, spec.attachable) = (false, spec.attachable || node.get("attachable").is_none());
+        spec.ipam.take_if(|ipam| *ipam == Ipam::default());
     }
 
     pub(super) fn volume(&self, key: &str, node: &Node) -> Result<VolumeDefinition, Status> {

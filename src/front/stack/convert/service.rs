@@ -1,51 +1,86 @@
 //! One entry of `services`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Converter, deploy, refused_at, undeclared};
+use super::{Converter, compose, deploy, refused_at, undeclared};
 use crate::base::types::object::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, NetworkAttachmentConfig,
     PortConfig, Privileges, Runtime, SecretReference, ServiceSpec, Ulimit,
 };
 use crate::base::types::workload::network::{BRIDGE_NETWORK, HOST_NETWORK, HOST_NETWORK_ID};
 use crate::base::types::{Kind, ObjectId, Status};
+use crate::front::stack::expand::{WITH_COMPOSE, WITHOUT_ADDRESS};
 use crate::front::stack::fields::{self, Fields};
 use crate::front::stack::node::{Node, Value};
-use crate::front::stack::{IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
+use crate::front::stack::{Condition, IMAGE_LABEL, NAMESPACE_LABEL, ServiceDefinition};
 use crate::front::syntax::ports::{self, PUBLISH_MODES};
 use crate::front::syntax::values::{self, choice};
 use crate::manager::control::workload as checks;
 
 impl Converter<'_> {
-    pub(super) fn service(&mut self, key: &str, node: &Node) -> Result<ServiceDefinition, Status> {
+    pub(super) fn service(
+        &mut self,
+        key: &str,
+        node: &Node,
+        after: BTreeMap<String, Condition>,
+    ) -> Result<ServiceDefinition, Status> {
         let (spec, networks) = fields::read(node, |fields| {
-            fields.refuse(REFUSED_KEYS)?;
-            fields.ignore(IGNORED_KEYS, self.warnings);
+            if !self.is_compose {
+                fields.refuse(REFUSED_KEYS)?;
+                fields.ignore(IGNORED_KEYS, self.warnings);
+                fields.ignore_because(
+                    COMPOSE_KEYS,
+                    &format!("has no effect in a stack; {WITH_COMPOSE}"),
+                    self.warnings,
+                );
+            }
             let mut spec = self.spec(key, node, fields)?;
             let (networks, attachments) = self.attachments(key, node, fields)?.into_iter().unzip();
             spec.task.networks = attachments;
+            if self.is_compose {
+                self.compose(key, fields, &mut spec)?;
+            }
             Ok((spec, networks))
         })?;
         checks::check_service(&spec).map_err(refused_at(&node.location))?;
         self.warn_of_unused_values(node, &spec);
-        Ok(ServiceDefinition { location: node.location.clone(), spec, networks })
+        let (location, is_awaited_job) = (node.location.clone(), self.awaited_to_complete.contains(key));
+        let needs_one_machine = self.is_compose && compose::needs_one_machine(&spec);
+        Ok(ServiceDefinition { location, spec, networks, after, is_awaited_job, needs_one_machine })
     }
 
     fn spec(&mut self, key: &str, node: &Node, fields: &mut Fields) -> Result<ServiceSpec, Status> {
-        let image = fields.require("image")?.text()?;
+        // The name that `docker compose build` gives it.
+        let built = format!("{}-{key}", self.stack).to_lowercase();
+        let image = match (node.get("image"), node.get("build")) {
+            (None, Some(_)) if self.is_compose => &built,
+            (None, Some(build)) => {
+                let hint =
+                    "name its image, build it, and run `skep image push IMAGE`; --compose takes Compose's name for it";
+                return Err(build.error("skep builds nothing, and image is missing").with_hint(hint));
+            }
+            _ => fields.require("image")?.text()?,
+        };
         let absent = node.with(Value::Null);
         let (mut spec, mut labels) = fields::read(fields.get("deploy").unwrap_or(&absent), deploy::deploy)?;
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         labels.insert(IMAGE_LABEL.to_owned(), image.to_owned());
-        (spec.annotations.name, spec.annotations.labels) = (self.scoped(key), labels);
-        if let Some(node) = fields.get("restart") {
+        (spec.annotations.name, spec.annotations.labels) = (self.service_name(key), labels);
+        if let Some(node) = fields.get("restart").filter(|_| !self.is_compose) {
             let policy = deploy::restart(node)?;
             if spec.task.restart.is_some() || policy.is_none() && !node.text()?.is_empty() {
-                self.warnings.add(&node.location, "has no effect here; deploy.restart_policy decides");
+                let hint = if spec.task.restart.is_some() { String::new() } else { format!(", or {WITH_COMPOSE}") };
+                self.warnings.add(&node.location, format!("has no effect here; deploy.restart_policy decides{hint}"));
             }
             spec.task.restart = spec.task.restart.or(policy);
         }
-        let mut ports = fields.list("ports", |item| fields::read(item, port))?;
+        let mut ports = fields.list("ports", |item| fields::read(item, |fields| port(fields, self.is_compose)))?;
+        if let Some(mode) =
+            self.network_mode(node).filter(|mode| mode.text().ok() == Some(HOST_NETWORK) && !ports.is_empty())
+        {
+            self.warnings.add(&mode.location, "ports have no effect on the network host");
+            ports.clear();
+        }
         ports.sort_by_key(|port| port.published_port);
         spec.endpoint.get_or_insert_default().ports = ports;
         spec.task.log_driver = fields.nested("logging", |fields| {
@@ -83,7 +118,7 @@ impl Converter<'_> {
             configs: self.references(Kind::Config, "configs", fields)?.into_iter().map(config).collect(),
             hosts: fields.list("extra_hosts", |item| item.parse(values::host))?,
             dns: dns(fields)?,
-            healthcheck: fields.get("healthcheck").map(healthcheck).transpose()?,
+            healthcheck: fields.get("healthcheck").map(|node| healthcheck(node, self.is_compose)).transpose()?,
             isolation: fields.parse("isolation", values::isolation)?.unwrap_or_default(),
             sysctls: fields.pairs("sysctls")?,
             ulimits: fields.named("ulimits")?.map(|(name, node)| ulimit(name, node)).collect::<Result<_, _>>()?,
@@ -91,6 +126,28 @@ impl Converter<'_> {
             capability_drop,
             ..ContainerSpec::default()
         })
+    }
+
+    fn network_mode<'n>(&self, service: &'n Node) -> Option<&'n Node> {
+        service.get("network_mode").filter(|mode| self.is_compose && mode.text().ok() != Some(""))
+    }
+
+    /// Declares the network that a `network_mode` stands for, and returns its key. For `none` that is `isolated`.
+    fn declare_mode<'k>(&mut self, mode: &Node, isolated: &'k str) -> Result<&'k str, Status> {
+        let external = |name| mode.with_map([("external", mode.with_plain(true)), ("name", mode.with_text(name))]);
+        // No key of a file has a space.
+        let (key, declaration) = match mode.text()? {
+            HOST_NETWORK => (" host", external(HOST_NETWORK)),
+            BRIDGE_NETWORK | "default" => (" bridge", external(BRIDGE_NETWORK)),
+            "none" => (isolated, mode.with_map([("internal", mode.with_plain(true))])),
+            _ => {
+                let hint = "the modes are host, bridge and none; services reach each other by name";
+                return Err(mode.error("a task cannot share the network namespace of another").with_hint(hint));
+            }
+        };
+        let network = self.network(key, &declaration)?;
+        self.networks.insert(key.to_owned(), network);
+        Ok(key)
     }
 
     /// The networks of the service `key`, in order of their names. Without any, it is on the stack's `default`.
@@ -102,17 +159,30 @@ impl Converter<'_> {
     ) -> Result<Vec<(String, NetworkAttachmentConfig)>, Status> {
         let absent = node.with(Value::Null);
         let mut entries: Vec<_> = fields.named("networks")?.map(|(key, node)| (key.as_str(), node)).collect();
-        if entries.is_empty() {
+        let isolated = format!("{key}-none");
+        if let Some(mode) = self.network_mode(node) {
+            if !entries.is_empty() {
+                return Err(mode.error("network_mode and networks are both given"));
+            }
+            entries.push((self.declare_mode(mode, &isolated)?, &absent));
+        } else if entries.is_empty() {
             entries.push((DEFAULT_NETWORK, &absent));
         }
+        let container_name = node.get("container_name").filter(|_| self.is_compose).map(Node::text).transpose()?;
+        let of_links = self.link_aliases.get(key).into_iter().flatten().copied();
+        let other_names = Vec::from_iter(container_name.into_iter().chain(of_links).map(str::to_owned));
         let (mut attachments, has_several) = (Vec::new(), entries.len() > 1);
         for (network_key, node) in entries {
             if network_key == DEFAULT_NETWORK && !self.networks.contains_key(DEFAULT_NETWORK) {
-                self.networks.insert(DEFAULT_NETWORK.to_owned(), self.network(DEFAULT_NETWORK, &absent)?);
+                let network = self.network(DEFAULT_NETWORK, &absent)?;
+                self.networks.insert(DEFAULT_NETWORK.to_owned(), network);
             }
             let network = self.networks.get(network_key).ok_or_else(|| undeclared(node, "network", network_key))?;
             let mut attachment = fields::read(node, |fields| {
                 fields.ignore(&["ipv4_address", "ipv6_address", "priority"], self.warnings);
+                if self.is_compose {
+                    fields.ignore(&["gw_priority", "interface_name", "link_local_ips", "mac_address"], self.warnings);
+                }
                 let (aliases, driver_options) = (fields.texts("aliases")?, fields.pairs("driver_opts")?);
                 Ok(NetworkAttachmentConfig { aliases, driver_options, ..NetworkAttachmentConfig::default() })
             })?;
@@ -128,6 +198,9 @@ impl Converter<'_> {
                 // The checks of a spec need distinct ids. The plan puts in the real ones.
                 attachment.target = ObjectId(u128::MAX - attachments.len() as u128);
                 attachment.aliases.push(key.to_owned());
+                attachment
+                    .aliases
+                    .extend(other_names.iter().filter(|name| !["", key].contains(&name.as_str())).cloned());
             }
             attachments.push((network.name.clone(), attachment));
             self.used.insert((Kind::Network, network_key.to_owned()));
@@ -158,10 +231,12 @@ fn environment(fields: &mut Fields) -> Result<Vec<String>, Status> {
     Ok(variables)
 }
 
-fn port(fields: &mut Fields) -> Result<PortConfig, Status> {
-    if let Some(node) = fields.get("host_ip").filter(|node| node.text().ok() != Some("0.0.0.0")) {
-        return Err(node.error("a port is published on each node's own address; leave out the IP address"));
+fn port(fields: &mut Fields, is_compose: bool) -> Result<PortConfig, Status> {
+    if let Some(node) = fields.get("host_ip").filter(|node| node.text().ok() != Some("0.0.0.0") && !is_compose) {
+        return Err(node.error(WITHOUT_ADDRESS).with_hint(WITH_COMPOSE));
     }
+    // It is a comment to Compose too.
+    is_compose.then(|| fields.get("app_protocol"));
     Ok(PortConfig {
         name: fields.text("name")?,
         target_port: fields.require("target")?.integer::<u16>()?.into(),
@@ -196,7 +271,7 @@ fn dns(fields: &mut Fields) -> Result<Option<DnsConfig>, Status> {
     Ok(Some(DnsConfig { nameservers, search, options }).filter(|dns| *dns != DnsConfig::default()))
 }
 
-fn healthcheck(node: &Node) -> Result<HealthConfig, Status> {
+fn healthcheck(node: &Node, is_compose: bool) -> Result<HealthConfig, Status> {
     fields::read(node, |fields| {
         let check = HealthConfig {
             test: fields.texts("test")?,
@@ -207,7 +282,7 @@ fn healthcheck(node: &Node) -> Result<HealthConfig, Status> {
             start_interval_ms: fields.duration_ms("start_interval")?.unwrap_or_default(),
         };
         match fields.flag("disable")? {
-            true if !check.test.is_empty() => Err(node.error("test and disable are both given")),
+            true if !check.test.is_empty() && !is_compose => Err(node.error("test and disable are both given")),
             true => Ok(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() }),
             false => Ok(check),
         }
@@ -232,36 +307,40 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "build",
     "cgroup_parent",
     "cgroupns_mode",
-    "container_name",
-    "depends_on",
     "develop",
-    "devices",
     "domainname",
     "expose",
     "external_links",
     "ipc",
-    "links",
     "mac_address",
+    "pid",
+    "pull_policy",
+    "userns_mode",
+];
+
+/// More such keys, which take effect in Compose's dialect.
+pub(super) const COMPOSE_KEYS: &[&str] = &[
+    "container_name",
+    "depends_on",
+    "devices",
+    "links",
     "network_mode",
     "oom_score_adj",
-    "pid",
     "privileged",
-    "pull_policy",
     "security_opt",
     "shm_size",
     "tmpfs",
-    "userns_mode",
 ];
 
 /// Keys of Compose that a stack spells in another way.
 const REFUSED_KEYS: &[(&str, &str)] = &[
-    ("cpus", "use deploy.resources.limits.cpus"),
-    ("extends", "use a YAML anchor, or several -c"),
+    ("cpus", "use deploy.resources.limits.cpus, or --compose"),
+    ("extends", "use a YAML anchor, several -c, or --compose"),
     ("gpus", "use deploy.resources.reservations.generic_resources"),
-    ("mem_limit", "use deploy.resources.limits.memory"),
-    ("mem_reservation", "use deploy.resources.reservations.memory"),
-    ("pids_limit", "use deploy.resources.limits.pids"),
+    ("mem_limit", "use deploy.resources.limits.memory, or --compose"),
+    ("mem_reservation", "use deploy.resources.reservations.memory, or --compose"),
+    ("pids_limit", "use deploy.resources.limits.pids, or --compose"),
     ("platform", "use deploy.placement.constraints with node.platform.arch"),
-    ("scale", "use deploy.replicas"),
-    ("volumes_from", "name the same volume in both services"),
+    ("scale", "use deploy.replicas, or --compose"),
+    ("volumes_from", "name the same volume in both services, or use --compose"),
 ];

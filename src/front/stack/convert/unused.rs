@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Converter;
-use super::service::IGNORED_KEYS;
+use super::service::{COMPOSE_KEYS, IGNORED_KEYS};
 use crate::base::types::Kind;
 use crate::base::types::object::ServiceSpec;
 use crate::front::stack::NAMESPACE_LABEL;
@@ -58,7 +58,10 @@ impl Converter<'_> {
                     };
                     if is_empty {
                         self.warnings.add(&node.location, "is empty, so the default applies");
-                    } else if !NAMED_BY_USER.contains(&key.as_str()) && !IGNORED_KEYS.contains(&key.as_str()) {
+                    } else if ![&NAMED_BY_USER, IGNORED_KEYS, COMPOSE_KEYS]
+                        .iter()
+                        .any(|keys| keys.contains(&key.as_str()))
+                    {
                         self.warn_of_empty_values(node);
                     }
                 }

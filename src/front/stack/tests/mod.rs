@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+mod compose;
 mod files;
 mod plans;
 
@@ -13,6 +14,10 @@ impl Files for Directory {
         self.data(path, 0).is_ok()
     }
 
+    fn source(&self, path: &Path) -> Result<Source, Status> {
+        Ok(Source { name: path.display().to_string(), text: String::from_utf8(self.data(path, 0)?).unwrap() })
+    }
+
     fn env_file(&self, path: &Path, _: &mut Vec<String>) -> Result<Vec<String>, Status> {
         Ok(String::from_utf8(self.data(path, 0)?).unwrap().lines().map(str::to_owned).collect())
     }
@@ -23,6 +28,14 @@ impl Files for Directory {
             "/srv/app/more" => Ok(b"A=more".to_vec()),
             large if large.ends_with("/large") => Ok(format!("A={}", "x".repeat(100_000)).into_bytes()),
             "/srv/app/key" => Ok(b"hunter2".to_vec()),
+            "/srv/app/.env" => Ok(b"DOT=top".to_vec()),
+            "/srv/app/quoted" => Ok(b"Q='a b' # c\nexport R=\"${Q}!\"".to_vec()),
+            "/srv/app/circle.yml" => Ok(b"include: [circle.yml]".to_vec()),
+            "/srv/app/lib/.env" => Ok(b"DOT=lib\nONLY=lib".to_vec()),
+            "/srv/app/lib/more.yml" => Ok(b"services: {more: {image: m, environment: [A=$DOT, B=$ONLY]}}".to_vec()),
+            "/srv/app/lib/base.yml" => {
+                Ok(b"services: {root: {image: root, volumes: ['./data:/d']}, base: {extends: root, environment: [BASE=1, OWN=0]}}".to_vec())
+            }
             other => Err(Status::new(Code::InvalidArgument, format!("cannot read {other}"))),
         }
     }
@@ -38,6 +51,8 @@ fn project(files: &[&str], profiles: &[&str], warnings: &mut Warnings) -> Result
         environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         profiles: profiles.iter().map(|name| (*name).to_owned()).collect(),
         directory: "/srv/app".into(),
+        name: None,
+        dialect: Dialect::Stack,
     };
     Project::load(input, &Directory, warnings)
 }

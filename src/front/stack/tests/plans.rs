@@ -59,7 +59,7 @@ impl FakeSwarm {
     }
 
     fn write(&mut self, id: ObjectId, mut definition: ServiceDefinition) {
-        let Existing { services, networks, data } = &mut self.existing;
+        let Existing { services, networks, data, .. } = &mut self.existing;
         definition.resolve_networks(&networks.iter().map(|network| (network.name().to_owned(), network.id)).collect());
         let mut spec = definition.spec;
         let Runtime::Container(container) = &mut spec.task.runtime else { panic!("a stack has only containers") };

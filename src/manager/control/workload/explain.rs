@@ -7,12 +7,14 @@ use super::read::{node_name, short_name};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{NodeState, PublishMode, Service, Task, TaskState};
 use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::volumes::Claim;
 use crate::base::types::workload::{Convergence, DOCKER_EXECUTOR, Explanation, Reason};
 use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, links, networks, port_name};
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
+use crate::manager::volumes;
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
@@ -27,7 +29,8 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
         Convergence::Converged => {}
     }
     if service.spec.mode.is_global() && counts.desired == 0 {
-        let text = explainer.placement(&Task { spec: service.spec.task.clone(), ..Task::default() });
+        let (spec, service_annotations) = (service.spec.task.clone(), service.spec.annotations.clone());
+        let text = explainer.placement(&Task { spec, service_annotations, ..Task::default() });
         explainer.add(None, text);
     }
     for (task, holdup) in progress::holdups(now_ms, state, service) {
@@ -120,6 +123,9 @@ impl<'a> Explainer<'a> {
         if let Some(warnings) = task.status.warnings() {
             self.add(Some(task), format!("runs, but {warnings}"));
         }
+        if let Some(left) = volumes::left_behind(self.state, task) {
+            self.add(Some(task), format!("has moved to {}, and {left}", node_name(self.state, task.node_id)));
+        }
         let node = task.node_id.filter(|_| task.status.state == TaskState::Running).and_then(|id| self.state.node(id));
         if let Some(description) = node.map(|node| &node.description)
             && let ExecutorState::Unavailable(reason) = description.executor(task.spec.executor())
@@ -198,8 +204,23 @@ impl<'a> Explainer<'a> {
             }
             let parts: Vec<String> =
                 groups.iter().take(REASONS).map(|(count, it)| it.describe(*count, now_ms)).collect();
-            format!("0 of {total} {}: {}", if total == 1 { "node" } else { "nodes" }, parts.join(", "))
+            match needs.ties.claims.first() {
+                Some(Claim { name, hostname, .. }) if total == 0 => format!(
+                    "volume {name} is pinned to node {hostname}, which was removed; `skep volume release {name} --node \
+                     NODE` binds it to another"
+                ),
+                Some(Claim { name, hostname, .. }) => {
+                    format!(
+                        "volume {name} is pinned to node {hostname}, which {}",
+                        parts.concat().trim_start_matches("1 ")
+                    )
+                }
+                None => format!("0 of {total} {}: {}", if total == 1 { "node" } else { "nodes" }, parts.join(", ")),
+            }
         };
+        if !volumes::names(task).is_empty() {
+            return explain();
+        }
         self.placements.entry((task.spec_version, task.node_id)).or_insert_with(explain).clone()
     }
 

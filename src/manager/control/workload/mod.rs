@@ -5,6 +5,7 @@
 
 pub(crate) mod attachments;
 mod census;
+mod devices;
 mod docker_socket;
 mod explain;
 mod gauges;

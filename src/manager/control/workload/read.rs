@@ -15,6 +15,7 @@ use crate::manager::images::names;
 use crate::manager::orchestrator::progress;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::scheduler::rebalance;
+use crate::manager::volumes;
 
 /// Answers from `state`. May look at every task of the swarm.
 pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<WorkloadAnswer, Status> {
@@ -53,6 +54,7 @@ pub(crate) fn read(state: &State, now_ms: u64, what: &WorkloadRead) -> Result<Wo
         WorkloadRead::RunningTasks { services, after } => {
             WorkloadAnswer::RunningTasks(running_tasks(state, services, *after)?)
         }
+        WorkloadRead::Volumes { after } => WorkloadAnswer::Volumes(volumes::list(state, after)),
         WorkloadRead::SecretEquals { secret, digest } => {
             WorkloadAnswer::Equals(secret_equals(state, *secret, &digest.0)?)
         }

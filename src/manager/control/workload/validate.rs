@@ -56,6 +56,7 @@ pub(crate) fn service(spec: &ServiceSpec) -> Checked {
     let message = || "resource references are not supported".to_owned();
     demand(spec.task.resource_references.is_empty(), message, "use secrets and configs")?;
     super::docker_socket::check(spec)?;
+    super::devices::check(spec)?;
     super::networks::check_attachments(&spec.task)?;
     runtime(spec)
 }
@@ -222,7 +223,7 @@ fn templates(spec: &ServiceSpec, container: &ContainerSpec) -> Checked {
     Context::new(&task, &node).expand_spec(&mut container.clone()).map_err(|why| invalid(why, hint))
 }
 
-/// A process has no container, so whatever would isolate it or give it files cannot be honoured.
+/// A process has no container, so whatever would isolate it cannot be honoured.
 fn process(task: &TaskSpec, spec: &ContainerSpec) -> Checked {
     let message = || "command: the image host has no command of its own".to_owned();
     let has_program = spec.command.iter().chain(&spec.args).next().is_some_and(|program| !program.is_empty());
@@ -230,7 +231,6 @@ fn process(task: &TaskSpec, spec: &ContainerSpec) -> Checked {
     let privileges = spec.privileges.clone().unwrap_or_default();
     let resources = task.resources.clone().unwrap_or_default();
     let container_only = [
-        ("mount", !spec.mounts.is_empty()),
         ("hostname", !spec.hostname.is_empty()),
         ("init", spec.init == Some(true)),
         ("tty", spec.tty),

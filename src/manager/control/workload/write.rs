@@ -19,7 +19,7 @@ use crate::manager::allocator::{allocate_ports, set_default_pool};
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
-use crate::manager::settings;
+use crate::manager::{settings, volumes};
 use crate::transport::net::requests::Step;
 
 /// Decides on one attempt of a write. `outdated` names the managers that have not shown the workload level.
@@ -81,7 +81,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         UpdateCluster { .. } | SetAddressPool { .. } => cluster_id(state).unwrap_or_default(),
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         PutImage { name, .. } => pushed::id(name),
-        RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } => ObjectId(0),
+        RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
         UpdateService { service, .. } | ScaleService { service, .. } | RollbackService { service } => {
             let found = state.resolve(Kind::Service, service).ok();
             found.filter(|it| it.object.meta().version >= revision).map_or(ObjectId(0), |it| it.object.id())
@@ -138,6 +138,11 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
             names::put(state, name, version, now_ms).map_err(Reject::Precondition)
         }
         WorkloadWrite::RemoveImages { images } => names::remove(state, images).map_err(Reject::Precondition),
+        WorkloadWrite::ReleaseVolume { name, node } => {
+            let node = node.as_deref().map(|node| resolve(state, Kind::Node, node)).transpose()?;
+            volumes::writes::release(state, name, node.map(|node| node.object.id().into()))
+                .map_err(Reject::Precondition)
+        }
         WorkloadWrite::SetAddressPool { pools, mask_length, if_version } => {
             let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
             expect_version(&stored, "default", *if_version)?;
@@ -170,6 +175,7 @@ fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Resul
     check_task_limit(state, None, &service)?;
     let mut operations = update::require_references(state, &service).map_err(Reject::Precondition)?;
     operations.extend(allocate_ports(state, &mut service).map_err(Reject::Precondition)?);
+    operations.extend(volumes::writes::pin(state, &service).map_err(Reject::Precondition)?);
     operations.push(Operation::Create(service.into()));
     Ok(operations)
 }
@@ -203,6 +209,7 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
     }
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
+    super::devices::check_swarm(state, &spec).map_err(Reject::Precondition)?;
     if let Runtime::Container(container) = &mut spec.task.runtime {
         let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_id, &it.secret_name));
         let configs = container.configs.iter_mut().map(|it| (Kind::Config, &mut it.config_id, &it.config_name));

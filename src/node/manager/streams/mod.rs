@@ -12,7 +12,7 @@
 //! | file | job |
 //! |---|---|
 //! | `rendezvous` | the threads that wait for a node's answer |
-//! | `tasks` | finds the way to a task's node, and gathers usage |
+//! | `tasks` | finds the way to a node, and gathers usage |
 //! | `images` | receives, replicates and serves blobs |
 //! | `upkeep` | the thread `blobs`: catches up, and deletes |
 //! | `scrapes` | adds the tasks' usage to `/metrics` |
@@ -168,7 +168,9 @@ impl Server {
             (Request::DialBack { .. }, _) => denied("the ticket is not this node's, was used, or has expired"),
             (Request::Blob { digest, offset }, _) => self.send_blob(stream, &digest, offset, requester),
             (_, Worker(_)) => denied("a worker may only fetch the images of its own tasks"),
-            (Request::Task { node, task, action }, _) => self.reach_task(stream, node, task, action, requester),
+            (request @ (Request::Task { node, .. } | Request::Volumes { node, .. }), _) => {
+                self.reach_node(stream, node, &request, requester)
+            }
             (Request::Usage { nodes, timeout_ms }, _) => {
                 let (_session, timeout) = (self.claim_session()?, Duration::from_millis(timeout_ms.into()));
                 self.gather_usage(&nodes, timeout, requester == Local, |node, usage| {

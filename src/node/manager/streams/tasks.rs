@@ -8,18 +8,17 @@ use crate::base::sys::queue::Received;
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::NodeState;
-use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage};
+use crate::base::types::workload::stream::{LEVEL, Message, Request, TaskAction, TaskUsage, VolumeAction};
 use crate::base::types::workload::wire::Assignment;
-use crate::base::types::{Code, NodeId, ObjectId, Status};
+use crate::base::types::{Code, NodeId, Status};
 use crate::transport::stream::{Stream, naming, relay};
 
 impl Server {
-    pub(super) fn reach_task(
+    pub(super) fn reach_node(
         &self,
         stream: &Stream,
         node: NodeId,
-        task: ObjectId,
-        action: TaskAction,
+        request: &Request,
         requester: Requester,
     ) -> Result<(), Status> {
         let _session = self.claim_session()?;
@@ -28,10 +27,9 @@ impl Server {
             return Err(Status::new(Code::FailedPrecondition, format!("{node_name}: {why}")));
         }
         if requester == Requester::Local {
-            self.audit(stream, task, &action, &node_name);
+            self.audit(stream, request, &node_name);
         }
-        let request = Request::Task { node, task, action };
-        match self.open(node, &request, requester == Requester::Local).map_err(|it| naming(&node_name, it))? {
+        match self.open(node, request, requester == Requester::Local).map_err(|it| naming(&node_name, it))? {
             Some((server, first)) => {
                 first.iter().try_for_each(|message| stream.send(message))?;
                 relay(stream, &server, &node_name);
@@ -81,7 +79,11 @@ impl Server {
     }
 
     /// The arguments stay out of the log, because they may hold passwords.
-    fn audit(&self, stream: &Stream, task: ObjectId, action: &TaskAction, node_name: &str) {
+    fn audit(&self, stream: &Stream, request: &Request, node_name: &str) {
+        if let Request::Volumes { action: VolumeAction::Remove(name), .. } = request {
+            info!("{} deletes the volume {name:.255?} on {node_name}", local_user(stream));
+        }
+        let Request::Task { task, action, .. } = request else { return };
         let what = match action {
             TaskAction::Exec(spec) => {
                 let user = if spec.user.is_empty() { String::new() } else { format!(" as {:.80?}", spec.user) };
@@ -90,7 +92,7 @@ impl Server {
             TaskAction::Connect(port) => format!("connects to port {port} of"),
             TaskAction::Inspect | TaskAction::Processes | TaskAction::Usage => return,
         };
-        let name = self.store.view(|state| state.task(task).map(|task| task.full_name()));
+        let name = self.store.view(|state| state.task(*task).map(|task| task.full_name()));
         info!("{} {what} task {} on {node_name}", local_user(stream), name.unwrap_or_else(|| task.to_string()));
     }
 

@@ -122,7 +122,7 @@ fn select<'a>(all: &'a [ImageSummary], word: &str) -> Result<Vec<&'a ImageSummar
         [] => Err(Failure::refused(Code::NotFound, "no such image was pushed").with_hint("`skep image ls` lists them")),
         [first, .., last] if first.name != last.name => {
             Err(Failure::refused(Code::InvalidArgument, format!("{} and {} both have it", first.name, last.name))
-                .with_hint("write NAME@DIGEST; `skep image ls -q` lists them so"))
+                .with_hint("write NAME@DIGEST; `skep image ls --quiet` lists them so"))
         }
         _ => Ok(found),
     }

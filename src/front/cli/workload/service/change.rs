@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::args::{ChangeArgs, CreateArgs, UpdateArgs};
 use super::spec::{Edit, networks, pin};
 use super::wait::{Goal, Target, Waiter};
-use super::{CommandError, cannot};
+use super::{CommandError, cannot, pinned};
 use crate::base::sys::time::monotonic;
 use crate::base::types::object::ServiceSpec;
 use crate::base::types::workload::wire::WorkloadWrite;
@@ -30,6 +30,9 @@ pub fn create(
     warnings.iter().chain(&unresolved).for_each(|warning| warn(context.out.json, warning));
     let applied = networks::apply(&mut spec, &[], &args.flags.additions.network, |name| network_id(context, name));
     applied.map_err(cannot("create service", &name))?.iter().for_each(|warning| warn(context.out.json, warning));
+    if pinned::is_loose(&spec) {
+        warn(context.out.json, &pinned::advice(&[&name], "add `--label skep.volumes=pin`"));
+    }
     let writes = vec![(name.as_str(), WorkloadWrite::CreateService(Box::new(spec)))];
     write_and_wait(context, "create service", writes, &Goal::Tasks, &args.change)
 }
@@ -99,6 +102,9 @@ pub fn rebalance(
         .client
         .plan_rebalance(service, dry_run && context.stale, context.timeout)
         .map_err(cannot("rebalance service", service))?;
+    let name = context.client.service(service, true, context.timeout).map(|it| it.service.spec.annotations.name);
+    let name = name.unwrap_or_else(|_| service.to_owned());
+    pinned::report(context, |volume| volume.services.contains(&name), "its tasks stay there");
     if moves.is_empty() && !context.out.json && !args.wait.quiet {
         tell(&format!("{}: no task needs to move", clean(service)));
     }

@@ -9,6 +9,7 @@ pub mod drain;
 mod error;
 mod failures;
 pub mod logs;
+pub mod pinned;
 pub mod progress;
 pub mod read;
 pub mod rows;

@@ -31,6 +31,8 @@ pub struct Target {
 pub enum Goal {
     /// The tasks run, or the job has ended. An earlier update that failed does not matter.
     Tasks,
+    /// A task with the present spec has started, healthy or not.
+    Started,
     /// The update has ended, and then the tasks run.
     Update,
     /// The same for the update that wrote this version. It has failed if anyone rolls it back.
@@ -284,10 +286,19 @@ fn observe(
         _ => 0,
     };
     let summary = client.service(service, false, timeout)?;
+    let has_started = matches!(goal, Goal::Started) && {
+        let states = vec![TaskState::Starting, TaskState::Running];
+        let filter = TaskFilter { states, desired_states: wanted_states(), ..TaskFilter::of_service(service) };
+        let versions = client.tasks_as(&filter, false, timeout, |summary| summary.task.spec_version)?;
+        summary.up_to_date > 0 || versions.contains(&summary.service.spec_version)
+    };
     let convergence = match (goal, &summary.update, &summary.tasks) {
-        (Goal::Update | Goal::OwnUpdate(_), Convergence::Converging { .. } | Convergence::Failed { .. }, _) => {
-            summary.update.clone()
-        }
+        _ if has_started => Convergence::Converged,
+        (
+            Goal::Update | Goal::OwnUpdate(_) | Goal::Started,
+            Convergence::Converging { .. } | Convergence::Failed { .. },
+            _,
+        ) => summary.update.clone(),
         (Goal::OwnUpdate(version), ..) if was_rolled_back(&summary.service, *version) => {
             Convergence::Failed { reason: "the update was rolled back by another command".to_owned(), task: None }
         }
@@ -332,7 +343,8 @@ fn counts(summary: &ServiceSummary, goal: &Goal) -> String {
             format!("{completed} of {desired} tasks completed, {running} running")
         }
         Goal::Update | Goal::OwnUpdate(_) => format!("{up_to_date} of {desired} tasks up to date, {running} running"),
-        Goal::Tasks | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
+        Goal::Started if *running == 0 => "starting".to_owned(),
+        Goal::Tasks | Goal::Started | Goal::Replaced(_) => format!("{running} of {desired} tasks running"),
     }
 }
 

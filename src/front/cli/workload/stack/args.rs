@@ -85,8 +85,12 @@ pub struct DeployArgs {
 #[derive(Clone, Debug, Args)]
 pub struct FileArgs {
     /// A Compose file, or - for standard input; a later one overrides an earlier one
-    #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
+    #[arg(short, long, value_name = "FILE", required_unless_present = "compose", value_delimiter = ',')]
     pub compose_file: Vec<PathBuf>,
+    /// Read the files as `docker compose` does: pin volumes, follow depends_on, give devices and privileges; the default
+    /// file is then compose.yaml
+    #[arg(long)]
+    pub compose: bool,
     /// A .env file with variables for the Compose files; the environment overrides it; may be repeated
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,

@@ -1,6 +1,6 @@
 //! `skep stack deploy` and `skep stack rm`. Standard output has a line for each object, or with `--json` an array of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -16,13 +16,13 @@ use crate::front::cli::common::exit::{Exit, Failure};
 use crate::front::cli::common::output::warn;
 use crate::front::cli::workload::service::spec::{pin, registry};
 use crate::front::cli::workload::service::wait::{Goal, Target, Waiter, is_transient};
-use crate::front::cli::workload::service::{CommandError, WaitArgs};
-use crate::front::stack::{Action, IMAGE_LABEL, Plan, Stack, Step, Swarm, Warnings, stack_labels};
+use crate::front::cli::workload::service::{CommandError, WaitArgs, pinned};
+use crate::front::stack::{Action, Condition, IMAGE_LABEL, Plan, Stack, Step, Swarm, Warnings, stack_labels};
 use crate::transport::client::{ClientError, Written};
 
 /// Reads and checks everything that needs no manager.
 pub fn read(args: &DeployArgs, warnings: &mut Warnings) -> Result<Stack, Failure> {
-    let project = files::load(&args.files, warnings)?;
+    let project = files::load(&args.files, args.stack.as_deref(), warnings)?;
     let name = args.stack.as_deref().or(project.name()?).ok_or_else(|| {
         Failure::usage("the stack has no name").with_hint("give it as an argument, or as the file's top-level `name`")
     })?;
@@ -47,22 +47,56 @@ pub fn deploy(context: &mut CommandContext, stack: &mut Stack, args: &DeployArgs
     let json = context.out.json;
     let mut plan = with_warnings(json, |warnings| swarm(context).plan_deploy(stack, args.prune, warnings))
         .map_err(|error| Failure::from(error).while_attempting(|| format!("cannot deploy stack {}", stack.name)))?;
+    let loose = plan.steps.iter().filter(|step| step.created().is_some_and(pinned::is_loose));
+    if let names @ [_, ..] = &Vec::from_iter(loose.map(|step| step.name.as_str()))[..] {
+        warn(json, &pinned::advice(names, "add `skep.volumes: pin` to deploy.labels, or deploy with --compose"));
+    }
     let mut report = Report::default();
     if args.dry_run {
         plan.steps.iter().try_for_each(|step| report.add(context, step))?;
         return Ok(report.finish(context)?);
     }
-    let mut targets = Vec::new();
+    let waits = args.detach != Some(true);
+    if !waits && plan.steps.iter().any(|step| step.after.values().any(|it| *it > Condition::Started)) {
+        warn(json, "with --detach, depends_on only orders the writes, and a failed service stops nothing");
+    }
+    let (mut targets, mut reached) = (Vec::<(String, Target)>::new(), BTreeMap::new());
     let applied = (0..plan.steps.len()).try_for_each(|index| {
+        if waits {
+            await_dependencies(context, &waiter, &plan.steps[index], &targets, &mut reached)?;
+        }
         let written = apply(context, &mut plan, index)?;
-        targets.extend(target(&plan.steps[index], written));
-        report.add(context, &plan.steps[index])
+        let step = &plan.steps[index];
+        targets.extend(target(step, written).map(|target| (step.name.clone(), target)));
+        Ok::<_, CommandError>(report.add(context, step)?)
     });
     report.finish(context)?;
     applied?;
+    targets.retain(|(name, _)| reached.get(name).is_none_or(|condition| *condition == Condition::Started));
+    let mut targets = Vec::from_iter(targets.into_iter().map(|(_, target)| target));
     // Updates first: they always end, and a new service may wait in vain for one that was rolled back.
     targets.sort_by_key(|target| !matches!(target.goal, Goal::OwnUpdate(_)));
-    if args.detach == Some(true) { Ok(()) } else { waiter.wait(context, &targets).map(drop) }
+    if waits { waiter.wait(context, &targets).map(drop) } else { Ok(()) }
+}
+
+/// `written` has the services of the earlier steps, and `reached` what was already waited for.
+fn await_dependencies(
+    context: &mut CommandContext,
+    waiter: &Waiter,
+    step: &Step,
+    written: &[(String, Target)],
+    reached: &mut BTreeMap<String, Condition>,
+) -> Result<(), CommandError> {
+    for (name, target) in written {
+        let Some(condition) = step.after.get(name).filter(|wanted| reached.get(name) < Some(*wanted)) else { continue };
+        let goal = if *condition == Condition::Started { Goal::Started } else { target.goal.clone() };
+        let target = Target { service: target.service.clone(), goal, written: target.written };
+        waiter.wait(context, &[target]).inspect_err(|_| {
+            warn(context.out.json, &format!("the deploy stops before {}, which depends on {name}", step.name));
+        })?;
+        reached.insert(name.clone(), *condition);
+    }
+    Ok(())
 }
 
 /// With `--resolve-image changed`, an image that the last deploy has named too keeps its digest.

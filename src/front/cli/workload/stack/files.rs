@@ -1,6 +1,6 @@
 //! Reads the files of a stack from disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::args::FileArgs;
 use crate::base::types::{Code, Status};
@@ -8,26 +8,47 @@ use crate::front::cli::common::context::read_data;
 use crate::front::cli::common::exit::Failure;
 use crate::front::cli::common::text::TextFile;
 use crate::front::cli::workload::service::spec::environment;
-use crate::front::stack::{Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
+use crate::front::stack::{Dialect, Files, Input, MAX_FILE_BYTES, Project, Source, Warnings};
 
-pub fn load(args: &FileArgs, warnings: &mut Warnings) -> Result<Project, Failure> {
+/// `name` is the stack's, if the command has one.
+pub fn load(args: &FileArgs, name: Option<&str>, warnings: &mut Warnings) -> Result<Project, Failure> {
     let is_stdin = |path: &Path| path == Path::new("-");
-    if args.compose_file.iter().chain(&args.env_file).filter(|path| is_stdin(path)).count() > 1 {
+    let paths = if args.compose_file.is_empty() { default_files()? } else { args.compose_file.clone() };
+    if paths.iter().chain(&args.env_file).filter(|path| is_stdin(path)).count() > 1 {
         return Err(Failure::usage("standard input is named twice, and can be read once"));
     }
     // As in Docker, the paths in every file are relative to the first one. The parent of `./-` is the current directory.
-    let first = std::path::absolute(&args.compose_file[0])
+    let first = std::path::absolute(&paths[0])
         .map_err(|error| Failure::internal(format!("cannot find the current directory: {error}")))?;
     let unicode =
         |(name, value): (std::ffi::OsString, std::ffi::OsString)| name.into_string().ok().zip(value.into_string().ok());
     let input = Input {
-        files: args.compose_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
+        files: paths.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
         env_files: args.env_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
         environment: std::env::vars_os().filter_map(unicode).collect(),
         profiles: args.profile.clone(),
         directory: first.parent().unwrap_or(&first).to_owned(),
+        name: name.map(str::to_owned),
+        dialect: if args.compose { Dialect::Compose } else { Dialect::Stack },
     };
     Ok(Project::load(input, &Disk, warnings)?)
+}
+
+/// Those of `COMPOSE_FILE`, or else the working directory's, with its override if it has one.
+fn default_files() -> Result<Vec<PathBuf>, Failure> {
+    if let Some(list) = std::env::var_os("COMPOSE_FILE").filter(|list| !list.is_empty()) {
+        return Ok(std::env::split_paths(&list).collect());
+    }
+    let find = |middle: &str| {
+        let names =
+            ["compose", "docker-compose"].map(|stem| ["yaml", "yml"].map(|end| format!("{stem}{middle}.{end}")));
+        names.concat().into_iter().map(PathBuf::from).find(|path| path.exists())
+    };
+    let main = find("").ok_or_else(|| {
+        Failure::usage("this directory has neither compose.yaml nor docker-compose.yml")
+            .with_hint("name a file with -c")
+    })?;
+    Ok([main].into_iter().chain(find(".override")).collect())
 }
 
 fn source(path: &Path) -> Result<Source, Failure> {
@@ -43,6 +64,10 @@ pub struct Disk;
 impl Files for Disk {
     fn exists(&self, path: &Path) -> bool {
         path.exists()
+    }
+
+    fn source(&self, path: &Path) -> Result<Source, Status> {
+        source(path).map_err(status)
     }
 
     fn env_file(&self, path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, Status> {

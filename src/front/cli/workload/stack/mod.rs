@@ -60,7 +60,7 @@ pub fn stack(common: &Common, command: &StackCommand, mut out: Output) -> Result
 
 fn config(out: &mut Output, args: &args::FileArgs, quiet: bool) -> Result<(), Failure> {
     let project = with_warnings(out.json, |warnings| {
-        let project = files::load(args, warnings)?;
+        let project = files::load(args, None, warnings)?;
         // The shortest name refuses no service name that the real one would allow.
         project.check(project.name()?.unwrap_or("s"), warnings)?;
         Ok::<_, Failure>(project)

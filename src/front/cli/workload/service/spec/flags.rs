@@ -10,6 +10,7 @@ use crate::base::types::object::{
     CredentialSpec, FailureAction, GenericResource, Isolation, Mount, ResolutionMode, RestartCondition, ServiceMode,
     Ulimit, UpdateOrder,
 };
+use crate::base::types::workload::devices::Device;
 use crate::front::cli::common::parse;
 use crate::front::syntax::mounts;
 use crate::front::syntax::ports::{self, Ports};
@@ -235,6 +236,12 @@ pub struct ContainerFlags {
     /// Make the root file system read-only
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub read_only: Option<bool>,
+    /// Give it all capabilities and all devices of its node, without confinement
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub privileged: Option<bool>,
+    /// The size of /dev/shm; 0 restores the default [default: 64M]
+    #[arg(long, value_name = "BYTES", value_parser = values::bytes)]
+    pub shm_size: Option<i64>,
     /// vip or dnsrr [default: vip]
     #[arg(long, value_name = "MODE", value_parser = values::endpoint_mode)]
     pub endpoint_mode: Option<ResolutionMode>,
@@ -319,6 +326,9 @@ pub struct Additions<const UPDATE: bool> {
     /// A kernel parameter of a container
     #[arg(long = if UPDATE { "sysctl-add" } else { "sysctl" }, value_name = "K=V", value_parser = parse::pair)]
     pub sysctl: Vec<(String, String)>,
+    /// A device of the node; a task runs only on a node that has it
+    #[arg(long = if UPDATE { "device-add" } else { "device" }, alias = if UPDATE { "device" } else { "device-add" }, value_name = "PATH[:PATH][:rwm]", value_parser = Device::parse)]
+    pub device: Vec<Device>,
     /// A capability that a container gets
     #[arg(long, value_name = "CAPABILITY", value_parser = values::capability)]
     pub cap_add: Vec<String>,
@@ -385,4 +395,7 @@ pub struct Removals {
     /// A kernel parameter
     #[arg(long, value_name = "K")]
     pub sysctl_rm: Vec<String>,
+    /// A device, by its path on the node or in the container
+    #[arg(long, value_name = "PATH")]
+    pub device_rm: Vec<String>,
 }

@@ -20,6 +20,7 @@ pub use flags::{CreateFlags, UpdateFlags};
 
 use crate::base::types::Code;
 use crate::base::types::object::{ContainerSpec, Runtime, ServiceSpec};
+use crate::base::types::workload::devices::HostAccess;
 use crate::front::cli::common::exit::Failure;
 use crate::manager::settings::limits;
 
@@ -93,6 +94,16 @@ fn edit<T: Clone + PartialEq>(part: &mut Option<T>, defaults: T, change: impl Fn
     change(&mut value);
     if part.is_some() || value != defaults {
         *part = Some(value);
+    }
+}
+
+/// Edits the labels of devices and privileges. They keep their spelling unless `change` alters them.
+fn edit_access(spec: &mut ServiceSpec, change: impl FnOnce(&mut HostAccess)) {
+    let before = HostAccess::of(&spec.annotations.labels);
+    let mut access = before.clone();
+    change(&mut access);
+    if access != before {
+        access.write_to(&mut spec.annotations.labels);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Applies the flags with a single value. A flag that was not given leaves its field alone.
 
 use super::flags::{ContainerFlags, HealthFlags, ProcessFlags, SchedulingFlags, Settings};
-use super::{container_of, edit, invalid, registry};
+use super::{container_of, edit, edit_access, invalid, registry};
 use crate::base::types::object::{
     ContainerSpec, Driver, EndpointSpec, HealthConfig, Placement, ResourceLimits, ResourceRequirements,
     ResourceReservations, RestartPolicy, ServiceMode, ServiceSpec, UpdateConfig,
@@ -135,6 +135,10 @@ impl ContainerFlags {
             // A driver without a name is the default one of the node's executor.
             spec.task.log_driver.get_or_insert_default().options.extend(self.log_opt.iter().cloned());
         }
+        edit_access(spec, |access| {
+            set(&mut access.is_privileged, &self.privileged);
+            set(&mut access.shm_bytes, &self.shm_size.map(|bytes| bytes.try_into().ok().filter(|bytes| *bytes > 0)));
+        });
         let container = container_of(spec)?;
         set(&mut container.hostname, &self.hostname);
         set(&mut container.tty, &self.tty);

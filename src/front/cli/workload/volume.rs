@@ -1,0 +1,171 @@
+//! `skep volume`: the claims that bind named volumes to nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::service::cannot;
+use crate::base::sys::metrics::Gauge;
+use crate::base::sys::queue::{Received, bounded};
+use crate::base::sys::thread;
+use crate::base::sys::time::monotonic;
+use crate::base::types::size::binary_size;
+use crate::base::types::workload::stream::VolumeAction;
+use crate::base::types::workload::volumes::VolumeSummary;
+use crate::base::types::workload::wire::WorkloadWrite;
+use crate::base::types::{Code, NodeId};
+use crate::front::cli::common::args::WriteArgs;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::{DONE, Ended, Failure};
+use crate::front::cli::common::output::warn;
+use crate::front::cli::common::question;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum VolumeCommand {
+    /// List the pinned volumes, with their nodes and sizes
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Print only the names
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Free a pinned volume, or bind it to another node; no data is moved or deleted
+    Release {
+        volume: String,
+        /// The node on which its tasks run from now on
+        #[arg(long)]
+        node: Option<String>,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// Delete pinned volumes with their data
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(value_name = "VOLUME", required = true)]
+        volumes: Vec<String>,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
+    match command {
+        VolumeCommand::Ls { quiet } => list(context, *quiet)?,
+        VolumeCommand::Release { volume, node, write } => {
+            release(context, volume, node.clone(), write).map_err(cannot("release volume", volume))?;
+        }
+        VolumeCommand::Rm { volumes, yes } => remove(context, volumes, *yes)?,
+    }
+    DONE
+}
+
+fn list(context: &mut CommandContext, is_quiet: bool) -> Result<(), Failure> {
+    let volumes = context.client.volumes(context.stale, context.timeout)?;
+    if is_quiet && !context.out.json {
+        return volumes.iter().try_for_each(|volume| context.out.line(&volume.claim.name).map(drop));
+    }
+    let (sizes, is_json) = (measure(context, &volumes), context.out.json);
+    let row = |VolumeSummary { claim, services, is_node_removed }: &VolumeSummary| {
+        let size = sizes.get(&claim.name);
+        let state = match size {
+            _ if *is_node_removed => "node removed",
+            None => "unknown",
+            Some(Some(_)) => "present",
+            Some(None) if claim.exists => "vanished",
+            Some(None) => "not created",
+        };
+        let size = size.copied().flatten();
+        let mut row = json!({ "name": claim.name, "node": claim.hostname, "state": state });
+        if is_json {
+            (row["services"], row["size_bytes"], row["node_id"]) = (json!(services), json!(size), json!(claim.node));
+        } else {
+            (row["services"], row["size"]) = (services.join(",").into(), size.map(binary_size).into());
+        }
+        row
+    };
+    let columns = [("NAME", "name"), ("NODE", "node"), ("STATE", "state"), ("SIZE", "size"), ("SERVICES", "services")];
+    context.out.rows(&columns, &Vec::<Value>::from_iter(volumes.iter().map(row))).map(drop)
+}
+
+/// Asks all nodes at once. A volume whose node gives no answer in time is left out.
+fn measure(context: &CommandContext, volumes: &[VolumeSummary]) -> BTreeMap<String, Option<u64>> {
+    let mut silent = BTreeMap::<NodeId, (&str, Vec<String>)>::new();
+    for VolumeSummary { claim, .. } in volumes.iter().filter(|volume| !volume.is_node_removed) {
+        silent.entry(claim.node).or_insert((&claim.hostname, Vec::new())).1.push(claim.name.clone());
+    }
+    let (sender, answers) = bounded(silent.len().max(1), Gauge::default());
+    for (node, (_, names)) in &silent {
+        let (dialer, sender, node, names) = (context.client.dialer(), sender.clone(), *node, names.clone());
+        let ask = move || {
+            let sizes = dialer.ask_for_volumes::<BTreeMap<_, _>>(node, VolumeAction::Measure(names), CONNECT_TIMEOUT);
+            // The queue has a place for each node.
+            let _ = sender.try_send((node, sizes));
+        };
+        // Without the thread, that node is silent.
+        let _ = thread::spawn("volumes", ask);
+    }
+    let (deadline, mut sizes) = (monotonic() + context.timeout, BTreeMap::new());
+    let complain = |node: &str, why: &str| warn(context.out.json, &clean(&format!("no sizes from node {node}: {why}")));
+    while !silent.is_empty()
+        && let Received::Item((node, answer)) = answers.recv_until(deadline)
+    {
+        let hostname = silent.remove(&node).map_or("", |(hostname, _)| hostname);
+        answer.map_or_else(|status| complain(hostname, &status.message), |answer| sizes.extend(answer));
+    }
+    silent.values().for_each(|(hostname, _)| complain(hostname, "it has not answered within --timeout"));
+    sizes
+}
+
+fn release(context: &mut CommandContext, name: &str, node: Option<String>, args: &WriteArgs) -> Result<(), Failure> {
+    context.write_workload(args, WorkloadWrite::ReleaseVolume { name: name.to_owned(), node })?;
+    if context.out.json { context.out.document(&json!({ "name": name })) } else { context.out.line(name) }.map(drop)
+}
+
+/// The claim goes last, so a removal that fails can be repeated.
+fn remove(context: &mut CommandContext, names: &[String], is_confirmed: bool) -> Result<(), Failure> {
+    let unused = |context: &mut CommandContext| {
+        let all = context.client.volumes(false, context.timeout)?;
+        let find = |name: &String| find_unused(&all, name).map_err(cannot("remove volume", name));
+        names.iter().map(find).collect::<Result<Vec<_>, Failure>>()
+    };
+    let asked = unused(context)?;
+    let lines =
+        asked.iter().map(|it| format!("This DELETES the volume {} on {}.", it.claim.name, clean(&it.claim.hostname)));
+    question::ask(&Vec::from_iter(lines).join("\n"), is_confirmed, context.out.json, std::io::stdin().lock())?;
+    if unused(context)? != asked {
+        return Err(Failure::refused(Code::Aborted, "the volumes have changed meanwhile; nothing was deleted"));
+    }
+    for VolumeSummary { claim, .. } in &asked {
+        let action = VolumeAction::Remove(claim.name.clone());
+        let removed = context.client.dialer().ask_for_volumes::<()>(claim.node, action, context.timeout);
+        removed.map_err(cannot("remove volume", &claim.name))?;
+        let write = WorkloadWrite::ReleaseVolume { name: claim.name.clone(), node: None };
+        context.client.write_workload(write, None, context.timeout).map_err(cannot("release volume", &claim.name))?;
+        if !context.out.json {
+            context.out.line(&claim.name)?;
+        }
+    }
+    let rows = asked.iter().map(|it| json!({ "name": it.claim.name, "node": it.claim.hostname }));
+    if context.out.json { context.out.document(&rows.collect()).map(drop) } else { Ok(()) }
+}
+
+fn find_unused(all: &[VolumeSummary], name: &str) -> Result<VolumeSummary, Failure> {
+    let refused = |why: String| Failure::refused(Code::FailedPrecondition, why);
+    match all.iter().find(|volume| volume.claim.name == name) {
+        None => Err(Failure::refused(Code::NotFound, "no volume with this name is pinned")
+            .with_hint("`skep volume ls` lists those; `docker volume rm` on its node deletes another")),
+        Some(volume) if volume.is_node_removed => Err(refused("its node was removed from the swarm".to_owned())
+            .with_hint(format!("`skep volume release {name}` frees its name"))),
+        Some(volume) if !volume.services.is_empty() => {
+            Err(refused(format!("it is mounted by {}", volume.services.join(", ")))
+                .with_hint("remove those services first"))
+        }
+        Some(volume) => Ok(volume.clone()),
+    }
+}
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,287 @@
+//! The keys of a service that take effect only in Compose's dialect. Each edits the spec that the common keys have made.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use super::{Converter, deploy};
+use crate::base::types::Status;
+use crate::base::types::object::{
+    Apparmor, ContainerSpec, Mount, MountKind, Privileges, PublishMode, RestartCondition, RestartPolicy, Runtime,
+    Seccomp, ServiceMode, ServiceSpec, TmpfsOptions,
+};
+use crate::base::types::workload::devices::{Device, HostAccess, PortAddress};
+use crate::base::types::workload::volumes;
+use crate::front::stack::fields::{self, Fields};
+use crate::front::stack::node::{Node, Value};
+use crate::front::syntax::{ports, values};
+
+impl Converter<'_> {
+    /// Call it after the spec has its container and its ports.
+    pub(super) fn compose(&mut self, key: &str, fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
+        fields.refuse(REFUSED_KEYS)?;
+        fields.ignore_because(IGNORED_KEYS, "has no effect in skep", self.warnings);
+        // `order` reads the first, `networks` the next three, and the last has no effect in Compose either.
+        ["depends_on", "container_name", "network_mode", "links", "expose"]
+            .into_iter()
+            .for_each(|it| _ = fields.get(it));
+        if let Some(node) = fields.get("runtime").filter(|node| !matches!(node.text(), Ok("" | "runc" | "crun"))) {
+            return Err(node.error("skep cannot choose a container's runtime"));
+        }
+        self.mode_and_restarts(key, fields, spec)?;
+        resources(fields, spec)?;
+        self.host_access(fields, spec)?;
+        let Runtime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
+        self.further_mounts(fields, container)?;
+        container.oom_score_adj = fields.integer("oom_score_adj")?.unwrap_or(0);
+        for option in fields.list("security_opt", Ok)? {
+            self.security_option(option, container.privileges.get_or_insert_default())?;
+        }
+        if let Some(build) = fields.get("build") {
+            let image = container.image.strip_suffix(":latest").unwrap_or(&container.image);
+            let how = format!("`docker compose -p {} build {key} && skep image push {image}`", self.stack);
+            self.warnings.add(&build.location, format!("skep builds nothing; before a deploy, run {how}"));
+        }
+        if container.has_local_volume() && !spec.mode.is_global() {
+            spec.annotations.labels.entry(volumes::LABEL.to_owned()).or_insert_with(|| volumes::PIN.to_owned());
+        }
+        Ok(())
+    }
+
+    /// A service whose completion another one waits for is a job. Without `restart`, nothing is restarted.
+    fn mode_and_restarts(&mut self, key: &str, fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
+        if let Some(node) = fields.get("scale") {
+            let has_own = fields.get("deploy").is_some_and(|deploy| deploy.get("replicas").is_some());
+            match (&mut spec.mode, node.integer()?) {
+                (ServiceMode::Replicated { replicas }, scale) if !has_own || *replicas == scale => *replicas = scale,
+                _ => return Err(node.error("deploy.mode or deploy.replicas says otherwise")),
+            }
+        }
+        if self.awaited_to_complete.contains(key) {
+            spec.mode = match spec.mode {
+                ServiceMode::Replicated { replicas } => {
+                    ServiceMode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas }
+                }
+                ServiceMode::Global => ServiceMode::GlobalJob,
+                job => job,
+            };
+            let had_updates = spec.update.take().or(spec.rollback.take()).is_some();
+            if let Some(node) = fields.get("deploy").filter(|_| had_updates) {
+                self.warnings.add(&node.location, "update_config and rollback_config have no effect on a job");
+            }
+        }
+        let own = fields.get("restart");
+        if let Some(node) = own.filter(|_| spec.task.restart.is_some()) {
+            self.warnings.add(&node.location, "has no effect here; deploy.restart_policy decides");
+        }
+        let own = own.filter(|node| node.text().ok() != Some("false")).map(deploy::restart).transpose()?.flatten();
+        let never = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
+        spec.task.restart = spec.task.restart.or(own).or(Some(never));
+        Ok(())
+    }
+
+    fn host_access(&mut self, fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
+        let mut access = HostAccess::of(&spec.annotations.labels);
+        let before = access.clone();
+        fields.list("devices", device)?.into_iter().for_each(|device| access.add(device));
+        access.is_privileged |= fields.flag("privileged")?;
+        let shm_bytes = fields.parse("shm_size", values::bytes)?.and_then(|bytes| bytes.try_into().ok());
+        access.shm_bytes = shm_bytes.filter(|bytes| *bytes > 0).or(access.shm_bytes);
+        let (listed, all) = (fields.list("ports", port_address)?, &mut spec.endpoint.get_or_insert_default().ports);
+        for port in all.iter_mut() {
+            let numbers = (port.published_port as u16, port.target_port as u16, port.protocol);
+            let own = Vec::from_iter(listed.iter().filter(|it| (it.published, it.target, it.protocol) == numbers));
+            if own.iter().all(|it| !it.ip.is_unspecified()) {
+                port.publish_mode = PublishMode::Host;
+                access.port_addresses.extend(own.into_iter().cloned());
+            }
+        }
+        // A port may be listed for IPv4 and for IPv6.
+        all.sort_by_key(|port| (port.published_port, port.target_port, port.protocol));
+        all.dedup();
+        if access != before {
+            access.write_to(&mut spec.annotations.labels);
+        }
+        Ok(())
+    }
+
+    /// Of two mounts with one target, the later one counts.
+    fn further_mounts(&mut self, fields: &mut Fields, container: &mut ContainerSpec) -> Result<(), Status> {
+        let mut mounts = Vec::new();
+        for item in fields.list("volumes_from", Ok)? {
+            let (name, mode) = item.text()?.split_once(':').unwrap_or((item.text()?, "rw"));
+            let other = self.project.root.get("services").and_then(|services| services.get(name));
+            let other = other.filter(|_| ["ro", "rw"].contains(&mode));
+            let other = other.ok_or_else(|| item.error("expected SERVICE or SERVICE:ro, of a service of this file"))?;
+            for mount in fields::read_some(other, |fields| self.mounts(fields))? {
+                if matches!(mount.kind, MountKind::Volume(_)) && mount.source.is_empty() {
+                    return Err(
+                        item.error(format!("the volume at {} has no name, so it cannot be shared", mount.target))
+                    );
+                }
+                mounts.push(Mount { read_only: mount.read_only || mode == "ro", ..mount });
+            }
+        }
+        mounts.append(&mut container.mounts);
+        mounts.extend(fields.list("tmpfs", |item| item.parse(tmpfs))?);
+        for mount in mounts {
+            container.mounts.retain(|earlier| Path::new(&earlier.target) != Path::new(&mount.target));
+            container.mounts.push(mount);
+        }
+        Ok(())
+    }
+
+    fn security_option(&mut self, node: &Node, privileges: &mut Privileges) -> Result<(), Status> {
+        let text = node.text()?;
+        match text.split_once([':', '=']).map_or((text, "true"), |(key, value)| (key, value.trim())) {
+            ("no-new-privileges", value) => privileges.no_new_privileges = node.with_text(value).boolean()?,
+            ("seccomp", "unconfined") => privileges.seccomp = Some(Seccomp::Unconfined),
+            ("seccomp", "builtin") | ("apparmor", "docker-default") => {}
+            ("seccomp", path) => {
+                let read = self.files.map(|files| files.data(Path::new(path), MAX_PROFILE_BYTES)).transpose();
+                privileges.seccomp = read.map_err(|status| node.error(status.message))?.map(Seccomp::Custom);
+            }
+            ("apparmor", "unconfined") => privileges.apparmor = Some(Apparmor::Disabled),
+            ("label", "disable") => privileges.selinux.get_or_insert_default().disable = true,
+            ("label", label) => {
+                let context = privileges.selinux.get_or_insert_default();
+                let (field, value) = match label.split_once(':').unwrap_or_default() {
+                    ("user", value) => (&mut context.user, value),
+                    ("role", value) => (&mut context.role, value),
+                    ("type", value) => (&mut context.kind, value),
+                    ("level", value) => (&mut context.level, value),
+                    _ => return Err(node.error("expected label=disable, or label=user|role|type|level:VALUE")),
+                };
+                value.clone_into(field);
+            }
+            ("systempaths", "unconfined") => self.warnings.add(&node.location, "systempaths has no effect in skep"),
+            _ => {
+                let hint = "the options are no-new-privileges, seccomp=unconfined|FILE, apparmor=unconfined and label";
+                return Err(node.error(format!("{text:.80} is not supported")).with_hint(hint));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What `deploy.resources` says comes first.
+fn resources(fields: &mut Fields, spec: &mut ServiceSpec) -> Result<(), Status> {
+    let set = |field: &mut i64, value: i64| *field = if *field == 0 { value } else { *field };
+    let positive = |value: Option<i64>| value.filter(|value| *value > 0);
+    let resources = spec.task.resources.get_or_insert_default();
+    if let Some(nano_cpus) = positive(fields.parse("cpus", values::nano_cpus)?) {
+        set(&mut resources.limits.get_or_insert_default().nano_cpus, nano_cpus);
+    }
+    if let Some(bytes) = positive(fields.parse("mem_limit", values::bytes)?) {
+        set(&mut resources.limits.get_or_insert_default().memory_bytes, bytes);
+    }
+    if let Some(pids) = positive(fields.integer("pids_limit")?) {
+        set(&mut resources.limits.get_or_insert_default().pids, pids);
+    }
+    if let Some(bytes) = positive(fields.parse("mem_reservation", values::bytes)?) {
+        set(&mut resources.reservations.get_or_insert_default().memory_bytes, bytes);
+    }
+    // Compose counts memory and swap together.
+    let memory_bytes = resources.limits.map_or(0, |limits| limits.memory_bytes);
+    let swap = |text: &str| match text {
+        "-1" => Ok(-1),
+        _ => Some(values::bytes(text)? - memory_bytes)
+            .filter(|swap| *swap >= 0 && memory_bytes > 0)
+            .ok_or_else(|| "it needs a memory limit, and cannot be less than that".to_owned()),
+    };
+    resources.swap_bytes = fields.parse("memswap_limit", swap)?;
+    resources.memory_swappiness = fields.integer("mem_swappiness")?;
+    Ok(())
+}
+
+fn device(node: &Node) -> Result<Device, Status> {
+    let Value::Map(_) = node.value else { return node.parse(Device::parse) };
+    let parts = fields::read(node, |fields| {
+        Ok([fields.require("source")?.text()?.to_owned(), fields.text("target")?, fields.text("permissions")?])
+    })?;
+    Device::parse(&Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(":"))
+        .map_err(|why| node.error(why))
+}
+
+/// A port without an address has the unspecified one.
+fn port_address(node: &Node) -> Result<PortAddress, Status> {
+    fields::read_some(node, |fields| {
+        let ip = |text: &str| text.trim_matches(['[', ']']).parse().map_err(|_| "expected an IP address".to_owned());
+        Ok(PortAddress {
+            ip: fields.parse("host_ip", ip)?.unwrap_or(IpAddr::from([0; 4])),
+            published: fields.integer("published")?.unwrap_or(0),
+            target: fields.require("target")?.integer()?,
+            protocol: fields.parse("protocol", ports::protocol)?.unwrap_or_default(),
+        })
+    })
+}
+
+/// `TARGET[:OPTION,...]`, with the options of `mount -t tmpfs`.
+fn tmpfs(text: &str) -> Result<Mount, String> {
+    let (target, words) = text.split_once(':').unwrap_or((text, ""));
+    let (mut options, mut read_only, mut others) = (TmpfsOptions::default(), false, Vec::new());
+    for word in words.split(',').map(str::trim).filter(|word| !word.is_empty()) {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("size", size) if !size.ends_with('%') => options.size_bytes = values::bytes(size)?,
+            ("mode", mode) => options.mode = u32::from_str_radix(mode, 8).map_err(|_| "a mode is an octal number")?,
+            ("ro" | "rw", _) => read_only = word == "ro",
+            ("noexec" | "nosuid" | "nodev", _) => {}
+            _ => others.push(Vec::from_iter(word.splitn(2, '='))),
+        }
+    }
+    if !others.is_empty() {
+        options.options = serde_json::json!(others).to_string();
+    }
+    let (kind, target) = (MountKind::Tmpfs(options), target.to_owned());
+    Ok(Mount { kind, source: String::new(), target, read_only, consistency: Default::default() })
+}
+
+/// Whether a service needs the machine that its file was written for: for files there, or for a port at one address.
+pub(super) fn needs_one_machine(spec: &ServiceSpec) -> bool {
+    let is_data = |mount: &Mount| {
+        matches!(mount.kind, MountKind::Bind(_))
+            && !ON_EVERY_NODE.iter().any(|it| Path::new(&mount.source).starts_with(it))
+    };
+    let has_files = spec.task.container().is_some_and(|container| container.mounts.iter().any(is_data));
+    !spec.mode.is_global() && (has_files || !HostAccess::of(&spec.annotations.labels).port_addresses.is_empty())
+}
+
+const ON_EVERY_NODE: [&str; 9] =
+    ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone", "/etc/machine-id"];
+const MAX_PROFILE_BYTES: usize = 64 << 10;
+
+/// Without them a container gets no more than it would with them, except that limits are missing.
+pub(super) const IGNORED_KEYS: &[&str] = &[
+    "annotations",
+    "attach",
+    "blkio_config",
+    "cgroup",
+    "cgroup_parent",
+    "cgroupns_mode",
+    "cpu_count",
+    "cpu_percent",
+    "cpu_period",
+    "cpu_quota",
+    "cpu_shares",
+    "cpuset",
+    "develop",
+    "device_cgroup_rules",
+    "domainname",
+    "external_links",
+    "ipc",
+    "mac_address",
+    "oom_kill_disable",
+    "pid",
+    "platform",
+    "pull_policy",
+    "storage_opt",
+    "userns_mode",
+    "uts",
+];
+
+const REFUSED_KEYS: &[(&str, &str)] = &[
+    ("gpus", "list the GPU under devices, such as /dev/dri"),
+    ("post_start", "make it a service of its own, and order it with depends_on"),
+    ("pre_start", "make it a service of its own, and wait for it with depends_on: service_completed_successfully"),
+    ("pre_stop", "do it in the service's own command, at its stop signal"),
+    ("label_file", "list the labels under labels"),
+];

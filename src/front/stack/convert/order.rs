@@ -1,0 +1,100 @@
+//! What the services of a stack have to do with each other: `depends_on`, `links`, and the volumes that they share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::Status;
+use crate::base::types::object::ServiceSpec;
+use crate::base::types::workload::volumes;
+use crate::front::stack::fields;
+use crate::front::stack::node::{Node, Warnings};
+use crate::front::stack::{Condition, Project, ServiceDefinition};
+use crate::front::syntax::values::choice;
+
+/// The keys of the services that `service` waits for. One that is not required may be missing.
+pub(super) fn dependencies<'a>(
+    project: &Project,
+    service: &'a Node,
+    warnings: &mut Warnings,
+) -> Result<BTreeMap<&'a str, Condition>, Status> {
+    let exists = |key: &str| project.root.get("services").is_some_and(|services| services.get(key).is_some());
+    let missing = |at: &Node, key: &str| match project.inactive.contains(key) {
+        true => at.error(format!("the service {key:.80} is in no active profile")).with_hint("name one with --profile"),
+        false => at.error(format!("there is no service {key:.80}")),
+    };
+    let mut all = BTreeMap::new();
+    for (link, key, _) in links(service)? {
+        all.insert(exists(key).then_some(key).ok_or_else(|| missing(link, key))?, Condition::Started);
+    }
+    for (key, node) in service.get("depends_on").map(Node::map).transpose()?.into_iter().flatten() {
+        let (condition, is_required) = fields::read(node, |fields| {
+            if fields.flag("restart")? {
+                warnings.add(&node.location, "restart has no effect in skep");
+            }
+            let condition = fields.parse("condition", |text| choice(text, &CONDITIONS))?.unwrap_or(Condition::Started);
+            Ok((condition, fields.get("required").map_or(Ok(true), Node::boolean)?))
+        })?;
+        match exists(key) {
+            true => drop(all.insert(key.as_str(), condition)),
+            false if is_required => return Err(missing(node, key)),
+            false => {}
+        }
+    }
+    Ok(all)
+}
+
+/// Each link with its service and its alias.
+pub(super) fn links(service: &Node) -> Result<Vec<(&Node, &str, &str)>, Status> {
+    let items = service.get("links").map_or(Ok(&[][..]), Node::list)?;
+    let texts = items.iter().map(|item| item.text().map(|text| (item, text.split_once(':').unwrap_or((text, text)))));
+    texts.map(|link| link.map(|(item, (key, alias))| (item, key, alias))).collect()
+}
+
+/// Puts each service after those that it waits for, and as early as that allows.
+pub(super) fn sort(mut services: Vec<ServiceDefinition>) -> Result<Vec<ServiceDefinition>, Status> {
+    let (mut sorted, mut done) = (Vec::new(), BTreeSet::new());
+    while let Some(first) = services.first() {
+        let location = first.location.clone();
+        let is_free = |service: &mut ServiceDefinition| service.after.keys().all(|name| done.contains(name));
+        let free = Vec::from_iter(services.extract_if(.., is_free));
+        if free.is_empty() {
+            let names = Vec::from_iter(services.iter().take(10).map(|it| it.spec.annotations.name.as_str()));
+            return Err(location.error(format!("depends_on forms a circle among {}", names.join(", "))));
+        }
+        done.extend(free.iter().map(|service| service.spec.annotations.name.clone()));
+        sorted.extend(free);
+    }
+    Ok(sorted)
+}
+
+/// Services that share a pinned volume must meet on one node. Each gets the constraints of all, because the first to be
+/// written makes the claim before the swarm knows the others.
+pub(super) fn join_placements(services: &mut [ServiceDefinition]) {
+    let names = |spec: &ServiceSpec| {
+        let is_pinned = volumes::is_pinned(&spec.annotations.labels) && !spec.mode.is_global();
+        let mounts = spec.task.container().filter(|_| is_pinned).into_iter().flat_map(|it| it.local_volumes());
+        BTreeSet::from_iter(mounts.map(|mount| mount.source.clone()))
+    };
+    let mut rest = Vec::from_iter(services.iter_mut().map(|it| (names(&it.spec), it)).filter(|it| !it.0.is_empty()));
+    while let Some((mut shared, first)) = rest.pop() {
+        let mut group = vec![first];
+        while let Some(at) = rest.iter().position(|(own, _)| !own.is_disjoint(&shared)) {
+            let (own, service) = rest.swap_remove(at);
+            shared.extend(own);
+            group.push(service);
+        }
+        let placements = group.iter().flat_map(|service| &service.spec.task.placement);
+        let all = BTreeSet::from_iter(placements.flat_map(|placement| placement.constraints.clone()));
+        let needs_one_machine = group.iter().any(|service| service.needs_one_machine);
+        for service in group {
+            let own = &mut service.spec.task.placement.get_or_insert_default().constraints;
+            own.extend(Vec::from_iter(all.iter().filter(|constraint| !own.contains(constraint)).cloned()));
+            service.needs_one_machine = needs_one_machine;
+        }
+    }
+}
+
+const CONDITIONS: [(&str, Condition); 3] = [
+    ("service_started", Condition::Started),
+    ("service_healthy", Condition::Healthy),
+    ("service_completed_successfully", Condition::Completed),
+];

@@ -1,0 +1,150 @@
+//! Compose's dialect.
+
+use super::*;
+use crate::base::types::object::{MountKind, PublishMode, RestartCondition, Seccomp};
+use crate::base::types::workload::network::HOST_NETWORK_ID;
+use crate::manager::settings;
+
+/// `services` is the content of that key, in flow style. `rest` has other sections.
+fn composed(services: &str, rest: &str) -> Result<(Stack, Vec<String>), String> {
+    load(&[&format!("x-skep: {{compose: true}}\nservices: {{{services}}}\n{rest}")])
+}
+
+#[track_caller]
+fn spec(keys: &str) -> ServiceSpec {
+    composed(&format!("a: {{image: app, {keys}}}"), "").unwrap().0.services.remove(0).spec
+}
+
+fn own_labels(spec: &ServiceSpec) -> Vec<String> {
+    let labels = spec.annotations.labels.iter().filter(|(key, _)| key.starts_with("skep."));
+    labels.map(|(key, value)| format!("{key}={value}")).collect()
+}
+
+#[test]
+fn privileges_are_granted_only_when_the_file_is_read_as_compose() {
+    let keys = "privileged: true, shm_size: 1m, devices: ['/dev/a:/dev/b:r', {source: /dev/c}], tmpfs: '/t:size=1k,exec', \
+                security_opt: ['no-new-privileges:true', seccomp=key]";
+    let own = spec(keys);
+    assert_eq!(
+        own_labels(&own),
+        ["skep.devices=/dev/a:/dev/b:r,/dev/c", "skep.privileged=true", "skep.shm-size=1048576"]
+    );
+    let container = own.task.container().unwrap();
+    let privileges = container.privileges.clone().unwrap();
+    assert!(privileges.no_new_privileges && privileges.seccomp == Some(Seccomp::Custom(b"hunter2".to_vec())));
+    assert!(
+        matches!(&container.mounts[0].kind, MountKind::Tmpfs(it) if it.size_bytes == 1024 && it.options == r#"[["exec"]]"#)
+    );
+
+    let (stack, warnings) = load(&[&format!("services: {{a: {{image: app, {keys}}}}}")]).unwrap();
+    assert!(own_labels(&stack.services[0].spec).is_empty());
+    assert_eq!(warnings.iter().filter(|warning| warning.ends_with("it works with --compose")).count(), 5);
+}
+
+#[test]
+fn restarts_limits_and_replicas_mean_what_they_mean_to_compose() {
+    let condition = |keys| spec(keys).task.restart.unwrap().condition;
+    let (never, always) = (RestartCondition::None, RestartCondition::Any);
+    assert_eq!(["", "restart: 'no'", "restart: unless-stopped"].map(condition), [never, never, always]);
+    let own = spec("cpus: 0.5, mem_limit: 8m, memswap_limit: 12m, pids_limit: 9, scale: 3");
+    let (resources, limits) = (own.task.resources.clone().unwrap(), own.task.resources.unwrap().limits.unwrap());
+    assert_eq!((limits.nano_cpus, limits.memory_bytes, limits.pids), (500_000_000, 8 << 20, 9));
+    assert_eq!(
+        (resources.swap_bytes, own.mode),
+        (Some(4 << 20), crate::base::types::object::ServiceMode::Replicated { replicas: 3 })
+    );
+}
+
+#[test]
+fn a_port_with_an_address_listens_only_there() {
+    let own = spec("ports: ['127.0.0.1:81:80', '[::1]:81:80', '0.0.0.0:82:80', '[::]:82:80', '10.0.0.1::53/udp']");
+    let ports = Vec::from_iter(settings::ports(&own).iter().map(|port| (port.published_port, port.publish_mode)));
+    assert_eq!(ports, [(0, PublishMode::Host), (81, PublishMode::Host), (82, PublishMode::Ingress)]);
+    assert_eq!(own_labels(&own), ["skep.port-addresses=10.0.0.1:0:53/udp,127.0.0.1:81:80,[::1]:81:80"]);
+    let on_host = spec("network_mode: host, ports: ['80:80']");
+    assert!(settings::ports(&on_host).is_empty() && on_host.task.networks[0].target == HOST_NETWORK_ID);
+}
+
+#[test]
+fn services_are_ordered_and_a_migration_becomes_a_job() {
+    let (stack, _) = composed(
+        "app: {image: a, links: ['db:sql'], depends_on: {migrate: {condition: service_completed_successfully}}}, \
+         migrate: {image: a, depends_on: {db: {condition: service_healthy}, absent: {required: false}}}, \
+         db: {image: b, container_name: pg}, z.cache: {image: c}",
+        "",
+    )
+    .unwrap();
+    let outline =
+        |it: &ServiceDefinition| format!("{} {} {:?}", it.spec.annotations.name, it.spec.mode.name(), it.after);
+    assert_eq!(
+        Vec::from_iter(stack.services.iter().map(outline)),
+        [
+            "s_db replicated {}",
+            "s_z-cache replicated {}",
+            r#"s_migrate replicated-job {"s_db": Healthy}"#,
+            r#"s_app replicated {"s_db": Started, "s_migrate": Completed}"#
+        ]
+    );
+    assert_eq!(stack.services[0].spec.task.networks[0].aliases, ["db", "pg", "sql"]);
+}
+
+#[test]
+fn volumes_are_pinned_and_their_services_are_placed_together() {
+    let (stack, _) = composed(
+        "a: {image: a, volumes: ['v:/v']}, b: {image: b, volumes: ['v:/v', './files:/f']}, \
+         c: {image: c, volumes: ['/etc/localtime:/t', 'w:/w']}, \
+         d: {image: d, volumes_from: ['c:ro'], deploy: {placement: {constraints: [node.labels.a==b]}}}",
+        "volumes: {v: , w: }",
+    )
+    .unwrap();
+    let outline = |it: &ServiceDefinition| {
+        assert_eq!(own_labels(&it.spec), ["skep.volumes=pin"]);
+        (it.needs_one_machine, it.spec.task.placement.as_ref().unwrap().constraints.len())
+    };
+    assert_eq!(Vec::from_iter(stack.services.iter().map(outline)), [(true, 0), (true, 0), (false, 1), (false, 1)]);
+    let bind = &stack.services[1].spec.task.container().unwrap().mounts[1];
+    assert!(
+        matches!(&bind.kind, MountKind::Bind(options) if options.create_mountpoint) && bind.source == "/srv/app/files"
+    );
+}
+
+#[test]
+fn other_files_have_their_own_directories_and_variables() {
+    let (stack, _) = composed(
+        "a: {extends: {file: lib/base.yml, service: base}, environment: {OWN: $DOT, SET: '', PRICE: 5$}, env_file: quoted}",
+        "include: [lib/more.yml]",
+    )
+    .unwrap();
+    let [own, included] = [0, 1].map(|index| stack.services[index].spec.task.container().unwrap().clone());
+    assert_eq!(own.env, ["BASE=1", "OWN=top", "PRICE=5$", "Q=a b", "R=a b!", "SET="]);
+    assert_eq!((&*own.image, &*own.mounts[0].source), ("root:latest", "/srv/app/lib/data"));
+    assert_eq!(included.env, ["A=top", "B=lib"]);
+}
+
+#[test]
+fn the_printed_file_means_the_same() {
+    let file = "x-skep: {compose: true}\nservices: {a: {build: ., ports: ['127.0.0.1:81:80'], volumes: ['./a:/a'], \
+                depends_on: [b], security_opt: [seccomp=key]}, b: {extends: {file: lib/base.yml, service: base}}}";
+    let printed = project(&[file], &[], &mut Warnings::default()).unwrap().to_yaml();
+    let specs =
+        |text: &str| Vec::from_iter(load(&[text]).unwrap().0.services.into_iter().map(|it| (it.spec, it.after)));
+    assert_eq!(specs(&printed), specs(file));
+    assert!(load(&[file]).unwrap().1.concat().contains("`docker compose -p s build a && skep image push s-a`"));
+}
+
+#[test]
+fn what_cannot_work_is_refused_with_its_cause() {
+    for (services, rest, cause) in [
+        ("a: {image: a, depends_on: [b]}", "", "there is no service b"),
+        ("a: {image: a, depends_on: [b]}, b: {image: b, depends_on: [a]}", "", "a circle among s_a, s_b"),
+        ("a: {extends: b}, b: {extends: a}", "", "extend each other in a circle"),
+        ("a: {image: a}", "include: [circle.yml]", "include each other in a circle"),
+        ("more: {image: a}", "include: [lib/more.yml]", "1, line 2 has another entry"),
+        ("a: {image: a, network_mode: 'service:b'}", "", "cannot share the network namespace"),
+        ("a: {image: a, devices: [nvidia.com/gpu=all]}", "", "is no device"),
+        ("a: {image: a, security_opt: [apparmor=own]}", "", "apparmor=own is not supported"),
+    ] {
+        let error = composed(services, rest).map(drop).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}

@@ -1,0 +1,68 @@
+//! What a spec may ask of its node beyond a plain container: devices, privileges, and volumes for a process.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::validate::{Checked, demand};
+use crate::base::types::object::{ContainerSpec, MountKind, ServiceSpec};
+use crate::base::types::workload::devices::{self, HostAccess, MAX_PATHS};
+use crate::base::types::workload::network::HOST_NETWORK_ID;
+use crate::base::types::workload::volumes;
+use crate::base::types::{Code, Status};
+use crate::consensus::store::State;
+use crate::manager::settings;
+
+pub(super) fn check(spec: &ServiceSpec) -> Checked {
+    let (access, container) = (HostAccess::of(&spec.annotations.labels), spec.task.container());
+    let message = || "--device, --privileged, --shm-size and the address of a port need a container".to_owned();
+    let hint = "a process has the devices of its node that its user may open; see --user and --group";
+    demand(access == HostAccess::default() || container.is_some_and(|it| !it.is_host()), message, hint)?;
+    for address in &access.port_addresses {
+        let message = || format!("label {}: no port in host mode is {address}", devices::PORT_ADDRESSES_LABEL);
+        let has_port = settings::ports(spec).iter().any(|port| address.is_for(port));
+        demand(has_port, message, "publish it with mode=host, or take it out of the label")?;
+        let message = || format!("port {address}: on the network host, the program itself chooses its address");
+        demand(spec.task.networks.iter().all(|it| it.target != HOST_NETWORK_ID), message, "leave the address out")?;
+    }
+    let has_mount =
+        container.is_some_and(|it| it.mounts.iter().any(|it| Path::new(&it.target) == Path::new("/dev/shm")));
+    let message = || "--shm-size has no effect beside a mount at /dev/shm".to_owned();
+    demand(access.shm_bytes.is_none() || !has_mount, message, "leave out one of them")?;
+    container.filter(|it| it.is_host()).map_or(Ok(()), process_mounts)
+}
+
+/// A process finds its volumes under the base names of their targets.
+fn process_mounts(spec: &ContainerSpec) -> Checked {
+    let mut bases = BTreeSet::new();
+    for mount in &spec.mounts {
+        let is_plain = matches!(&mount.kind, MountKind::Volume(volume) if volume.subpath.is_empty()
+            && volume.driver.as_ref().is_none_or(|it| it.options.is_empty() && ["", "local"].contains(&it.name.as_str())));
+        let message =
+            || format!("mount {:.120} needs a container, and the image host runs a plain process", mount.target);
+        let hint = "a process has the files of its node, and named volumes without options: --mount src=NAME,dst=/data";
+        demand(is_plain && !mount.source.is_empty(), message, hint)?;
+        let is_new = Path::new(&mount.target).file_name().is_some_and(|base| bases.insert(base));
+        let message = || format!("mount {:.120}: the targets of a process must end in different names", mount.target);
+        demand(is_new, message, "it finds each volume in $SKEP_VOLUMES_DIR, under that name")?;
+    }
+    Ok(())
+}
+
+pub(super) fn check_swarm(state: &State, spec: &ServiceSpec) -> Checked {
+    let refused = |message: String, hint: &str| Err(Status::new(Code::FailedPrecondition, message).with_hint(hint));
+    let has_process_volume = spec.task.container().is_some_and(|it| it.is_host() && !it.mounts.is_empty());
+    if has_process_volume && state.feature_level() < volumes::LEVEL {
+        return refused(
+            format!("mount: a process's volumes need feature level {}", volumes::LEVEL),
+            "upgrade every manager",
+        );
+    }
+    let others = state.services().map(|it| &it.spec).filter(|it| it.annotations.name != spec.annotations.name);
+    if spec.annotations.labels.contains_key(devices::DEVICES_LABEL)
+        && devices::paths(others.chain([spec])).len() > MAX_PATHS
+    {
+        let message = format!("the services of a swarm ask for at most {MAX_PATHS} different devices");
+        return refused(message, "name a directory of devices, such as /dev/dri");
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Notes in a claim that its volume exists, once a task runs with it. From then on its node creates no empty one.
+//!
+//! It also makes the claims for a task that got its node while the label was being added.
+
+use std::collections::BTreeSet;
+
+use super::{find, names, new_claim, write};
+use crate::base::types::ObjectId;
+use crate::base::types::object::{NodeState, Task, TaskState};
+use crate::base::types::workload::volumes::{self, Claim};
+use crate::consensus::store::State;
+use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
+
+#[derive(Debug, Default)]
+pub struct Keeper {
+    tasks: Dirty<ObjectId>,
+}
+
+impl Controller for Keeper {
+    fn rebuild(&mut self, state: &State) {
+        *self = Self::default();
+        let runs = |task: &&Task| task.status.state == TaskState::Running && has_volumes(task);
+        self.tasks.extend(state.all_tasks().filter(runs).map(|task| task.id));
+    }
+
+    fn changed(&mut self, _: &State, change: Changed<'_>) {
+        if let Changed::Task { old: Some(old), new: Some(new) } = change
+            && old.status.state < TaskState::Running
+            && matches!(new.status.state, TaskState::Running | TaskState::Complete)
+            && has_volumes(new)
+        {
+            self.tasks.mark(new.id);
+        }
+    }
+
+    fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
+        let mut written = BTreeSet::new();
+        self.tasks.drain(clock.now_ms(), batch, |id, batch| {
+            let task = state.task(id)?;
+            let node = state.node(task.node_id?).filter(|node| node.status.state != NodeState::Down)?.id;
+            let service = task.service_id.and_then(|id| state.service(id));
+            let is_pinned =
+                task.is_wanted() && service.is_some_and(|it| volumes::is_pinned(&it.spec.annotations.labels));
+            for name in names(task) {
+                let claim = find(state, &name).or_else(|| is_pinned.then(|| new_claim(state, &name, node)));
+                if let Some(claim) = claim.filter(|claim| claim.node == node && !claim.exists && written.insert(name)) {
+                    write(state, &Claim { exists: true, ..claim }).into_iter().for_each(|it| batch.push(it));
+                }
+            }
+            None
+        });
+    }
+
+    fn retry(&mut self) {
+        self.tasks.retry();
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.tasks.next_deadline()
+    }
+}
+
+fn has_volumes(task: &Task) -> bool {
+    task.spec.container().is_some_and(|it| it.has_local_volume())
+}

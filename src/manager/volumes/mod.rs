@@ -1,0 +1,231 @@
+//! Keeps tasks with their data: the claims that bind local named volumes to nodes.
+//!
+//! A service with the label `skep.volumes=pin` gets a claim for each of its volumes: in the write that adds the label if its
+//! slots have a node (`writes`), and else with the first assignment (`scheduler`). From then on the claim binds every task
+//! that mounts the volume, whatever its labels are, until an operator releases it.
+//!
+//! The volumes of global services, and those on another machine such as an NFS server, have no claims.
+//!
+//! Invariants: each assignment rewrites the claims that it relies on, so that it conflicts with a concurrent release; a slot
+//! has one task on a claimed volume at a time.
+
+mod keeper;
+pub mod writes;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use keeper::Keeper;
+
+use crate::base::template::{Context, NodeFields};
+use crate::base::types::object::{ContainerSpec, Meta, Mount, PackedResource, Service, ServiceMode, Task, TaskState};
+use crate::base::types::workload::volumes::{self, Claim, KIND, VolumeSummary};
+use crate::base::types::{Expect, Kind, NodeId, Object, Operation, Selector};
+use crate::consensus::store::State;
+
+/// The label of a task that names the node on which its slot last ran with a local volume.
+pub const DATA_NODE_LABEL: &str = "skep.data-node";
+
+pub fn data_node(task: &Task) -> Option<NodeId> {
+    task.annotations.labels.get(DATA_NODE_LABEL)?.parse().ok()
+}
+
+pub fn find(state: &State, name: &str) -> Option<Claim> {
+    Claim::of(&state.get(Kind::Resource, volumes::id(name))?.object)
+}
+
+/// The volumes of a task that can have a claim, with their templates expanded.
+pub fn names(task: &Task) -> Vec<String> {
+    if task.is_global() { Vec::new() } else { expanded_names(task, &NodeFields::default()) }
+}
+
+/// The claims that bind a task.
+pub fn claims(state: &State, task: &Task) -> Vec<Claim> {
+    let names = if state.count(Kind::Resource) == 0 { Vec::new() } else { names(task) };
+    names.iter().filter_map(|name| find(state, name)).collect()
+}
+
+/// Whether the service asks for claims, or its first slot has one.
+pub fn is_bound(state: &State, service: &Service) -> bool {
+    let is_pinned = volumes::is_pinned(&service.spec.annotations.labels);
+    has_volumes(service) && (is_pinned || !claims(state, &sample(service, *slots(service).start())).is_empty())
+}
+
+/// Names the task's volumes, if it has left their data on another node.
+pub fn left_behind(state: &State, task: &Task) -> Option<String> {
+    let former = data_node(task).filter(|former| task.node_id.is_some_and(|node| node != *former))?;
+    let names = Vec::from_iter(names(task).into_iter().filter(|name| find(state, name).is_none()));
+    let hostname = state.node(former).map_or("a removed node", |node| &node.description.hostname);
+    (!names.is_empty()).then(|| format!("the data of volume {} has stayed behind on {hostname}", names.join(", ")))
+}
+
+/// The task as it is sent to its node.
+pub fn labelled(state: &State, mut task: Task) -> Task {
+    let existing = claims(state, &task).into_iter().filter(|claim| claim.exists && Some(claim.node) == task.node_id);
+    let existing = Vec::from_iter(existing.map(|claim| claim.name)).join(",");
+    task.annotations.labels.extend((!existing.is_empty()).then(|| (volumes::EXISTING_LABEL.to_owned(), existing)));
+    task
+}
+
+/// What decides the node of a task with local volumes.
+#[derive(Debug, Default)]
+pub struct Ties<'a> {
+    /// Its own, and those of the services that it must meet.
+    pub claims: Vec<Claim>,
+    /// Its volumes that get a claim with its assignment.
+    pub unclaimed: Vec<String>,
+    /// The other services that its unclaimed volumes lead to, directly or through their other volumes.
+    pub others: Vec<&'a Service>,
+}
+
+impl<'a> Ties<'a> {
+    pub fn of(state: &'a State, task: &Task) -> Self {
+        let mut ties = Self::default();
+        for name in names(task) {
+            match find(state, &name) {
+                Some(claim) => ties.claims.push(claim),
+                None => ties.unclaimed.push(name),
+            }
+        }
+        if !ties.unclaimed.is_empty() {
+            ties.add_others(state, task);
+        }
+        ties
+    }
+
+    /// A name with the slot's number in it is shared by the slots with one number.
+    fn add_others(&mut self, state: &'a State, task: &Task) {
+        let is_pinned = |service: &Service| volumes::is_pinned(&service.spec.annotations.labels);
+        if !state.services().any(is_pinned) {
+            return self.unclaimed.clear();
+        }
+        let others = state.services().filter(|it| Some(it.id) != task.service_id && has_volumes(it));
+        let mut rest = Vec::from_iter(others.map(|it| (it, names(&sample(it, task.slot)))));
+        if !task.service_id.and_then(|id| state.service(id)).is_some_and(is_pinned) {
+            self.unclaimed.retain(|name| rest.iter().any(|(other, names)| is_pinned(other) && names.contains(name)));
+        }
+        let mut reached = BTreeSet::from_iter(self.unclaimed.iter().cloned());
+        while let Some(at) = rest.iter().position(|(_, names)| names.iter().any(|name| reached.contains(name))) {
+            let (other, names) = rest.swap_remove(at);
+            self.others.push(other);
+            for name in names {
+                match find(state, &name) {
+                    Some(claim) => self.claims.push(claim),
+                    None => reached.extend(is_pinned(other).then_some(name)),
+                }
+            }
+        }
+    }
+}
+
+/// An earlier task of the slot that may still write to one of these volumes on their node. It may be of a service that was
+/// removed and created again.
+pub fn other_writer<'a>(state: &'a State, task: &Task, claims: &[Claim]) -> Option<(&'a Task, String)> {
+    claims.iter().find_map(|claim| {
+        let is_of_slot = |other: &&Task| {
+            let is_same = other.slot == task.slot && other.service_annotations.name == task.service_annotations.name;
+            is_same && other.id != task.id
+        };
+        Some((holders(state, claim).find(is_of_slot)?, claim.name.clone()))
+    })
+}
+
+/// The tasks on a claim's node that mount its volume and have not ended.
+fn holders<'a>(state: &'a State, claim: &Claim) -> impl Iterator<Item = &'a Task> {
+    let is_live = |task: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    state.tasks(Selector::Node(claim.node.into())).filter(is_live).filter(|task| names(task).contains(&claim.name))
+}
+
+/// A claim for a volume that no task has used on this node yet, as far as the swarm knows.
+pub fn new_claim(state: &State, name: &str, node: NodeId) -> Claim {
+    let hostname = state.node(node).map(|node| node.description.hostname.clone()).unwrap_or_default();
+    Claim { name: name.to_owned(), node, hostname, exists: false }
+}
+
+pub fn require_unclaimed(name: &str) -> Operation {
+    Operation::Require { kind: Kind::Resource, id: volumes::id(name), expect: Expect::Absent }
+}
+
+/// Stores a claim, unless the one in `state` has changed meanwhile.
+pub fn write(state: &State, claim: &Claim) -> Vec<Operation> {
+    let (kind, id) = (Kind::Resource, volumes::id(&claim.name));
+    let (name, payload) = (format!("{KIND} {id}"), serde_json::to_vec(claim).expect("it has only strings as keys"));
+    let resource = |meta: Meta| {
+        Object::Resource(PackedResource::new(id, meta, (&name, KIND, &payload), BTreeMap::new(), BTreeMap::new()))
+    };
+    match state.get(kind, id) {
+        Some(stored) => vec![Operation::Update(resource(*stored.object.meta()))],
+        None => vec![require_unclaimed(&claim.name), Operation::Create(resource(Meta::default()))],
+    }
+}
+
+/// The first claims after the name `after`, in order of name.
+pub fn list(state: &State, after: &str) -> Vec<VolumeSummary> {
+    let mut claims = Vec::from_iter(all(state).filter(|claim| *claim.name > *after));
+    claims.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    claims.truncate(PAGE_CLAIMS);
+    let mut users = BTreeMap::<String, BTreeSet<&str>>::new();
+    for service in state.services().filter(|_| !claims.is_empty()) {
+        all_names(service)
+            .into_iter()
+            .for_each(|it| _ = users.entry(it).or_default().insert(&service.spec.annotations.name));
+    }
+    let summary = |mut claim: Claim| {
+        let node = state.node(claim.node);
+        node.inspect(|node| claim.hostname.clone_from(&node.description.hostname));
+        let services = users.get(&claim.name).into_iter().flatten().take(MAX_NAMED_USERS).map(|it| (*it).to_owned());
+        VolumeSummary { services: services.collect(), is_node_removed: node.is_none(), claim }
+    };
+    claims.into_iter().map(summary).collect()
+}
+
+fn all(state: &State) -> impl Iterator<Item = Claim> {
+    state.find(Kind::Resource, &[Selector::Kind(KIND.to_owned())]).into_iter().filter_map(|it| Claim::of(&it.object))
+}
+
+fn has_volumes(service: &Service) -> bool {
+    !service.spec.mode.is_global() && service.spec.task.container().is_some_and(ContainerSpec::has_local_volume)
+}
+
+/// The volumes of all slots that a service should have. Without replicas it still has those that name no slot.
+fn all_names(service: &Service) -> BTreeSet<String> {
+    let of_slot = |slot| BTreeSet::from_iter(names(&sample(service, slot)));
+    if !has_volumes(service) {
+        return BTreeSet::new();
+    }
+    let (first, second) = (of_slot(0), of_slot(1));
+    let common = first.intersection(&second).cloned();
+    let numbered = slots(service).take(if first == second { 0 } else { writes::MAX_CLAIMS + 1 });
+    common.chain(numbered.flat_map(of_slot)).collect()
+}
+
+fn slots(service: &Service) -> std::ops::RangeInclusive<u64> {
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => 1..=replicas,
+        ServiceMode::ReplicatedJob { total_completions, .. } => 0..=total_completions.saturating_sub(1),
+        ServiceMode::Global | ServiceMode::GlobalJob => 0..=0,
+    }
+}
+
+/// A task that a service that is not global could have in this slot.
+fn sample(service: &Service, slot: u64) -> Task {
+    let (spec, service_annotations) = (service.spec.task.clone(), service.spec.annotations.clone());
+    let job_iteration = service.spec.mode.is_job().then_some(0);
+    Task { spec, slot, service_id: Some(service.id), service_annotations, job_iteration, ..Task::default() }
+}
+
+/// A name whose template fails is left out. The node rejects such a task.
+fn expanded_names(task: &Task, node: &NodeFields) -> Vec<String> {
+    let expand = |mount: &Mount| {
+        let mut spec = ContainerSpec { mounts: vec![mount.clone()], ..ContainerSpec::default() };
+        Context::new(task, node).expand_spec(&mut spec).ok().map(|()| spec.mounts.remove(0).source)
+    };
+    let mounts = task.spec.container().into_iter().flat_map(ContainerSpec::local_volumes);
+    let names = mounts.filter_map(|it| {
+        if it.source.contains("{{") { expand(it).map(Cow::Owned) } else { Some((&*it.source).into()) }
+    });
+    BTreeSet::<Cow<'_, str>>::from_iter(names).into_iter().map(Cow::into_owned).collect()
+}
+
+const PAGE_CLAIMS: usize = 500;
+const MAX_NAMED_USERS: usize = 10;

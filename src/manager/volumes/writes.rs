@@ -1,0 +1,115 @@
+//! The claims that a write of a service makes, and their release.
+
+use std::collections::BTreeMap;
+
+use super::{all, all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, sample, write};
+use crate::base::template::NodeFields;
+use crate::base::types::object::{NodeState, Service, Task, TaskState};
+use crate::base::types::workload::volumes::{self, Claim, LABEL};
+use crate::base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
+use crate::consensus::store::State;
+
+/// Checks a service as it is about to be written. If it is pinned, claims each volume that its slots have data in.
+pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
+    if !volumes::is_pinned(&service.spec.annotations.labels) || !has_volumes(service) {
+        return Ok(Vec::new());
+    }
+    check_names(service)?;
+    let mut unclaimed = all_names(service);
+    unclaimed.retain(|name| find(state, name).is_none());
+    if unclaimed.is_empty() {
+        return Ok(Vec::new());
+    }
+    if all(state).count() + unclaimed.len() > MAX_CLAIMS {
+        return Err(Status::new(Code::FailedPrecondition, format!("a swarm has at most {MAX_CLAIMS} pinned volumes"))
+            .with_hint("`skep volume ls` lists them, and `skep volume rm` deletes one"));
+    }
+    // A release is not undone by a later update of a service that was pinned all along.
+    let was_pinned = state.service(service.id).is_some_and(|old| volumes::is_pinned(&old.spec.annotations.labels));
+    let (mut claims, mut operations) = (BTreeMap::<String, Claim>::new(), Vec::new());
+    for task in newest_tasks(state).filter(|task| names(task).iter().any(|name| unclaimed.contains(name))) {
+        // It must not get another node meanwhile.
+        let unchanged =
+            Operation::Require { kind: Kind::Task, id: task.id, expect: Expect::Version(task.meta.version) };
+        operations.extend(task.node_id.is_none().then_some(unchanged));
+        let Some(node) = place_of_data(task) else { continue };
+        let is_up = state.node(node).is_some_and(|node| node.status.state != NodeState::Down);
+        for name in names(task).into_iter().filter(|name| unclaimed.contains(name) && (is_up || !was_pinned)) {
+            let new = new_claim(state, &name, node);
+            let claim = claims.entry(name).or_insert(new.clone());
+            if claim.node != node {
+                let Claim { name, hostname, .. } = &claim;
+                let message = format!("label {LABEL}: {hostname} and {} each have a volume {name}", new.hostname);
+                return Err(Status::new(Code::FailedPrecondition, message).with_hint(
+                    "a claim names one node: give each replica a volume of its own, such as data-{{.Task.Slot}}, or first \
+                     bring the tasks that mount it to one node",
+                ));
+            }
+            claim.exists |= task.status.state == TaskState::Running && task.node_id == Some(node);
+        }
+    }
+    operations.extend(claims.values().flat_map(|claim| write(state, claim)));
+    Ok(operations)
+}
+
+/// Frees a claim, or binds it to `node`, where the volume may then be new.
+pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Operation>, Status> {
+    let (kind, id) = (Kind::Resource, volumes::id(name));
+    let (claim, stored) = find(state, name).zip(state.get(kind, id)).ok_or_else(|| {
+        Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
+    })?;
+    let is_up = state.node(claim.node).is_some_and(|node| node.status.state != NodeState::Down);
+    // A task of a vanished volume is rejected again and again, and never has the volume.
+    let may_run = |task: &&Task| task.status.state >= TaskState::Starting || node != Some(claim.node) && node.is_some();
+    if let Some(task) = holders(state, &claim).find(may_run).filter(|_| is_up) {
+        let service = &task.service_annotations.name;
+        return Err(Status::new(
+            Code::FailedPrecondition,
+            format!("task {} uses it on {}", task.full_name(), claim.hostname),
+        )
+        .with_hint(format!("stop it first: `skep service scale {service}=0`")));
+    }
+    Ok(match node {
+        Some(node) => write(state, &new_claim(state, name, node)),
+        None => vec![Operation::Remove { kind, id, version: Some(stored.object.meta().version) }],
+    })
+}
+
+/// A name must be the same for each task of a slot, on any node.
+fn check_names(service: &Service) -> Result<(), Status> {
+    let of = |number: u128| {
+        let text = number.to_string();
+        let node = NodeFields { id: NodeId(number), hostname: text.clone(), architecture: text.clone(), os: text };
+        expanded_names(&Task { id: ObjectId(number), ..sample(service, 1) }, &node)
+    };
+    let (one, other) = (of(1), of(2));
+    let (why, hint) = match one.iter().find(|name| !volumes::is_name(name)) {
+        _ if one != other => {
+            ("a volume's name changes with the task or its node".to_owned(), "use {{.Task.Slot}} in it")
+        }
+        Some(name) => (format!("{name:.80?} is no name for a volume"), "use letters, digits and `_.-`"),
+        None => return Ok(()),
+    };
+    Err(Status::new(Code::InvalidArgument, format!("label {LABEL}: {why}")).with_hint(hint))
+}
+
+/// Of each slot with local volumes, the tasks that are meant to run, or else the last one.
+fn newest_tasks(state: &State) -> impl Iterator<Item = &Task> {
+    let mut slots = BTreeMap::<_, Vec<&Task>>::new();
+    let has_volumes = |task: &&Task| task.spec.container().is_some_and(|it| it.has_local_volume());
+    for task in state.all_tasks().filter(|task| task.desired_state != TaskState::Remove).filter(has_volumes) {
+        slots.entry((task.service_id, task.slot)).or_default().push(task);
+    }
+    slots.into_values().flat_map(|mut tasks| {
+        let last = tasks.iter().copied().max_by_key(|task| task.meta.version);
+        tasks.retain(|task| task.is_wanted());
+        if tasks.is_empty() { Vec::from_iter(last) } else { tasks }
+    })
+}
+
+fn place_of_data(task: &Task) -> Option<NodeId> {
+    task.node_id.filter(|_| task.status.state != TaskState::Rejected).or_else(|| data_node(task))
+}
+
+/// The claims of one write must fit into a change.
+pub(super) const MAX_CLAIMS: usize = 2000;

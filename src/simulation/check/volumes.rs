@@ -1,0 +1,40 @@
+//! Guarantee 15: a pinned volume is never replaced by an empty one, and never has two writers of one slot.
+
+use crate::base::types::Kind;
+use crate::base::types::object::Task;
+use crate::base::types::workload::volumes::{self, Claim};
+use crate::consensus::store::State;
+use crate::simulation::node::SimNode;
+
+/// The simulator's specs have no other template than the slot.
+fn names(task: &Task) -> Vec<String> {
+    let mounts = task.spec.container().filter(|_| !task.is_global()).into_iter().flat_map(|it| &it.mounts);
+    mounts.map(|mount| mount.source.replace("{{.Task.Slot}}", &task.slot.to_string())).collect()
+}
+
+fn claims(state: &State, task: &Task) -> Vec<Claim> {
+    let find = |name: &String| Claim::of(&state.get(Kind::Resource, volumes::id(name))?.object);
+    names(task).iter().filter_map(find).collect()
+}
+
+/// `task` has just got its node.
+pub fn assigned(state: &State, task: &Task, nodes: &[SimNode]) {
+    let claims = claims(state, task);
+    let service = task.service_id.and_then(|id| state.service(id));
+    let was_pinned = service.is_some_and(|it| volumes::is_pinned(&it.spec.annotations.labels))
+        && volumes::is_pinned(&task.service_annotations.labels);
+    assert!(!was_pinned || claims.len() == names(task).len(), "promise 15: {} has no claim", task.full_name());
+    for claim in claims {
+        assert_eq!(
+            Some(claim.node),
+            task.node_id,
+            "promise 15: {} is not with volume {}",
+            task.full_name(),
+            claim.name
+        );
+        let slot = |task: &Task| (task.service_annotations.name.clone(), task.slot);
+        let others = nodes.iter().filter(|node| node.id == claim.node).flat_map(SimNode::live).map(|it| &it.task);
+        let mut writers = others.filter(|other| slot(other) == slot(task) && names(other).contains(&claim.name));
+        assert!(writers.next().is_none(), "promise 15: {} is a second writer of {}", task.full_name(), claim.name);
+    }
+}

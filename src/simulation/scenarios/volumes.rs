@@ -1,0 +1,164 @@
+//! Tasks stay with their volumes.
+
+use super::*;
+use crate::base::types::workload::volumes::{LABEL, PIN};
+use crate::base::types::workload::wire::{WorkloadAnswer, WorkloadRead};
+use crate::base::types::{Code, NodeId, Status};
+
+const SLOW: Program = Program::Serve { stop_ms: 3000 };
+
+fn loose(name: &str, replicas: u64, volume: &str) -> Spec {
+    Spec::replicated(name, replicas).runs(SLOW).in_container().volume(volume)
+}
+
+fn pinned(name: &str, replicas: u64, volume: &str) -> Spec {
+    loose(name, replicas, volume).label(LABEL, PIN)
+}
+
+/// As `NAME@NODE:SERVICES`.
+fn claims(world: &World) -> Vec<String> {
+    let Ok(WorkloadAnswer::Volumes(all)) = world.read(&WorkloadRead::Volumes { after: String::new() }) else {
+        panic!()
+    };
+    all.iter().map(|it| format!("{}@{}:{}", it.claim.name, it.claim.hostname, it.services.join(","))).collect()
+}
+
+fn release(world: &mut World, name: &str, node: Option<u128>) -> Result<(), Status> {
+    world.try_write(WorkloadWrite::ReleaseVolume { name: name.to_owned(), node: node.map(|it| NodeId(it).to_string()) })
+}
+
+/// Makes n1, where the first task runs, the busiest node.
+fn crowded(spec: &Spec) -> World {
+    let mut world = settled(3, spec);
+    world.create(&Spec::replicated("crowd", 3).constraint("node.hostname==n1"));
+    world.settle();
+    world
+}
+
+#[test]
+fn a_task_prefers_the_node_of_its_data_and_says_when_it_has_left() {
+    let mut world = crowded(&loose("a", 1, "data"));
+    world.update(&loose("a", 1, "data").env("A=b"));
+    world.settle();
+    let task = *world.serving("a").first().unwrap();
+    world.node(1).kill(task);
+    world.settle();
+    assert_eq!((world.spread("a"), claims(&world)), (vec![1, 0, 0], Vec::new()));
+    set_availability(&mut world, 1, Availability::Drain);
+    world.settle();
+    assert_eq!(world.why("a"), ["has moved to n2, and the data of volume data has stayed behind on n1"]);
+}
+
+#[test]
+fn a_pinned_task_waits_for_its_node_and_then_for_its_predecessor() {
+    let spec = pinned("a", 1, "data").updates(UpdateOrder::StartFirst, 1, FailureAction::Pause);
+    let mut world = crowded(&spec);
+    world.update(&spec.clone().env("A=b"));
+    world.settle();
+    assert_eq!((world.spread("a"), claims(&world)), (vec![1, 0, 0], vec!["data@n1:a".to_owned()]));
+
+    set_availability(&mut world, 1, Availability::Drain);
+    world.settle();
+    assert_eq!(world.why("a"), ["volume data is pinned to node n1, which is drained"]);
+    set_availability(&mut world, 1, Availability::Active);
+    world.settle();
+    world.cut(1);
+    world.run(DOWN_AFTER_MS + 5000);
+    assert!(world.why("a")[0].starts_with("volume data is pinned to node n1, which is down"), "{:?}", world.why("a"));
+    world.reconnect(1);
+    world.settle();
+
+    // Without the label, and as another service that begins while the first still stops.
+    world.try_write(WorkloadWrite::RemoveService { service: "a".to_owned(), if_version: None }).unwrap();
+    world.create(&loose("a", 1, "data").updates(UpdateOrder::StartFirst, 1, FailureAction::Pause));
+    world.settle();
+    assert_eq!((world.spread("a"), world.rebalance("a")), (vec![1, 0, 0], Ok(0)));
+}
+
+#[test]
+fn the_label_claims_the_volumes_where_they_are_even_on_a_node_that_is_down() {
+    let mut world = settled(3, &loose("a", 2, "data-{{.Task.Slot}}").label("skep.disconnect.wait", "never"));
+    world.cut(1);
+    world.run(DOWN_AFTER_MS + 5000);
+    let homes =
+        Vec::from_iter(world.tasks("a").iter().map(|it| format!("data-{}@n{}:a", it.slot, it.node_id.unwrap().0)));
+    world.update(&pinned("a", 2, "data-{{.Task.Slot}}"));
+    world.run(5000);
+    assert!(
+        homes.iter().all(|home| claims(&world).contains(home)) && world.spread("a")[2] == 0,
+        "{:?}",
+        claims(&world)
+    );
+
+    world.create(&loose("b", 2, "same"));
+    world.run(5000);
+    for (volume, why) in
+        [("same", "each have a volume same"), ("{{.Node.Hostname}}", "changes with the task or its node")]
+    {
+        let refusal = world.try_update(&pinned("b", 2, volume)).unwrap_err();
+        assert!(refusal.message.contains(why), "{refusal}");
+    }
+}
+
+#[test]
+fn scaling_down_takes_the_highest_slots_and_keeps_their_claims() {
+    let mut world = settled(2, &pinned("a", 4, "data-{{.Task.Slot}}"));
+    let before = claims(&world);
+    let first = world.tasks("a").into_iter().find(|task| task.slot == 1).unwrap();
+    world.node(first.node_id.unwrap().0 as usize).kill(first.id);
+    world.run(100);
+    world.scale("a", 2);
+    world.settle();
+    assert!(world.tasks("a").iter().all(|task| task.slot <= 2));
+    assert_eq!(claims(&world).iter().filter(|claim| claim.ends_with(':')).count(), 2);
+    world.add_node();
+    world.scale("a", 4);
+    world.settle();
+    assert_eq!((claims(&world), world.spread("a")), (before, vec![2, 2, 0]));
+}
+
+#[test]
+fn services_that_share_volumes_meet_on_a_node_that_suits_them_all() {
+    let mut world = World::new(1, 3);
+    world.create(&pinned("c", 0, "two").constraint("node.hostname!=n1"));
+    world.create(&pinned("b", 0, "one").volume("two").constraint("node.hostname!=n2"));
+    world.create(&loose("a", 1, "one"));
+    ["b", "c"].iter().for_each(|name| world.scale(name, 1));
+    world.settle();
+    assert_eq!(claims(&world), ["one@n3:a,b", "two@n3:b,c"]);
+    assert_eq!(["a", "b", "c"].map(|name| world.spread(name)), [[0, 0, 1]; 3]);
+}
+
+#[test]
+fn only_a_release_moves_a_claim_and_not_under_a_running_task() {
+    let mut world = settled(3, &pinned("a", 1, "data"));
+    assert_eq!(release(&mut world, "data", Some(2)).unwrap_err().code, Code::FailedPrecondition);
+    assert_eq!(release(&mut world, "other", None).unwrap_err().code, Code::NotFound);
+    world.remove_node(1);
+    world.settle();
+    assert!(world.why("a")[0].contains("pinned to node n1, which was removed"), "{:?}", world.why("a"));
+    release(&mut world, "data", Some(3)).unwrap();
+    world.settle();
+    assert_eq!((claims(&world), world.serving("a").len()), (vec!["data@n3:a".to_owned()], 1));
+}
+
+#[test]
+fn a_task_goes_only_to_a_node_that_has_its_devices() {
+    let with_device = |spec: Spec| spec.in_container().label("skep.devices", "/dev/ttyUSB0:/dev/stick");
+    let mut world = settled(2, &with_device(Spec::replicated("a", 1)));
+    assert!(world.why("a")[0].contains("2 have a skep too old for devices"), "{:?}", world.why("a"));
+    for number in [1, 2] {
+        world.change_node(number, |node| node.description.state_feature_level());
+        world.change_node(number, |node| node.description.add_device("/dev/ttyUSB0", false));
+    }
+    world.create(&with_device(Spec::new("b", ServiceMode::Global)));
+    world.settle();
+    assert_eq!([world.why("a"), world.why("b")], [["0 of 2 nodes: 2 lack the device /dev/ttyUSB0"]; 2]);
+    world.change_node(2, |node| node.description.add_device("/dev/ttyUSB0", true));
+    world.settle();
+    assert_eq!([world.spread("a"), world.spread("b")], [[0, 1]; 2]);
+    let before = world.serving("a");
+    world.update(&with_device(Spec::replicated("a", 1)).label("skep.shm-size", "1g"));
+    world.settle();
+    assert!(world.serving("a").is_disjoint(&before));
+}

@@ -1,0 +1,46 @@
+//! Measures and deletes a node's named volumes: its own, and through its Docker API those of its engine.
+
+use std::path::{Path, PathBuf};
+
+use super::{local_api, reach};
+use crate::base::http::encode_path;
+use crate::worker::executor::access::Helpers;
+use crate::worker::oci::volumes::Volumes;
+use crate::worker::shim;
+
+pub struct NodeVolumes<'a> {
+    pub data_dir: &'a Path,
+    pub docker_socket: Option<&'a Path>,
+    pub helpers: &'a Helpers,
+}
+
+impl NodeVolumes<'_> {
+    /// What the volume takes on disk. `None` if the node has no such volume.
+    pub fn size_bytes(&self, name: &str) -> Result<Option<u64>, String> {
+        let own = Volumes::of(self.data_dir).contents(name).filter(|dir| dir.exists());
+        let found = own.map_or_else(|| self.of_engine(name), |dir| Ok(Some(dir)))?;
+        found.map(|dir| reach::disk_usage(self.helpers, dir)).transpose()
+    }
+
+    /// A volume that is not there is no error.
+    pub fn remove(&self, name: &str) -> Result<(), String> {
+        // That API also has the volumes of built-in containers, and knows which of them are in use.
+        if let Some(socket) = self.docker_socket {
+            local_api::call(socket, "DELETE", &format!("/volumes/{}", encode_path(name)))?;
+        }
+        let own = Volumes::of(self.data_dir);
+        if !own.dir(name)?.exists() {
+            return Ok(());
+        }
+        if let Some(task) = shim::processes_with_volume(self.data_dir, name).first() {
+            return Err(format!("task {task} uses it"));
+        }
+        own.discard(name).and_then(|()| reach::delete_discarded_volumes(self.helpers))
+    }
+
+    fn of_engine(&self, name: &str) -> Result<Option<PathBuf>, String> {
+        let inspect = |socket| local_api::call(socket, "GET", &format!("/volumes/{}", encode_path(name)));
+        let volume = self.docker_socket.map(inspect).transpose()?.flatten();
+        Ok(volume.and_then(|volume| volume["Mountpoint"].as_str().map(PathBuf::from)))
+    }
+}
