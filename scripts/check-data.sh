@@ -48,7 +48,7 @@ YAML
 }
 
 deploy_shop() { (cd "$dir/shop" && skep stack deploy -q --compose >/dev/null); }
-sql() { skep exec shop_db psql -h 127.0.0.1 -tAc "$1" postgres </dev/null; }
+sql() { skep exec shop_db.1 psql -h 127.0.0.1 -tAc "$1" postgres </dev/null; }
 has_rows() { eventually prints 1001 sql 'select count(*) from t'; }
 home_of() { skep --json volume ls | jq -r ".[] | select(.name == \"$1\") | .node"; }
 databases() { pgrep -cf '^postgres -D /data'; }
@@ -56,7 +56,7 @@ waits_because() { skep service why shop_db | grep "volume shop_data is pinned to
 failed_migration_stops_the_deploy() {
     local code=0
     MIGRATION='select 1 / 0' VERSION=2 deploy_shop 2>/dev/null || code=$?
-    [ $code = 7 ] && prints 1 skep exec shop_app printenv VERSION </dev/null
+    [ $code = 7 ] && prints 1 skep exec shop_app.1 sh -c 'echo $VERSION' </dev/null
 }
 
 # move_volume NODE: the commands of docs/volumes.md.

@@ -48,7 +48,7 @@ leftovers() {
         cat /proc/mounts
         ip link
         nft list ruleset 2>&1
-    } | grep -E 'skep|\bsk[bgp][0-9a-f]{6}|^nginx$' || true
+    } | grep -E 'skep|\bsk[bgpw][0-9a-f]{6}|^nginx$' || true
     docker ps -aq
     docker volume ls -q | grep -vx foreign || true
 }
@@ -352,6 +352,81 @@ nginx_answers_without_an_engine() {
     job client '--network net' 'wget -qO- web'
     says 'on ' skep service logs client
     says 'containers run with /usr/bin/crun' journalctl -u skep
+}
+
+two_nodes_run_nginx() {
+    local node
+    ./skep install --containers builtin
+    skep node add op@vm2
+    mkdir image/www && head -c 1000000 /dev/urandom >image/www/big
+    sed -i 's|location / {|location /big { root /www; } &|' image/etc/nginx.conf
+    tar -c -C image . | docker import - site
+    docker save site | skep image push -
+    skep network create net
+    for node in 1 2; do
+        create "web$node" --constraint node.hostname==vm$node --network net -p 8$node:80 --hostname vm$node site nginx -c /etc/nginx.conf
+    done
+}
+
+# On vm2: counts the packets on the link that have the marker in the clear, since the first call or the last `iptables -Z`.
+markers() { iptables-save -c -t mangle | awk -F '[][:]' '/--string/ { sum += $2 } END { print sum }'; }
+from_task() { docker exec "$(container web2)" wget -qO- "$1"; }
+# From a task through the overlay, and through the published ports of both nodes.
+send_markers() {
+    eventually says 'on vm1' from_task web1/marker-text
+    eventually says 'on vm1' curl -sm 10 127.0.0.1:81/marker-text
+    eventually says 'on vm2' ssh vm1 curl -sm 10 127.0.0.1:82/marker-text
+}
+
+the_link_shows_a_marker() {
+    iptables -t mangle -A PREROUTING -i eth1 -m string --algo bm --string marker-text
+    iptables -t mangle -A POSTROUTING -o eth1 -m string --algo bm --string marker-text
+    send_markers
+    (($(markers) >= 3))
+    iptables -t mangle -Z
+}
+
+encryption_is_turned_on() {
+    skep cluster update --encrypt-traffic --timeout 10m
+    says '1 of 1 peers answer' skep doctor
+    says wireguard ip -n "$(ip netns list | grep -o 'skep-.*-tunnel')" -details link
+    not pgrep wireguard-go
+}
+
+the_link_shows_no_marker() {
+    send_markers
+    [ "$(markers)" = 0 ]
+}
+
+delete_tunnel() {
+    local namespace
+    namespace=$(ip netns list | grep -o 'skep-.*-tunnel')
+    ip -n "$namespace" link delete "$(ip netns exec "$namespace" wg show interfaces)"
+}
+
+megabyte() { [ "$("$@" | wc -c)" = 1000000 ]; }
+
+two_open_ports_and_a_small_mtu_carry_a_megabyte() {
+    local rules='table inet host { chain input { type filter hook input priority 0; ct state established accept
+        iifname eth1 meta l4proto . th dport != { tcp . 22, tcp . 4242, udp . 4243 } drop; }; }'
+    ip link set eth1 mtu 1400
+    nft "$rules"
+    ssh vm1 nft -f - <<<"$rules"
+    eventually says 1270 docker exec "$(container web2)" /bin/busybox cat /sys/class/net/eth0/mtu
+    eventually megabyte from_task web1/big
+    eventually megabyte curl -sm 60 127.0.0.1:81/big
+    eventually megabyte ssh vm1 curl -sm 60 127.0.0.1:82/big
+}
+
+# WireGuard ignores a handshake that is older than the last one of that key.
+a_node_whose_clock_has_gone_back_is_heard() {
+    eventually says 'on vm1' curl -sm 10 127.0.0.1:81
+    date -s '-3 minutes'
+    # Only this node can dial, as behind NAT.
+    nft 'table inet host { chain input { type filter hook input priority 0; udp dport 4243 @th,64,8 1 drop; }; }'
+    delete_tunnel
+    eventually says 'on vm1' curl -sm 10 127.0.0.1:81
+    date -s '+3 minutes'
 }
 
 containers_are_limited_and_confined() {

@@ -117,6 +117,7 @@
 //! | `manager/images` | the images that were pushed: their names in the store, and their blobs on disk |
 //! | `manager/volumes` | the claims that keep tasks with their named volumes |
 //! | `manager/allocator` | gives out published ports, subnets and addresses |
+//! | `manager/encryption` | which tasks need a tunnel, and which nodes can have one |
 //! | `manager/scheduler` | gives pending tasks to nodes |
 //! | `manager/orchestrator` | makes, replaces, stops and deletes the tasks of services and jobs |
 //! | `manager/control` | the service behind the command line: validation, changes, queries, redaction |

@@ -6,6 +6,7 @@ pub(crate) mod constraint;
 pub mod control;
 pub(crate) mod controller;
 pub mod dispatcher;
+pub(crate) mod encryption;
 pub(crate) mod images;
 pub(crate) mod logbroker;
 pub(crate) mod orchestrator;

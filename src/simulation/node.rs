@@ -14,6 +14,7 @@ use crate::base::types::workload::wire::Assignment;
 use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR, Route};
 use crate::base::types::{NodeId, ObjectId, Timestamp};
 use crate::worker::executor::Reports;
+use crate::worker::network::state::TunnelState;
 use crate::worker::tasks::{Effect, Machine, PullKey};
 
 pub const PULL_MS: u64 = 3000;
@@ -28,6 +29,7 @@ pub struct SimNode {
     pub routes: Vec<Route>,
     pub overlays: Vec<Overlay>,
     pub peers: Option<Vec<String>>,
+    pub tunnel: Option<Box<TunnelState>>,
     /// Its stream of assignments, and the beginning of a record.
     pub stream: Option<(u64, Vec<u8>)>,
     /// Its stream has something to send.
@@ -66,6 +68,7 @@ impl SimNode {
             routes: Vec::new(),
             overlays: Vec::new(),
             peers: None,
+            tunnel: None,
             stream: None,
             is_woken: false,
             unread: Vec::new(),
@@ -189,6 +192,7 @@ impl SimNode {
                 }),
                 Effect::Publish(routes) => self.routes = routes,
                 Effect::Peers(hosts) => self.peers = hosts,
+                Effect::Tunnel(state) => self.tunnel = state,
                 Effect::Networks(overlays) => self.overlays = overlays,
                 Effect::Pull(_, key, task) => {
                     let image = task.spec.container().unwrap().image.clone();

@@ -277,6 +277,44 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
     site.await_clean(&all);
 }
 
+#[test]
+fn encrypted_traffic_takes_the_tunnel_and_nothing_else() {
+    let Some(mut site) = Site::start().filter(|_| ["wg", "wireguard-go"].into_iter().all(needs::tool)) else { return };
+    site.swarm.join(|manager| {
+        site.host.configure(manager);
+        manager.addr = "10.90.0.2:4243".to_owned();
+        site.host.sh("ip address add 10.90.0.2/32 dev lo");
+        // Both nodes share the machine's ports.
+        manager.arguments.extend(["--tunnel-port", "4244", "--publish-addr", "10.90.0.2"].map(str::to_owned));
+    });
+    site.node().stop();
+    site.node().arguments.extend(["--publish-addr", ADDRESS].map(str::to_owned));
+    site.node().start();
+    site.run("network create -o encrypted net").ok();
+    site.create("--name web --network net --hostname web -p 8080:80 --constraint node.hostname==m2", SERVER).ok();
+    site.create("--name client --network net --constraint node.hostname==m1 --stop-signal KILL", "exec sleep 1000")
+        .ok();
+    site.run("cluster update --encrypt-traffic --timeout 5m").ok();
+    let inside = |script: &str| run_on(&site.swarm.managers[0], &format!("exec client.1 {script}"));
+    let is_reached = || inside("timeout 2 wget -qO- web").stdout.trim() == "web";
+    let await_traffic = || eventually("both paths answer", || site.get(8080).filter(|_| is_reached()));
+    assert_eq!([await_traffic(), inside("cat /sys/class/net/eth0/mtu").ok()], ["web", "1370"]);
+
+    site.host
+        .sh("nft 'table inet block { chain input { type filter hook input priority 0; udp dport 4243-4244 drop; }; }'");
+    assert!(!is_reached() && site.get(8080).is_none());
+    site.host.sh("nft delete table inet block");
+    site.host.sh("for name in $(ip netns list | grep -o 'skep-.*-tunnel'); do ip netns delete $name; done");
+    await_traffic();
+
+    for line in ["cluster update --encrypt-traffic=false --timeout 5m", "service rm web client", "network rm net"] {
+        site.run(line).ok();
+    }
+    let left = || site.host.sh("ip netns list | grep tunnel; find /run -name 'skw*'; true");
+    let has_key = || site.swarm.managers.iter().any(|node| node.dir.join("shim/tunnel-key").exists());
+    eventually("the tunnels and their keys are gone", || (left().is_empty() && !has_key()).then_some(()));
+}
+
 fn has_every_capability() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let bounds = status.lines().find_map(|line| line.strip_prefix("CapBnd:")).unwrap();

@@ -183,7 +183,7 @@ fn services_join_and_leave_networks_by_name() {
     let cluster = Cluster::start(1, 0);
     let front = cluster.run("network create --subnet 10.20.0.0/24 --attachable --label tier=1 front").ok();
     let back = cluster.run("network create -d overlay back").ok();
-    cluster.run("network create -o encrypted secret").refused(3, &["encrypted"]);
+    cluster.run("network create --ingress -o encrypted secret").refused(3, &["--encrypt-traffic"]);
     let listed = cluster.rows("network ls -f label=tier -f driver=overlay");
     assert_eq!((listed.len(), &listed[0]["subnet"]), (1, &json!("10.20.0.0/24")));
     assert_eq!(cluster.run("network inspect --json front").json()["spec"]["attachable"], true);

@@ -26,6 +26,7 @@ pub(crate) mod pull;
 pub(crate) mod pushed;
 pub(crate) mod status;
 pub(crate) mod stream;
+pub(crate) mod tunnel;
 pub(crate) mod volumes;
 pub(crate) mod wire;
 
@@ -390,6 +391,9 @@ pub struct Route {
     pub proxy_protocol: Option<u8>,
     /// The tasks that run and are meant to.
     pub backends: Vec<Backend>,
+    /// Of the hop to other nodes. The node sets it from the swarm's setting.
+    #[serde(default, with = "tunnel::off_the_wire")]
+    pub(crate) encryption: tunnel::Encryption,
 }
 
 /// The traffic of a node's published ports.

@@ -25,10 +25,14 @@ impl Swarm<'_> {
     pub fn plan_deploy(&mut self, stack: &Stack, prune: bool, warnings: &mut Warnings) -> Result<Plan, ClientError> {
         let all = Filter::default();
         let services = self.client.services(&all, false, self.timeout)?;
-        let is_failed =
-            |it: &&ServiceSummary| it.service.spec.mode.is_job() && matches!(it.tasks, Convergence::Failed { .. });
+        let is_failed = |it: &&ServiceSummary| matches!(it.tasks, Convergence::Failed { .. });
+        let volumes = match stack.services.iter().any(|service| service.needs_one_machine) {
+            true => self.client.volumes(false, self.timeout)?,
+            false => Vec::new(),
+        };
         let existing = Existing {
-            failed_jobs: services.iter().filter(is_failed).map(|summary| summary.service.id).collect(),
+            failed: services.iter().filter(is_failed).map(|summary| summary.service.id).collect(),
+            claims: volumes.into_iter().map(|volume| volume.claim).collect(),
             here: self.client.hello().node_id,
             services: services.into_iter().map(|summary| summary.service).collect(),
             networks: self.client.networks(&all, false, self.timeout)?,

@@ -170,7 +170,10 @@ impl Expander<'_> {
                 // Any other text may be a value that has lost its `=`.
                 let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
                 let name = if is_name { name.as_str() } else { "a variable" };
-                self.warnings.add(&node.location, format!("{name:.80} has no value, here or in this environment"));
+                // Compose files list their optional variables in this way.
+                if !is_name || self.dialect == Dialect::Stack {
+                    self.warnings.add(&node.location, format!("{name:.80} has no value, here or in this environment"));
+                }
             }
         }
         keys.extend(own.or(env_files).map(|node| ("environment".to_owned(), node.with_map(variables))));

@@ -155,8 +155,8 @@ struct ServiceDefinition {
     networks: Vec<String>,
     /// By the names of other services.
     after: BTreeMap<String, Condition>,
-    /// Another service waits for its completion.
-    is_awaited_job: bool,
+    /// A deploy starts it again if it has failed for good.
+    reruns_after_failure: bool,
     /// Unless it has constraints, it stays on the node of its first deploy.
     needs_one_machine: bool,
 }

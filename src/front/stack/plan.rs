@@ -18,6 +18,7 @@ use super::{
 };
 use crate::base::types::object::{Annotations, Network, NetworkSpec, Runtime, Service, ServiceSpec, UpdateState};
 use crate::base::types::workload::image;
+use crate::base::types::workload::volumes::Claim;
 use crate::base::types::{Code, Kind, NodeId, ObjectId, Status};
 use crate::manager::allocator::networks::check_isolation;
 use crate::manager::settings::TaskTemplate;
@@ -28,10 +29,11 @@ pub(super) struct Existing {
     pub services: Vec<Service>,
     pub networks: Vec<Network>,
     pub data: Vec<StoredData>,
-    /// The jobs whose last run has failed.
-    pub failed_jobs: BTreeSet<ObjectId>,
+    /// The services whose tasks have failed, and are not restarted.
+    pub failed: BTreeSet<ObjectId>,
     /// The node of the manager that was asked.
     pub here: NodeId,
+    pub claims: Vec<Claim>,
 }
 
 /// A secret or config.
@@ -212,6 +214,10 @@ impl<'a> Planner<'a> {
                 let error = location.error(format!("the network {name} exists and is not internal"));
                 return Err(error.with_hint("a network cannot be changed: give it a new name"));
             }
+            (Some(spec), Some(network)) if spec.is_encrypted() && !network.spec.is_encrypted() => {
+                let error = location.error(format!("the network {name} exists and is not encrypted"));
+                return Err(error.with_hint("a network cannot be changed: give it a new name"));
+            }
             (Some(spec), Some(network)) => {
                 let mut stored = network.spec.clone();
                 // They are the allocator's.
@@ -335,7 +341,7 @@ impl<'a> Planner<'a> {
         check_isolation(&new.spec.task, &networks).map_err(|it| location.error(it.message).with_hint(it.hint))?;
         let old = self.existing.services.iter().find(|it| it.spec.annotations.name.eq_ignore_ascii_case(name));
         if definition.needs_one_machine {
-            self.keep_on_one_node(old, &mut new, warnings);
+            self.keep_on_one_node(old, &mut new, warnings)?;
         }
         let Some(old) = old else {
             return Ok(Step::new(Kind::Service, name, None, Operation::CreateService(new.into())));
@@ -351,9 +357,9 @@ impl<'a> Planner<'a> {
             return Err(location.error(why).with_hint(hint));
         }
         carry_over(&old.spec, &mut new.spec);
-        // What depends on a job that has failed would never be deployed otherwise.
+        // As with `docker compose up`. What depends on it would never be deployed otherwise.
         new.spec.task.force_update +=
-            u64::from(definition.is_awaited_job && self.existing.failed_jobs.contains(&old.id));
+            u64::from(definition.reruns_after_failure && self.existing.failed.contains(&old.id));
         let mut changes = changed_fields(&old.spec, &new.spec);
         // Writing the same spec resumes a paused update, and clears the failure of one that was rolled back.
         let state = old.update_status.as_ref().map(|status| status.state);
@@ -368,14 +374,32 @@ impl<'a> Planner<'a> {
     }
 
     /// The node is that of the first deploy, so a deploy through another manager moves nothing.
-    fn keep_on_one_node(&self, old: Option<&Service>, new: &mut ServiceDefinition, warnings: &mut Warnings) {
+    fn keep_on_one_node(
+        &self,
+        old: Option<&Service>,
+        new: &mut ServiceDefinition,
+        warnings: &mut Warnings,
+    ) -> Result<(), Status> {
+        let mounts = new.spec.task.container().into_iter().flat_map(|container| container.local_volumes());
+        let is_elsewhere = |claim: &&Claim| claim.node != self.existing.here;
+        let elsewhere = mounts
+            .filter_map(|it| self.existing.claims.iter().filter(is_elsewhere).find(|claim| claim.name == it.source))
+            .min_by_key(|claim| &claim.name);
         let constraints = &mut new.spec.task.placement.get_or_insert_default().constraints;
         if !constraints.is_empty() {
-            return;
+            return Ok(());
         }
         let earlier = old.and_then(|old| old.spec.task.placement.as_ref()).map_or(&[][..], |it| &it.constraints);
         constraints.extend(earlier.iter().find(|constraint| constraint.starts_with("node.id==")).cloned());
         if constraints.is_empty() {
+            if let Some(Claim { name, hostname, .. }) = elsewhere {
+                let why =
+                    format!("it needs this machine's files or address, and its volume {name} is pinned to {hostname}");
+                let hint = format!(
+                    "add the constraint node.hostname=={hostname} if that node has them too, or move the volume"
+                );
+                return Err(new.location.error(why).with_hint(hint));
+            }
             constraints.push(format!("node.id=={}", self.existing.here));
             warnings.push(
                 "services with a bind mount or a port at one address run on this manager's node, and so do those that \
@@ -383,6 +407,7 @@ impl<'a> Planner<'a> {
                     .to_owned(),
             );
         }
+        Ok(())
     }
 
     fn resolve_data(&self, spec: &mut ServiceSpec) {

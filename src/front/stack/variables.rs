@@ -148,7 +148,8 @@ impl Variables {
                 return Err(error.with_hint("export it, or name a file that sets it with --env-file"));
             }
             (_, None) => {
-                warnings.add(at, format!("${name} is empty: neither the environment nor an --env-file sets it"));
+                let file = if self.dialect == Dialect::Compose { "a .env file" } else { "an --env-file" };
+                warnings.add(at, format!("${name} is empty: neither the environment nor {file} sets it"));
                 String::new()
             }
         };

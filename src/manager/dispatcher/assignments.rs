@@ -13,9 +13,11 @@ use super::address::changes_routes;
 use super::overlays::Overlays;
 use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
+use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
 use crate::base::types::object::{ContainerSpec, PublishMode, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
 use crate::base::types::workload::network::{Overlay, overlays_of};
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedFile, AssignedTask, Assignment};
 use crate::base::types::workload::{Route, devices, docker_socket, pull};
 use crate::base::types::{Kind, NodeId, Object, ObjectId, Revision, Selector, Timestamp};
@@ -38,6 +40,8 @@ pub struct Assignments<K> {
     overlays: Overlays,
     /// The devices that services ask for. `None` if that must be computed again.
     devices: Option<Arc<BTreeSet<String>>>,
+    /// `None` if that must be computed again.
+    tunnels: Option<Arc<Tunnels>>,
     /// Streams that have become worth a pull.
     woken: BTreeSet<K>,
 }
@@ -55,6 +59,7 @@ struct Stream {
     dirty_overlays: BTreeSet<ObjectId>,
     peers: PeerFeed,
     devices: Option<Arc<BTreeSet<String>>>,
+    tunnels: TunnelFeed,
     heartbeat_ms: Option<u64>,
     is_synced: bool,
     /// The node's request for [`Assignment::Confirmed`], until nothing is dirty.
@@ -81,6 +86,7 @@ impl<K> Default for Assignments<K> {
             routes: BTreeMap::new(),
             overlays: Overlays::default(),
             devices: None,
+            tunnels: None,
             woken: BTreeSet::new(),
         }
     }
@@ -109,6 +115,7 @@ impl<K: Copy + Ord> Assignments<K> {
             dirty_overlays: BTreeSet::new(),
             peers: PeerFeed::default(),
             devices: None,
+            tunnels: TunnelFeed::default(),
             heartbeat_ms: None,
             is_synced: false,
             to_confirm: None,
@@ -188,6 +195,7 @@ impl<K: Copy + Ord> Assignments<K> {
     pub fn pull(&mut self, key: K, state: &State, room: usize) -> Option<Bytes> {
         let stream = self.streams.get_mut(&key)?;
         stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
+        stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.routes);
         stream.fill(state, &self.routes, &mut self.overlays);
         let part = stream.outbox.split_to(stream.outbox.len().min(room).min(PART_BYTES)).freeze();
         if stream.outbox.is_empty() {
@@ -199,6 +207,9 @@ impl<K: Copy + Ord> Assignments<K> {
 
     /// Collects in `services` those whose routes may have changed.
     fn route(&mut self, change: Changed<'_>, services: &mut BTreeSet<ObjectId>) {
+        if Tunnels::depend_on(change) && self.tunnels.take().is_some() {
+            self.woken.extend(self.streams.keys());
+        }
         match change {
             Changed::Task { old, new } => {
                 let Some(task) = new.or(old) else { return };
@@ -238,7 +249,7 @@ impl<K: Copy + Ord> Assignments<K> {
     /// The watch ring has moved past the cursor.
     fn mark_everything(&mut self, store: &Store) {
         let (state, cursor) = store.view_and_watch();
-        (self.cursor, self.devices) = (Some(cursor), None);
+        (self.cursor, self.devices, self.tunnels) = (Some(cursor), None, None);
         for (key, stream) in &mut self.streams {
             let stored = state.tasks(Selector::Node(stream.node.into())).map(|task| task.id);
             stream.dirty_tasks.extend(stored.chain(stream.sent.keys().copied()));
@@ -286,7 +297,8 @@ impl Stream {
         }
         while self.outbox.len() < PART_BYTES {
             if let Some(service) = self.dirty_routes.pop_first() {
-                let routes = routes.get(&service).map(|routes| routes.to_vec()).unwrap_or_default();
+                let routes = routes.get(&service).filter(|_| !self.tunnels.withholds(false));
+                let routes = routes.map(|routes| routes.to_vec()).unwrap_or_default();
                 self.push(&Assignment::Routes { service, routes });
             } else if let Some(record) = self.peers.next(state, self.node) {
                 self.push(&record);
@@ -314,10 +326,22 @@ impl Stream {
         }
     }
 
+    fn sync_tunnels(&mut self, state: &State, tunnels: &Arc<Tunnels>, routes: &BTreeMap<ObjectId, Arc<Vec<Route>>>) {
+        let withheld = [false, true].map(|is_encrypted| self.tunnels.withholds(is_encrypted));
+        self.tunnels.records(state, self.node, tunnels).iter().for_each(|record| self.push(record));
+        if withheld != [false, true].map(|is_encrypted| self.tunnels.withholds(is_encrypted)) {
+            self.dirty_routes.extend(routes.keys());
+            self.dirty_overlays.extend(self.overlays.keys());
+        }
+    }
+
     fn sync_overlay(&mut self, id: ObjectId, overlay: Option<Arc<Overlay>>) {
+        let is_encrypted = overlay.as_ref().is_some_and(|overlay| overlay.encryption == Encryption::On);
+        let overlay = overlay.filter(|_| !self.tunnels.withholds(is_encrypted));
         let (Some((_, sent)), Some(overlay)) = (self.overlays.get_mut(&id), overlay) else { return };
         if sent.replace(overlay.clone()).is_none_or(|before| !Arc::ptr_eq(&before, &overlay)) {
-            self.push(&Assignment::Overlay(Box::new((*overlay).clone())));
+            let record = if is_encrypted { Assignment::EncryptedOverlay } else { Assignment::Overlay };
+            self.push(&record(Box::new((*overlay).clone())));
         }
     }
 

@@ -47,6 +47,7 @@ mod peers;
 pub mod presence;
 mod routes;
 pub(crate) mod status;
+mod tunnels;
 
 use presence::{Place, SessionTable};
 
@@ -212,6 +213,7 @@ pub fn report<W>(store: &Store, request: &Incoming, confirmed: bool, now_ms: u64
         next.description.set_address_check(check);
         let is_stated = !report.addr.is_empty() && !matches!(check, AddressCheck::Refused(_));
         next.status.addr = if is_stated { report.addr.clone() } else { host(&request.addr) };
+        crate::manager::encryption::refuse_copied_key(state, node, &mut next);
         Ok(Ok((next != *node).then_some(next)))
     });
     match decided {

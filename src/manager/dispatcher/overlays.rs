@@ -9,6 +9,7 @@ use crate::base::types::workload::DOCKER_EXECUTOR;
 use crate::base::types::workload::network::{
     EndpointState, MTU_OPTION, Overlay, OverlayEndpoint, OverlayNode, OverlayService, overlays_of, parse_address,
 };
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::{Kind, Object, ObjectId, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::networks;
@@ -110,6 +111,8 @@ fn overlay(state: &State, id: ObjectId) -> Option<Overlay> {
         nodes: nodes.into_values().collect(),
         services: services.collect(),
         endpoints,
+        encryption: if network.spec.is_encrypted() { Encryption::On } else { Encryption::Off },
+        tunnel_mtu: None,
     })
 }
 

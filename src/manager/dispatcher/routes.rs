@@ -2,6 +2,7 @@
 
 use crate::base::types::Selector;
 use crate::base::types::object::{Node, PortConfig, PublishMode, Service, Task};
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::{Backend, Route};
 use crate::consensus::store::State;
 use crate::manager::allocator::TaskPorts;
@@ -25,6 +26,7 @@ pub fn routes_of(state: &State, service: &Service) -> Vec<Route> {
         protocol: port.protocol,
         published_port: port.published_port as u16,
         proxy_protocol,
+        encryption: Encryption::Off,
         backends: reachable
             .iter()
             .filter_map(|(task, node)| backend(port, task, node, &task_ports))

@@ -11,6 +11,7 @@ use crate::base::types::workload::change::TaskEdit;
 use crate::base::types::{Expect, Kind, NodeId, Operation, Timestamp};
 use crate::manager::controller::Batch;
 use crate::manager::settings::TASK_LABELS;
+use crate::manager::volumes;
 
 /// The operations of one pass over one service. They are committed only if the service has not changed meanwhile.
 pub(super) struct Plan<'p, 'a> {
@@ -68,6 +69,10 @@ impl<'p, 'a> Plan<'p, 'a> {
         if node_id.is_none() && spec.container().is_some_and(ContainerSpec::has_local_volume) {
             record.data_node = data_node(slot);
             record.preferred_node = record.preferred_node.or(record.data_node.filter(|_| stays(slot, &record)));
+            let first = slot.entries.is_empty().then(|| volumes::sample(service, number));
+            if let Some(place) = first.and_then(|task| volumes::place_for(self.view.state, &task)) {
+                (record.preferred_node, record.data_node) = (Some(place.node), place.exists.then_some(place.node));
+            }
         }
         let default_log_driver = || self.view.state.cluster()?.spec.default_log_driver.clone();
         self.guard();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::load::{NodeLoad, host_ports, reservations};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{
-    Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, Service, Task,
+    Availability, GenericResource, MembershipState, Node, NodeState, PortConfig, PublishMode, Service, Task,
 };
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::devices::{self, HostAccess};
@@ -14,6 +14,7 @@ use crate::base::types::workload::{docker_socket, stream};
 use crate::consensus::store::State;
 use crate::manager::allocator::port_name;
 use crate::manager::constraint::{Constraint, has_platform};
+use crate::manager::encryption;
 use crate::manager::images::names;
 use crate::manager::volumes::{self, Ties};
 
@@ -23,6 +24,7 @@ pub struct Needs<'a> {
     task: &'a Task,
     constraints: Vec<Constraint>,
     is_image_pushed: bool,
+    needs_tunnel: bool,
     host_access: HostAccess,
     pub ties: Ties<'a>,
     /// The constraints of the services that share its volumes, each with the service's name.
@@ -42,6 +44,8 @@ pub enum Obstacle<'a> {
     /// A service that shares a volume with the task cannot run on the node.
     OtherService(&'a str),
     Device(&'a str),
+    /// With the reason.
+    NoTunnel(&'a str),
     Down {
         since_ms: u64,
     },
@@ -78,8 +82,11 @@ impl<'a> Needs<'a> {
             let name = other.spec.annotations.name.as_str();
             Constraint::of(&other.spec.task).into_iter().map(move |constraint| (name, constraint))
         };
+        let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.spec.ports);
+        let has_ingress_port = ports.any(|port| port.publish_mode == PublishMode::Ingress);
         Self {
             task,
+            needs_tunnel: encryption::needs_tunnel(state, &task.spec, has_ingress_port),
             constraints: Constraint::of(&task.spec),
             is_image_pushed,
             host_access: HostAccess::of(&task.service_annotations.labels),
@@ -101,6 +108,7 @@ impl<'a> Needs<'a> {
             .or_else(|| self.unavailability(node))
             .or_else(|| self.outdated(node))
             .or_else(|| self.missing_device(node))
+            .or_else(|| self.needs_tunnel.then(|| node.description.tunnel_obstacle()).flatten().map(Obstacle::NoTunnel))
             .or_else(|| self.busy_volume.as_deref().map(Obstacle::VolumeInUse))
             .or_else(|| self.shortage(node, load))
     }
@@ -203,6 +211,7 @@ impl Obstacle<'_> {
             Self::VolumeInUse(_) => "an earlier task still has its pinned volume",
             Self::OtherService(_) => "constraints of a service that shares its volume not satisfied",
             Self::Device(_) => "missing device",
+            Self::NoTunnel(_) => "cannot encrypt traffic",
             Self::Down { .. } | Self::NotReady | Self::Paused | Self::Drained => "node not available for new tasks",
             Self::NoExecutor(_) | Self::ExecutorUnavailable(_) => "missing executor",
             Self::Outdated(_) => "outdated version of skep",
@@ -245,6 +254,7 @@ impl Obstacle<'_> {
             Self::VolumeInUse(name) => format!("still {has} an earlier task of the slot with volume {name}"),
             Self::OtherService(name) => format!("{is} ruled out by the constraints of {name}, which shares a volume"),
             Self::Device(path) => format!("{lacks} the device {path}"),
+            Self::NoTunnel(reason) => format!("cannot encrypt traffic ({reason})"),
             // A time that lies ahead is of another clock, and gives no age.
             Self::Down { since_ms } => match now_ms.checked_sub(*since_ms) {
                 Some(age_ms) => format!("{is} down for {}{or_more}", short_duration(age_ms)),

@@ -62,9 +62,9 @@ impl Controller for Scheduler {
                 self.retry_all = true;
                 new.or(old).into_iter().for_each(|node| self.loads.list(node.id, new.is_some()));
             }
-            Changed::Claim => self.retry_all = true,
+            Changed::Claim | Changed::Cluster => self.retry_all = true,
             Changed::Service { old, new } => self.retry_all |= old.into_iter().chain(new).any(has_local_volume),
-            Changed::Network { .. } | Changed::Cluster => {}
+            Changed::Network { .. } => {}
         }
     }
 

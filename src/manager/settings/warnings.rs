@@ -9,6 +9,7 @@ use crate::base::types::object::{
     PublishMode, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, UpdateOrder,
 };
 use crate::base::types::workload::network::{HOST_NETWORK_ID, MTU_OPTION};
+use crate::base::types::workload::tunnel;
 use crate::base::types::workload::{docker_socket, volumes};
 use crate::manager::constraint::Key;
 
@@ -33,8 +34,9 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<String> {
 
 pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
     let options = spec.driver.iter().flat_map(|driver| driver.options.keys());
-    let unknown = options.filter(|key| ![MTU_OPTION, "encrypted"].contains(&key.as_str()));
-    let unknown = unknown.map(|key| format!("option {key:.80} has no effect: an overlay has only {MTU_OPTION}"));
+    let unknown = options.filter(|key| ![MTU_OPTION, tunnel::OPTION].contains(&key.as_str()));
+    let unknown =
+        unknown.map(|key| format!("option {key:.80} has no effect: an overlay has only encrypted and {MTU_OPTION}"));
     let of_ipam = spec.ipam.iter().flat_map(|ipam| ipam.driver.options.keys());
     unknown.chain(of_ipam.map(|key| format!("ipam-opt {key:.80} has no effect: the IPAM driver has none"))).collect()
 }

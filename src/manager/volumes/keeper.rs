@@ -1,10 +1,10 @@
 //! Notes in a claim that its volume exists, once a task runs with it. From then on its node creates no empty one.
 //!
-//! It also makes the claims for a task that got its node while the label was being added.
+//! It also makes the claims for a task that got its node while the label was being added, and notes the `places` of the others.
 
 use std::collections::BTreeSet;
 
-use super::{find, names, new_claim, write};
+use super::{find, names, new_claim, places, write};
 use crate::base::types::ObjectId;
 use crate::base::types::object::{NodeState, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim};
@@ -41,6 +41,11 @@ impl Controller for Keeper {
             let service = task.service_id.and_then(|id| state.service(id));
             let is_pinned =
                 task.is_wanted() && service.is_some_and(|it| volumes::is_pinned(&it.spec.annotations.labels));
+            let is_loose = |name: &String| !is_pinned && task.is_wanted() && find(state, name).is_none();
+            for name in places::own_names(task).into_iter().filter(is_loose).filter(|name| written.insert(name.clone()))
+            {
+                places::note(state, &name, node, true).into_iter().for_each(|it| batch.push(it));
+            }
             for name in names(task) {
                 let claim = find(state, &name).or_else(|| is_pinned.then(|| new_claim(state, &name, node)));
                 if let Some(claim) = claim.filter(|claim| claim.node == node && !claim.exists && written.insert(name)) {

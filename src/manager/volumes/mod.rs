@@ -10,17 +10,19 @@
 //! has one task on a claimed volume at a time.
 
 mod keeper;
+mod places;
 pub mod writes;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use keeper::Keeper;
+pub use places::place_for;
 
 use crate::base::template::{Context, NodeFields};
 use crate::base::types::object::{ContainerSpec, Meta, Mount, PackedResource, Service, ServiceMode, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim, KIND, VolumeSummary};
-use crate::base::types::{Expect, Kind, NodeId, Object, Operation, Selector};
+use crate::base::types::{Expect, Kind, NodeId, Object, Operation, Revision, Selector};
 use crate::consensus::store::State;
 
 /// The label of a task that names the node on which its slot last ran with a local volume.
@@ -59,9 +61,13 @@ pub fn left_behind(state: &State, task: &Task) -> Option<String> {
     (!names.is_empty()).then(|| format!("the data of volume {} has stayed behind on {hostname}", names.join(", ")))
 }
 
-/// The task as it is sent to its node.
+/// The task as it is sent to its node. A global task has no claims, and must not create a vanished volume anew either.
 pub fn labelled(state: &State, mut task: Task) -> Task {
-    let existing = claims(state, &task).into_iter().filter(|claim| claim.exists && Some(claim.node) == task.node_id);
+    let names = expanded_names(&task, &NodeFields::default());
+    let existing = names
+        .iter()
+        .filter_map(|name| find(state, name))
+        .filter(|claim| claim.exists && Some(claim.node) == task.node_id);
     let existing = Vec::from_iter(existing.map(|claim| claim.name)).join(",");
     task.annotations.labels.extend((!existing.is_empty()).then(|| (volumes::EXISTING_LABEL.to_owned(), existing)));
     task
@@ -180,7 +186,12 @@ pub fn list(state: &State, after: &str) -> Vec<VolumeSummary> {
 }
 
 fn all(state: &State) -> impl Iterator<Item = Claim> {
-    state.find(Kind::Resource, &[Selector::Kind(KIND.to_owned())]).into_iter().filter_map(|it| Claim::of(&it.object))
+    stored(state).map(|(_, claim)| claim).filter(|claim| !places::is_place(claim))
+}
+
+fn stored(state: &State) -> impl Iterator<Item = (Revision, Claim)> {
+    let found = state.find(Kind::Resource, &[Selector::Kind(KIND.to_owned())]).into_iter();
+    found.filter_map(|it| Some((it.object.meta().version, Claim::of(&it.object)?)))
 }
 
 fn has_volumes(service: &Service) -> bool {
@@ -193,7 +204,7 @@ fn all_names(service: &Service) -> BTreeSet<String> {
     if !has_volumes(service) {
         return BTreeSet::new();
     }
-    let (first, second) = (of_slot(0), of_slot(1));
+    let (first, second) = (of_slot(1), of_slot(2));
     let common = first.intersection(&second).cloned();
     let numbered = slots(service).take(if first == second { 0 } else { writes::MAX_CLAIMS + 1 });
     common.chain(numbered.flat_map(of_slot)).collect()
@@ -208,7 +219,7 @@ fn slots(service: &Service) -> std::ops::RangeInclusive<u64> {
 }
 
 /// A task that a service that is not global could have in this slot.
-fn sample(service: &Service, slot: u64) -> Task {
+pub fn sample(service: &Service, slot: u64) -> Task {
     let (spec, service_annotations) = (service.spec.task.clone(), service.spec.annotations.clone());
     let job_iteration = service.spec.mode.is_job().then_some(0);
     Task { spec, slot, service_id: Some(service.id), service_annotations, job_iteration, ..Task::default() }

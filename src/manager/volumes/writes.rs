@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{all, all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, sample, write};
+use super::{
+    all, all_names, data_node, expanded_names, find, has_volumes, holders, names, new_claim, places, sample, write,
+};
 use crate::base::template::NodeFields;
 use crate::base::types::object::{NodeState, Service, Task, TaskState};
 use crate::base::types::workload::volumes::{self, Claim, LABEL};
 use crate::base::types::{Code, Expect, Kind, NodeId, ObjectId, Operation, Status};
 use crate::consensus::store::State;
+use crate::manager::constraint::Constraint;
 
 /// Checks a service as it is about to be written. If it is pinned, claims each volume that its slots have data in.
 pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
@@ -48,6 +51,14 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
             claim.exists |= task.status.state == TaskState::Running && task.node_id == Some(node);
         }
     }
+    // The data of a service that was stopped or removed before it got the label.
+    let constraints = Constraint::of(&service.spec.task);
+    let suits = |node| state.node(node).is_some_and(|node| constraints.iter().all(|it| it.holds(node)));
+    for name in unclaimed.into_iter().filter(|_| !was_pinned) {
+        if let Some(place) = places::place(state, &name).filter(|place| place.exists && suits(place.node)) {
+            claims.entry(name).or_insert_with_key(|name| new_claim(state, name, place.node));
+        }
+    }
     operations.extend(claims.values().flat_map(|claim| write(state, claim)));
     Ok(operations)
 }
@@ -55,9 +66,10 @@ pub fn pin(state: &State, service: &Service) -> Result<Vec<Operation>, Status> {
 /// Frees a claim, or binds it to `node`, where the volume may then be new.
 pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Operation>, Status> {
     let (kind, id) = (Kind::Resource, volumes::id(name));
-    let (claim, stored) = find(state, name).zip(state.get(kind, id)).ok_or_else(|| {
-        Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
-    })?;
+    let (claim, stored) =
+        find(state, name).filter(|it| !places::is_place(it)).zip(state.get(kind, id)).ok_or_else(|| {
+            Status::new(Code::NotFound, "no volume with this name is pinned").with_hint("`skep volume ls` lists them")
+        })?;
     let is_up = state.node(claim.node).is_some_and(|node| node.status.state != NodeState::Down);
     // A task of a vanished volume is rejected again and again, and never has the volume.
     let may_run = |task: &&Task| task.status.state >= TaskState::Starting || node != Some(claim.node) && node.is_some();
@@ -67,11 +79,17 @@ pub fn release(state: &State, name: &str, node: Option<NodeId>) -> Result<Vec<Op
             Code::FailedPrecondition,
             format!("task {} uses it on {}", task.full_name(), claim.hostname),
         )
-        .with_hint(format!("stop it first: `skep service scale {service}=0`")));
+        .with_hint(match task.is_wanted() {
+            true => format!("stop it first: `skep service scale {service}=0`"),
+            false => "it is stopping; try again when it has ended".to_owned(),
+        }));
     }
     Ok(match node {
         Some(node) => write(state, &new_claim(state, name, node)),
-        None => vec![Operation::Remove { kind, id, version: Some(stored.object.meta().version) }],
+        None => {
+            let remove = Operation::Remove { kind, id, version: Some(stored.object.meta().version) };
+            places::note(state, name, claim.node, false).into_iter().chain([remove]).collect()
+        }
     })
 }
 

@@ -26,6 +26,7 @@ pub struct Options {
     pub(crate) task_port_clients: Option<TaskPortClients>,
     /// The range from which the executors allocate ports for tasks; `None` for the default range.
     pub(crate) task_ports: Option<RangeInclusive<u16>>,
+    pub(crate) tunnel_port: Option<u16>,
     pub(crate) streams: StreamOptions,
     /// Answers the requests for the status page.
     pub(crate) pages: Option<Pages>,

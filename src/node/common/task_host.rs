@@ -85,7 +85,8 @@ impl TaskHost {
             manager: Default::default(),
         };
         let (executors, connector) = (options.executors.clone(), Box::new(uplink.clone()));
-        let start = || TaskManager::start(&node, fields, executors, connector, options.streams, metrics);
+        let start =
+            || TaskManager::start(&node, fields, executors, connector, options.streams, options.tunnel_port, metrics);
         let manager = (!options.executors.is_empty()).then(start).transpose()?.map(Arc::new);
         Ok(Self { description, manager, uplink })
     }

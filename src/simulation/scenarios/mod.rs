@@ -11,6 +11,7 @@ mod addresses;
 mod clocks;
 mod control;
 mod docker_socket;
+mod encryption;
 mod events;
 mod failed_updates;
 mod jobs;

@@ -97,14 +97,6 @@ fn default_subnets_avoid_given_ones_and_given_ones_may_not_overlap() {
         let refusal = world.try_create_network("c", subnet, |_| {}).unwrap_err();
         assert!(refusal.message.contains(expected), "{subnet}: {refusal}");
     }
-    let encrypted = Driver { name: "overlay".into(), options: [("encrypted".into(), String::new())].into() };
-    assert!(
-        world
-            .try_create_network("c", "", |spec| spec.driver = Some(encrypted))
-            .unwrap_err()
-            .message
-            .contains("encrypt")
-    );
 }
 
 #[test]

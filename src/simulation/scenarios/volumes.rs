@@ -50,6 +50,26 @@ fn a_task_prefers_the_node_of_its_data_and_says_when_it_has_left() {
 }
 
 #[test]
+fn the_place_of_a_volume_outlives_its_slot_its_service_and_its_claim() {
+    let mut world = crowded(&loose("a", 1, "data"));
+    let cycle = |world: &mut World, between: fn(&mut World)| {
+        world.scale("a", 0);
+        world.settle();
+        between(world);
+        world.scale("a", 1);
+        world.settle();
+        assert_eq!(world.spread("a"), [1, 0, 0]);
+    };
+    cycle(&mut world, |_| {});
+    cycle(&mut world, |world| {
+        world.try_write(WorkloadWrite::RemoveService { service: "a".to_owned(), if_version: None }).unwrap();
+        world.create(&pinned("a", 0, "data"));
+        assert_eq!(claims(world), ["data@n1:a"]);
+    });
+    cycle(&mut world, |world| release(world, "data", None).unwrap());
+}
+
+#[test]
 fn a_pinned_task_waits_for_its_node_and_then_for_its_predecessor() {
     let spec = pinned("a", 1, "data").updates(UpdateOrder::StartFirst, 1, FailureAction::Pause);
     let mut world = crowded(&spec);

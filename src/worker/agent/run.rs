@@ -103,8 +103,9 @@ impl<S> std::fmt::Debug for Agent<S> {
     }
 }
 
-/// How often the wall clock is checked. It may jump, and it keeps running while the machine is suspended.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the node's description and the wall clock are checked. The clock may jump, and it keeps running while the machine
+/// is suspended.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one renewal attempt waits for a certificate that the swarm cannot sign yet.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before a failed report of a new description is retried.
@@ -138,7 +139,7 @@ impl<S: Swarm> Runner<S> {
         self.handle(Event::Tick);
         loop {
             self.report_new_description();
-            let latest = monotonic() + CLOCK_CHECK_INTERVAL;
+            let latest = monotonic() + CHECK_INTERVAL;
             let deadline = self.machine.next_deadline().map_or(latest, |due| due.min(latest));
             match self.agent.swarm.wait(deadline) {
                 SwarmEvent::Nothing => self.handle(Event::Tick),

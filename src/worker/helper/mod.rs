@@ -92,7 +92,10 @@ fn answer() -> io::Result<()> {
             let found = BTreeMap::from_iter(paths.iter().map(|path| (path, oci::devices::exists(path))));
             send(&connection, &Ok::<_, String>(found))
         }
-        Job::DiskUsage(dir) => send(&connection, &oci::volumes::disk_usage(&dir).map_err(cannot("measure the volume"))),
+        Job::DiskUsage(dir) => {
+            let bytes = dir.exists().then(|| oci::volumes::disk_usage(&dir)).transpose();
+            send(&connection, &bytes.map_err(cannot(&format!("measure {}", dir.display()))))
+        }
         Job::DeleteDiscardedVolumes => send(&connection, &Volumes::of(Path::new("..")).delete_discarded()),
     }
 }

@@ -25,6 +25,18 @@ impl StateFiles {
         self.root.join("networks")
     }
 
+    pub fn tunnel(&self) -> PathBuf {
+        self.root.join("tunnel")
+    }
+
+    pub fn tunnel_key(&self) -> PathBuf {
+        self.root.join("tunnel-key")
+    }
+
+    pub fn tunnel_report(&self) -> PathBuf {
+        self.root.join("tunnel-report")
+    }
+
     pub fn networks_socket(&self) -> PathBuf {
         self.root.join("networks.socket")
     }

@@ -15,19 +15,22 @@
 //! | `routes` | the host's routes |
 //! | `ports` | chooses the ports that tasks listen on |
 //! | `connections` | whether a task's ports still have connections |
+//! | `icmp` | echo requests and replies |
 //! | `peers` | which other nodes this node reaches |
 //! | `overlay` | builds overlays in the kernel: VXLAN, virtual addresses, the firewall of the VXLAN port |
+//! | `tunnel` | the WireGuard device that carries encrypted traffic, in a namespace of its own |
 //! | `dns` | the DNS server of containers |
 //! | `proxy` | serves the published ports |
 //! | `firewall` | keeps the task ports of containers to the swarm's nodes |
 //! | `sandbox` | the network namespaces of built-in containers, their way out and their ports |
-//! | `driver` | the thread that makes `overlay`, `sandbox` and `dns` match the `state`, and its client |
+//! | `driver` | the thread that makes `overlay`, `tunnel`, `sandbox` and `dns` match the `state`, and its client |
 
 pub mod connections;
 pub mod dns;
 pub mod driver;
 pub mod files;
 pub mod firewall;
+pub mod icmp;
 pub mod name_files;
 pub mod overlay;
 pub mod peers;
@@ -37,3 +40,4 @@ pub mod resolv_conf;
 pub mod routes;
 pub mod sandbox;
 pub mod state;
+pub mod tunnel;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::tunnel::{Fault, Peer, Report, Settings};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::container::Binding;
 
@@ -75,6 +76,40 @@ pub enum Resolver {
     Servers(Vec<IpAddr>),
     /// The engine's resolver in the network namespace of a standalone container.
     Engine { namespace: PathBuf },
+}
+
+/// What the node's tunnel must be. A new field needs a default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelState {
+    pub node: NodeId,
+    pub settings: Settings,
+    /// As the others know this node, but with the port that it must use.
+    pub own: Peer,
+    pub mtu: u32,
+    /// Without traffic to carry, the node has only a key.
+    pub is_used: bool,
+    pub peers: BTreeMap<NodeId, Peer>,
+    /// A node that shares traffic with this one has no key.
+    pub awaits_keys: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TunnelStatus {
+    pub report: Report,
+    pub own: Peer,
+    pub peers: Vec<PeerStatus>,
+    /// This shim has its state from a daemon, and not from its predecessor's file.
+    pub is_current: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    pub peer: Peer,
+    /// `None` until probes have shown something.
+    pub verdict: Option<Result<(), Fault>>,
+    /// In seconds since 1970.
+    pub last_handshake: Option<u64>,
 }
 
 /// Why overlays and attachments do not work, by the id of the network or the task.

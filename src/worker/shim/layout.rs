@@ -108,6 +108,7 @@ impl Layout {
     pub fn has_state(&self) -> bool {
         self.routes().exists()
             || self.network().networks().exists()
+            || self.network().tunnel().exists()
             || self.task_ids().is_ok_and(|ids| !ids.is_empty())
             || !self.container_ids().is_empty()
     }

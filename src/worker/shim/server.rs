@@ -33,7 +33,7 @@ use crate::worker::linux::guard::Guard;
 use crate::worker::linux::{procfs, spawn, user};
 use crate::worker::network::driver::Networks;
 use crate::worker::network::firewall::Firewall;
-use crate::worker::network::peers::{Report, Silence};
+use crate::worker::network::peers::Report;
 use crate::worker::network::proxy::Proxy;
 
 #[derive(Clone, Copy, Debug)]
@@ -285,8 +285,8 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
-        let silences = self.proxy.unreachable().into_iter().map(Silence::on_task_ports);
-        self.peers.update(silences.chain(self.networks.silences()).collect());
+        self.peers.update(&self.proxy.silences() | &self.networks.silences());
+        self.networks.set_proxy_encryption(self.proxy.encryption());
         if let Some(daemon) = self.daemon.as_mut().filter(|daemon| daemon.connection.is_flushed()) {
             let counts = ProxyCounts { unreachable_peers: self.peers.count() as u64, ..self.proxy.counts() };
             if daemon.proxy_counts.replace(counts) != Some(counts) {
@@ -421,6 +421,7 @@ impl Server {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         match (request, &daemon.settings) {
             (Request::Configure(settings), _) => {
+                self.proxy.set_node(settings.node);
                 self.proxy.configure(settings.listen_ip, &settings.exposure);
                 self.firewall.configure(settings.node, &settings.exposure, &settings.peers);
                 daemon.settings = Some(settings);

@@ -20,6 +20,7 @@ use crate::worker::linux::budget::Pool;
 use crate::worker::linux::{directories, procfs, spawn};
 use crate::worker::network::connections::ConnectionScanner;
 use crate::worker::network::ports::TaskPorts;
+use crate::worker::network::tunnel;
 
 /// Lower tokens belong to the server.
 const FIRST_TASK_TOKEN: usize = 8;
@@ -270,6 +271,7 @@ impl Supervisor {
         // After the listing: a runtime writes its container's pid before the container becomes a child of the shim.
         let spared: BTreeSet<i32> = self.tasks.values().flat_map(|entry| entry.task.spared_processes()).collect();
         found.retain(|pid| !self.context.children.contains_key(pid) && !spared.contains(pid));
+        found.retain(|pid| !tunnel::is_own_process(*pid));
         found.iter().for_each(|pid| kill_group_of(*pid));
         found.extend(self.orphans().into_iter().filter(|pid| !spared.contains(pid)));
         // The program of an exec descends from a helper, and would keep the task's cgroup from being deleted.

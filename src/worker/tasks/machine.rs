@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::launch::{self, File};
 use super::lease::{Lease, LeaseRequest};
 use super::shutdown::Shutdown;
+use super::tunnel_view::TunnelView;
 use crate::base::codec::envelope;
 use crate::base::sys::time::Instant;
 use crate::base::template::NodeFields;
@@ -17,9 +18,11 @@ use crate::base::types::workload::Route;
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::pull::{self, PullState};
 use crate::base::types::workload::status::{STOPPED_FOR_SHUTDOWN, bounded};
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
 use crate::worker::executor::{Launch, Reports};
+use crate::worker::network::state::TunnelState;
 
 /// Executors are named by their place in the list that the machine was made with.
 #[derive(Debug)]
@@ -34,6 +37,8 @@ pub struct Machine {
     overlays_changed: bool,
     peers: BTreeMap<NodeId, Vec<String>>,
     peers_changed: bool,
+    tunnel: TunnelView,
+    tunnel_changed: bool,
     /// Tasks that cannot start before their networks list them.
     awaiting_overlays: BTreeSet<ObjectId>,
     /// Tasks that can start once the assignments are confirmed.
@@ -69,6 +74,8 @@ pub enum Effect {
     Networks(Vec<Overlay>),
     /// To every executor.
     Peers(Option<Vec<String>>),
+    /// To the shim. `None` if the swarm encrypts nothing.
+    Tunnel(Option<Box<TunnelState>>),
     /// Its states are for [`Machine::pull_state`].
     Pull(usize, PullKey, Box<Task>),
     CancelPull(PullKey),
@@ -147,6 +154,8 @@ impl Machine {
             overlays_changed: false,
             peers: BTreeMap::new(),
             peers_changed: false,
+            tunnel: TunnelView::default(),
+            tunnel_changed: false,
             awaiting_overlays: BTreeSet::new(),
             awaiting_lease: BTreeSet::new(),
             lease: Lease::default(),
@@ -230,15 +239,20 @@ impl Machine {
         if self.synced.is_none() {
             return effects;
         }
+        let may_have_other_peers = self.tunnel.settings.is_some() && (self.routes_changed || self.overlays_changed);
+        if std::mem::take(&mut self.tunnel_changed) || may_have_other_peers {
+            let state = self.tunnel.state(self.node.id, self.overlays.values(), self.routes.values().flatten());
+            effects.push(Effect::Tunnel(state.map(Box::new)));
+        }
         if std::mem::take(&mut self.routes_changed) {
-            effects.push(Effect::Publish(self.routes.values().flatten().cloned().collect()));
+            effects.push(Effect::Publish(self.tunnel.routes(self.routes.values().flatten())));
         }
         if std::mem::take(&mut self.peers_changed) {
             let hosts = || Vec::from_iter(self.peers.values().flatten().cloned().collect::<BTreeSet<_>>());
             effects.push(Effect::Peers(self.peers.contains_key(&self.node.id).then(hosts)));
         }
         if std::mem::take(&mut self.overlays_changed) {
-            effects.push(Effect::Networks(self.overlays.values().cloned().collect()));
+            effects.push(Effect::Networks(self.tunnel.overlays(self.overlays.values())));
             self.dirty.append(&mut self.awaiting_overlays);
         }
         if std::mem::take(&mut self.pulls_changed) {
@@ -366,6 +380,7 @@ impl Machine {
         self.routes.clear();
         self.overlays.clear();
         self.peers.clear();
+        (self.tunnel, self.tunnel_changed) = (TunnelView::default(), true);
         (self.routes_changed, self.overlays_changed, self.peers_changed) = (true, true, true);
         self.pulls_changed = true;
         self.unconfirmed.clear();
@@ -412,6 +427,19 @@ impl Machine {
             Assignment::Overlay(overlay) => {
                 self.overlays_changed = true;
                 self.overlays.insert(overlay.id, *overlay);
+            }
+            Assignment::EncryptedOverlay(overlay) => {
+                self.apply(Assignment::Overlay(Overlay { encryption: Encryption::On, ..*overlay }.into()));
+            }
+            Assignment::Tunnel { settings, host } => {
+                (self.tunnel.settings, self.tunnel.host) = (settings, host);
+                (self.tunnel_changed, self.routes_changed, self.overlays_changed) = (true, true, true);
+            }
+            Assignment::TunnelPeer { node, peer } => {
+                // The least MTU may have changed.
+                (self.tunnel_changed, self.overlays_changed) = (true, true);
+                self.tunnel.peers.remove(&node);
+                self.tunnel.peers.extend(peer.map(|peer| (node, peer)));
             }
             Assignment::OverlayReleased(id) => self.overlays_changed |= self.overlays.remove(&id).is_some(),
             Assignment::Peer { node, hosts } => {

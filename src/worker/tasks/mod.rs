@@ -26,6 +26,8 @@ pub mod reach;
 mod run;
 mod shutdown;
 mod streams;
+mod tunnel;
+mod tunnel_view;
 mod volumes;
 
 pub use lease::LeaseRequest;

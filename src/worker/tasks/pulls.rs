@@ -18,7 +18,8 @@ pub struct Pulls(BTreeMap<PullKey, Arc<Mutex<Option<PullState>>>>);
 impl Pulls {
     /// `wake` is woken when [`Self::take_states`] has something.
     pub fn begin(&mut self, key: PullKey, executor: Arc<dyn Executor>, task: Box<Task>, wake: Wake) {
-        let latest = self.0.entry(key).insert_entry(Arc::default()).into_mut();
+        self.0.insert(key, Arc::default());
+        let latest = &self.0[&key];
         let weak = Arc::downgrade(latest);
         let publish = move |state| {
             let is_wanted = weak.upgrade().map(|latest| *lock(&latest) = Some(state)).is_some();

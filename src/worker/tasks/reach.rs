@@ -37,7 +37,7 @@ pub fn devices(helpers: &Helpers, paths: BTreeSet<String>) -> Result<BTreeMap<St
     answer(open(helpers, &Job::Devices(paths), Some(TIMEOUT))?)
 }
 
-pub fn disk_usage(helpers: &Helpers, dir: PathBuf) -> Result<u64, String> {
+pub fn disk_usage(helpers: &Helpers, dir: PathBuf) -> Result<Option<u64>, String> {
     answer(open(helpers, &Job::DiskUsage(dir), Some(6 * TIMEOUT))?)
 }
 

@@ -14,6 +14,7 @@ use super::machine::{Effect, Machine};
 use super::meters::Meters;
 use super::pulls::Pulls;
 use super::streams::{StreamOptions, Streams};
+use super::tunnel::Tunnel;
 use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::metrics::Metrics;
 use crate::base::sys::queue::{Full, Receiver, Sender, bounded};
@@ -28,6 +29,7 @@ use crate::base::types::workload::{LogPage, LogPosition, log_details};
 use crate::base::types::{Code, ObjectId, Status};
 use crate::transport::client::{AssignmentStream, Client, ClientError};
 use crate::worker::executor::access::Helpers;
+use crate::worker::executor::pool::lock;
 use crate::worker::executor::{Detach, Executor, NodeInfo, Reporter};
 
 /// The way to the manager that serves this node now.
@@ -50,6 +52,7 @@ pub struct TaskManager {
 struct Shared {
     wake: Wake,
     state: Mutex<SharedState>,
+    tunnel: Mutex<Tunnel>,
     /// An executor has said whether it is ready.
     readiness_known: Condvar,
 }
@@ -76,6 +79,7 @@ impl TaskManager {
         executors: Vec<Arc<dyn Executor>>,
         connector: Box<dyn Connector>,
         streams: StreamOptions,
+        tunnel_port: Option<u16>,
         metrics: &Metrics,
     ) -> io::Result<Self> {
         let names: Vec<String> = executors.iter().map(|executor| executor.name().to_owned()).collect();
@@ -83,7 +87,8 @@ impl TaskManager {
             readiness: names.iter().map(|name| (name.clone(), None)).collect(),
             ..SharedState::default()
         };
-        let shared = Arc::new(Shared { wake: Wake::new()?, state: Mutex::new(state), readiness_known: Condvar::new() });
+        let (state, tunnel) = (Mutex::new(state), Mutex::new(Tunnel::new(&node.data_dir, tunnel_port, metrics)));
+        let shared = Arc::new(Shared { wake: Wake::new()?, state, tunnel, readiness_known: Condvar::new() });
         let attach = |executor: Arc<dyn Executor>| {
             let reporter = Reporter::new(shared.wake.clone());
             executor.attach(node, reporter.clone()).unwrap_or_else(|error| reporter.unavailable(error.to_string()));
@@ -113,7 +118,7 @@ impl TaskManager {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Adds the executors, the engine's labels and version, devices, and the ports that cannot be served, to the node's description.
+    /// Adds the executors, the engine's labels and version, devices, the tunnel, and the ports that cannot be served, to the node's description.
     pub fn describe(&self, description: &mut NodeDescription) {
         let state = self.shared.lock();
         for (name, readiness) in &state.readiness {
@@ -127,6 +132,7 @@ impl TaskManager {
         description.engine_labels.clone_from(&state.engine_labels);
         state.engine_version.iter().for_each(|version| description.state_container_engine_version(version));
         state.devices.found().iter().for_each(|(path, is_there)| description.add_device(path, *is_there));
+        description.state_tunnel(&lock(&self.shared.tunnel).report());
         state.port_errors.iter().for_each(|(port, error)| description.add_port_error(port, error));
     }
 
@@ -214,6 +220,7 @@ impl Runner {
         loop {
             let stop = self.shared.lock().stop;
             if let Some(detach) = stop {
+                lock(&self.shared.tunnel).stop();
                 return self.executors.iter().for_each(|(executor, _)| executor.detach(detach));
             }
             self.take_reports();
@@ -310,6 +317,7 @@ impl Runner {
             Effect::Publish(routes) => self.executors.iter().for_each(|(executor, _)| executor.publish(&routes)),
             Effect::Peers(hosts) => self.executors.iter().for_each(|(executor, _)| executor.peers(hosts.as_deref())),
             Effect::Networks(overlays) => self.executors.iter().for_each(|(executor, _)| executor.networks(&overlays)),
+            Effect::Tunnel(state) => lock(&self.shared.tunnel).set(state.map(|state| *state), self.helpers()),
             Effect::Pull(executor, key, task) => {
                 self.pulls.begin(key, self.executors[executor].0.clone(), task, self.shared.wake.clone());
             }

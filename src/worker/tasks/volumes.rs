@@ -19,7 +19,7 @@ impl NodeVolumes<'_> {
     pub fn size_bytes(&self, name: &str) -> Result<Option<u64>, String> {
         let own = Volumes::of(self.data_dir).contents(name).filter(|dir| dir.exists());
         let found = own.map_or_else(|| self.of_engine(name), |dir| Ok(Some(dir)))?;
-        found.map(|dir| reach::disk_usage(self.helpers, dir)).transpose()
+        found.map_or(Ok(None), |dir| reach::disk_usage(self.helpers, dir))
     }
 
     /// A volume that is not there is no error.

@@ -118,7 +118,9 @@ impl Device {
                 && path.len() <= MAX_PATH_BYTES
                 && !path.contains(|c: char| c == ',' || c.is_control())
         };
-        if ![source, target].iter().all(is_path) || target.contains(":/") {
+        // As in `:ro`, which would else become part of a path.
+        let has_wrong_access = target.rsplit_once(':').is_some_and(|(_, last)| last.chars().all(char::is_alphabetic));
+        if ![source, target].iter().all(is_path) || target.contains(":/") || has_wrong_access {
             return Err(format!(
                 "{text:.140?} is no device: write /dev/NAME[:/dev/NAME][:rwm], with at most {MAX_PATH_BYTES} bytes in a path"
             ));

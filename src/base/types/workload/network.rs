@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use super::DOCKER_EXECUTOR;
+use super::tunnel::{Encryption, off_the_wire};
 use crate::base::types::object::{Network, NetworkAttachment, Task};
 use crate::base::types::{NodeId, ObjectId};
 
@@ -60,6 +61,11 @@ pub struct Overlay {
     pub services: Vec<OverlayService>,
     /// The containers on it that have a node and have not ended.
     pub endpoints: Vec<OverlayEndpoint>,
+    #[serde(default, with = "off_the_wire")]
+    pub(crate) encryption: Encryption,
+    /// The MTU of the tunnel, unless `encryption` is off. The node sets it.
+    #[serde(default, with = "off_the_wire")]
+    pub(crate) tunnel_mtu: Option<u32>,
 }
 
 impl Overlay {

@@ -18,6 +18,7 @@ use super::network::Overlay;
 use super::overview::{Overview, RaftSample};
 use super::pushed::{ImageSummary, Version};
 use super::stream::TaskUsage;
+use super::tunnel::{self, Encryption};
 use super::volumes::VolumeSummary;
 use super::{Explanation, LogPage, LogPosition, Route, ServiceSummary, TaskFilter, TaskMove, TaskSummary};
 use crate::base::types::api::Filter;
@@ -94,6 +95,19 @@ pub(crate) enum WorkloadWrite {
         name: String,
         node: Option<String>,
     },
+    /// Needs feature level 4.
+    ChangeEncryption {
+        change: EncryptionChange,
+        if_version: Option<Revision>,
+    },
+}
+
+/// What is `None` stays as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EncryptionChange {
+    pub encryption: Option<Encryption>,
+    pub rotates_keys: bool,
+    pub path_mtu: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -332,6 +346,18 @@ pub(crate) enum Assignment {
     },
     /// The devices that services ask for. The node says in its description which of them it has. Sent only at feature level 4.
     Devices(BTreeSet<String>),
+    /// The swarm's settings, or `None` if it encrypts nothing any more, and the node's own address. Sent only at feature level 4.
+    Tunnel {
+        settings: Option<tunnel::Settings>,
+        host: String,
+    },
+    /// A node has a key, or has none any more. Sent only at feature level 4.
+    TunnelPeer {
+        node: NodeId,
+        peer: Option<tunnel::Peer>,
+    },
+    /// As [`Self::Overlay`], for a network with the option `encrypted`. Sent only at feature level 4.
+    EncryptedOverlay(Box<Overlay>),
 }
 
 /// What the store says of a task.

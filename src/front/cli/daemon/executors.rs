@@ -50,6 +50,9 @@ pub struct ExecutorArgs {
     /// with a data directory of version 0.1.0]
     #[arg(long, value_name = "all|ADDR,...", value_delimiter = ',', value_parser = publish_ip)]
     publish_addr: Vec<IpAddr>,
+    /// The UDP port of encrypted traffic between nodes [default: 4243]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    tunnel_port: Option<u16>,
     /// Refuse `skep exec` and `docker exec` in this node's tasks
     #[arg(long)]
     pub no_exec: bool,
@@ -164,6 +167,7 @@ impl ExecutorArgs {
             publish_ips: self.publish_addr.clone(),
             task_port_clients: self.task_ports_allow.clone(),
             task_ports: self.task_ports.clone(),
+            tunnel_port: self.tunnel_port,
             streams: StreamOptions { refuses_exec: self.no_exec, docker_socket: Some(api_socket.to_owned()) },
             ..node::Options::default()
         };

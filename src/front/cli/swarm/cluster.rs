@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
+use super::encryption::{self, EncryptionArgs};
 use super::unlock;
 use crate::base::types::api::{Autolock, Write};
 use crate::base::types::object::Kind;
@@ -64,6 +65,8 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "N", group = "settings")]
         default_addr_pool_mask_length: Option<u32>,
         #[command(flatten)]
+        encryption: Box<EncryptionArgs>,
+        #[command(flatten)]
         version: VersionArg,
         #[command(flatten)]
         write: WriteArgs,
@@ -88,6 +91,7 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
             task_history_limit,
             default_addr_pool,
             default_addr_pool_mask_length,
+            encryption,
             version,
             write,
         } => {
@@ -105,6 +109,17 @@ pub fn cluster(context: &mut CommandContext, command: &ClusterCommand) -> Ended 
                     ));
             }
             let mut last = None;
+            if encryption.is_given() {
+                if write.change_id.is_some() {
+                    return Err(Failure::usage("--change-id repeats one change, and encryption takes several")
+                        .with_hint("run the command again without it; that does no harm"));
+                }
+                let written = encryption::change(context, encryption, if_version).map_err(|failure| {
+                    failure.while_attempting(|| "cannot change the encryption of traffic".to_owned())
+                })?;
+                if_version = if_version.and(Some(written.revision));
+                last = Some(written);
+            }
             if has_pool {
                 let (pools, mask_length) = (default_addr_pool.clone(), *default_addr_pool_mask_length);
                 let request = WorkloadWrite::SetAddressPool { pools, mask_length, if_version };

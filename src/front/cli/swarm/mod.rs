@@ -10,6 +10,7 @@
 //! | `add` | `skep node add` |
 //! | `nodes` | `skep node` and `skep members` |
 //! | `unlock` | `skep unlock` and `skep unlock-key` |
+//! | `encryption` | `skep cluster update --encrypt-traffic` |
 //! | `cluster` | `skep cluster` |
 //! | `ca` | `skep ca` |
 //! | `raft` | `skep raft` and `skep leave` |
@@ -18,6 +19,7 @@
 pub mod add;
 pub mod ca;
 pub mod cluster;
+mod encryption;
 pub mod nodes;
 pub mod raft;
 pub mod resources;

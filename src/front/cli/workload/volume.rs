@@ -11,11 +11,13 @@ use crate::base::sys::metrics::Gauge;
 use crate::base::sys::queue::{Received, bounded};
 use crate::base::sys::thread;
 use crate::base::sys::time::monotonic;
+use crate::base::types::api::Filter;
+use crate::base::types::object::NodeState;
 use crate::base::types::size::binary_size;
 use crate::base::types::workload::stream::VolumeAction;
 use crate::base::types::workload::volumes::VolumeSummary;
 use crate::base::types::workload::wire::WorkloadWrite;
-use crate::base::types::{Code, NodeId};
+use crate::base::types::{Code, Kind, NodeId, Object};
 use crate::front::cli::common::args::WriteArgs;
 use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
@@ -38,6 +40,9 @@ pub enum VolumeCommand {
         /// The node on which its tasks run from now on
         #[arg(long)]
         node: Option<String>,
+        /// Do not ask if the volume's node is down
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         write: WriteArgs,
     },
@@ -55,8 +60,8 @@ pub enum VolumeCommand {
 pub fn volume(context: &mut CommandContext, command: &VolumeCommand) -> Ended {
     match command {
         VolumeCommand::Ls { quiet } => list(context, *quiet)?,
-        VolumeCommand::Release { volume, node, write } => {
-            release(context, volume, node.clone(), write).map_err(cannot("release volume", volume))?;
+        VolumeCommand::Release { volume, node, yes, write } => {
+            release(context, volume, node.clone(), *yes, write).map_err(cannot("release volume", volume))?;
         }
         VolumeCommand::Rm { volumes, yes } => remove(context, volumes, *yes)?,
     }
@@ -120,8 +125,35 @@ fn measure(context: &CommandContext, volumes: &[VolumeSummary]) -> BTreeMap<Stri
     sizes
 }
 
-fn release(context: &mut CommandContext, name: &str, node: Option<String>, args: &WriteArgs) -> Result<(), Failure> {
+fn release(
+    context: &mut CommandContext,
+    name: &str,
+    node: Option<String>,
+    is_confirmed: bool,
+    args: &WriteArgs,
+) -> Result<(), Failure> {
+    let find = |context: &mut CommandContext| {
+        let all = context.client.volumes(false, context.timeout)?;
+        Ok::<_, Failure>(all.into_iter().find(|volume| volume.claim.name == name))
+    };
+    let before = find(context)?.filter(|volume| !volume.is_node_removed).map(|volume| volume.claim);
+    if let Some(claim) = &before {
+        let filter = Filter { id_prefixes: vec![claim.node.to_string()], ..Filter::default() };
+        let is_down = |node: &Object| matches!(node, Object::Node(node) if node.status.state == NodeState::Down);
+        if context.client.list(Kind::Node, &filter, false, context.timeout)?.iter().any(is_down) {
+            let text =
+                format!("Node {} is down, and may still run a task that writes to {name}.", clean(&claim.hostname));
+            question::ask(&text, is_confirmed, context.out.json, std::io::stdin().lock())?;
+        }
+    }
     context.write_workload(args, WorkloadWrite::ReleaseVolume { name: name.to_owned(), node })?;
+    if let Some(now) = find(context)?.filter(|now| before.is_none_or(|before| before.node != now.claim.node)) {
+        let outlook = match measure(context, std::slice::from_ref(&now)).get(name) {
+            Some(Some(bytes)) => format!("has a volume {name} of {} already, which its tasks get", binary_size(*bytes)),
+            _ => format!("has shown no volume {name}, so its tasks may get an empty one"),
+        };
+        warn(context.out.json, &clean(&format!("no data was moved; node {} {outlook}", now.claim.hostname)));
+    }
     if context.out.json { context.out.document(&json!({ "name": name })) } else { context.out.line(name) }.map(drop)
 }
 

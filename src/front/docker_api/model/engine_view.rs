@@ -281,6 +281,8 @@ mod tests {
             subnet: [10, 0, 1, 0].into(),
             prefix_len: 24,
             vxlan_id: 4097,
+            encryption: Default::default(),
+            tunnel_mtu: None,
             mtu: None,
             internal: false,
             nodes: vec![OverlayNode { id: node, host: "192.0.2.1".to_owned(), address: [10, 0, 1, 3].into() }],

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::{Converter, deploy};
+use crate::base::template;
 use crate::base::types::Status;
 use crate::base::types::object::{
     Apparmor, ContainerSpec, Mount, MountKind, Privileges, PublishMode, RestartCondition, RestartPolicy, Runtime,
@@ -32,6 +33,11 @@ impl Converter<'_> {
         self.host_access(fields, spec)?;
         let Runtime::Container(container) = &mut spec.task.runtime else { return Ok(()) };
         self.further_mounts(fields, container)?;
+        container.env.iter_mut().for_each(keep_literal);
+        if container.command.is_empty() && fields.get("entrypoint").is_some() {
+            // In this form it clears the image's.
+            container.command.push(String::new());
+        }
         container.oom_score_adj = fields.integer("oom_score_adj")?.unwrap_or(0);
         for option in fields.list("security_opt", Ok)? {
             self.security_option(option, container.privileges.get_or_insert_default())?;
@@ -40,6 +46,13 @@ impl Converter<'_> {
             let image = container.image.strip_suffix(":latest").unwrap_or(&container.image);
             let how = format!("`docker compose -p {} build {key} && skep image push {image}`", self.stack);
             self.warnings.add(&build.location, format!("skep builds nothing; before a deploy, run {how}"));
+        }
+        if spec.mode.name() == "replicated" {
+            container.mounts.iter_mut().for_each(|mount| name_volume(mount, &spec.annotations.name));
+            // It would not be replaced anyway, and so can go on when its node is back.
+            if spec.task.restart.is_some_and(|it| it.condition == RestartCondition::None) {
+                spec.annotations.labels.entry("skep.disconnect.wait".to_owned()).or_insert_with(|| "never".to_owned());
+            }
         }
         if container.has_local_volume() && !spec.mode.is_global() {
             spec.annotations.labels.entry(volumes::LABEL.to_owned()).or_insert_with(|| volumes::PIN.to_owned());
@@ -160,6 +173,23 @@ impl Converter<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Compose hands a volume without a name on to the next container.
+fn name_volume(mount: &mut Mount, service: &str) {
+    if matches!(mount.kind, MountKind::Volume(_)) && mount.source.is_empty() {
+        let hash = xxhash_rust::xxh3::xxh3_64(mount.target.trim_end_matches('/').as_bytes());
+        mount.source = format!("{service}.{{{{.Task.Slot}}}}-{:08x}", hash >> 32);
+    }
+}
+
+/// Compose has no templates, and many programs take Go templates of their own. Only one that is clearly skep's stays a template.
+fn keep_literal(variable: &mut String) {
+    let Some((name, value)) = variable.split_once('=') else { return };
+    let names_a_field = [".Service.", ".Node.", ".Task."].iter().any(|field| value.contains(field));
+    if !names_a_field || template::check(value.as_bytes()).is_err() {
+        *variable = format!("{name}={}", value.replace("{{", "{{\"{{\"}}"));
     }
 }
 

@@ -44,9 +44,9 @@ impl Converter<'_> {
         })?;
         checks::check_service(&spec).map_err(refused_at(&node.location))?;
         self.warn_of_unused_values(node, &spec);
-        let (location, is_awaited_job) = (node.location.clone(), self.awaited_to_complete.contains(key));
+        let (location, reruns_after_failure) = (node.location.clone(), self.is_compose);
         let needs_one_machine = self.is_compose && compose::needs_one_machine(&spec);
-        Ok(ServiceDefinition { location, spec, networks, after, is_awaited_job, needs_one_machine })
+        Ok(ServiceDefinition { location, spec, networks, after, reruns_after_failure, needs_one_machine })
     }
 
     fn spec(&mut self, key: &str, node: &Node, fields: &mut Fields) -> Result<ServiceSpec, Status> {

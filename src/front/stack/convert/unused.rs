@@ -56,7 +56,7 @@ impl Converter<'_> {
                         }
                         _ => node.is_null() || node.text().is_ok_and(str::is_empty),
                     };
-                    if is_empty {
+                    if is_empty && !(self.is_compose && key == "entrypoint" && !node.is_null()) {
                         self.warnings.add(&node.location, "is empty, so the default applies");
                     } else if ![&NAMED_BY_USER, IGNORED_KEYS, COMPOSE_KEYS]
                         .iter()

@@ -16,7 +16,7 @@ fn spec(keys: &str) -> ServiceSpec {
 }
 
 fn own_labels(spec: &ServiceSpec) -> Vec<String> {
-    let labels = spec.annotations.labels.iter().filter(|(key, _)| key.starts_with("skep."));
+    let labels = spec.annotations.labels.iter().filter(|(key, _)| key.starts_with("skep.") && !key.ends_with(".wait"));
     labels.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
@@ -53,6 +53,26 @@ fn restarts_limits_and_replicas_mean_what_they_mean_to_compose() {
         (resources.swap_bytes, own.mode),
         (Some(4 << 20), crate::base::types::object::ServiceMode::Replicated { replicas: 3 })
     );
+}
+
+#[test]
+fn the_templates_of_other_programs_stay_text_and_an_empty_entrypoint_clears_the_images() {
+    let own = spec(
+        "entrypoint: [], environment: {A: '{{range .}}{{.Service.Name}}{{end}}', B: '{{{ \"x\" }}', C: '{{.Task.Slot}}'}",
+    );
+    let mut container = own.task.container().unwrap().clone();
+    crate::base::template::Context::new(&Default::default(), &Default::default()).expand_spec(&mut container).unwrap();
+    assert_eq!(container.env[..2], ["A={{range .}}{{.Service.Name}}{{end}}", "B={{{ \"x\" }}"]);
+    assert!(!container.env[2].contains('{') && container.command == [""]);
+}
+
+#[test]
+fn what_compose_keeps_across_a_new_container_or_a_cut_link_stays() {
+    let own = spec("volumes: [/data]");
+    assert!(own.task.container().unwrap().mounts[0].source.contains("_a.{{.Task.Slot}}-"));
+    assert_eq!(["skep.volumes", "skep.disconnect.wait"].map(|key| &own.annotations.labels[key]), ["pin", "never"]);
+    let refusal = composed("a: {image: app, devices: ['/dev/a:/dev/b:ro']}", "").map(drop).unwrap_err();
+    assert!(refusal.contains("is no device"), "{refusal}");
 }
 
 #[test]

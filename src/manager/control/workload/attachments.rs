@@ -12,10 +12,12 @@ use crate::base::types::object::{
 };
 use crate::base::types::workload::DOCKER_EXECUTOR;
 use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AttachmentAction, AttachmentProgress, AttachmentRequest};
 use crate::base::types::{Change, Code, NodeId, ObjectId, Operation, Outcome, Refusal, Selector, Status, Timestamp};
 use crate::consensus::store::State;
 use crate::manager::allocator::networks::require;
+use crate::manager::encryption;
 use crate::transport::net::requests::Step;
 
 /// Decides on one attempt of a request of `node`, from a state that is confirmed to be current.
@@ -83,6 +85,11 @@ fn attach(
     if !state.node(node).is_some_and(|node| node.description.executor(DOCKER_EXECUTOR) == ExecutorState::Ready) {
         let message = "this node does not run containers".to_owned();
         return refuse(Code::FailedPrecondition, message, "`skep doctor` says what its docker executor lacks");
+    }
+    let is_encrypted = network.spec.is_encrypted() || encryption::settings(state).encryption == Encryption::On;
+    if let Some(why) = state.node(node).and_then(|node| node.description.tunnel_obstacle()).filter(|_| is_encrypted) {
+        let message = format!("network {} is encrypted, and this node cannot encrypt traffic: {why}", network.name());
+        return refuse(Code::FailedPrecondition, message, "see `skep doctor`, and try again");
     }
     if is_task_on(state, node, network.id, container) {
         let message = format!("container {container:.12} is already attached to network {}", network.name());

@@ -14,7 +14,7 @@ use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, links, networks, port_name};
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
 use crate::manager::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
-use crate::manager::volumes;
+use crate::manager::{encryption, volumes};
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
     let (counts, name) = (progress::summary(now_ms, state, service), &service.spec.annotations.name);
@@ -44,6 +44,7 @@ pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanat
     explainer.add_port_errors(service);
     explainer.add_address_problems(service);
     explainer.add_missing_virtual_ips(service);
+    encryption::explain(state, service).into_iter().for_each(|text| explainer.add(None, text));
     explainer.finish(summary)
 }
 

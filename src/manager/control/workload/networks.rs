@@ -23,9 +23,13 @@ use crate::base::types::{Code, Expect, Kind, Object, ObjectId, Operation, Select
 use crate::consensus::store::State;
 use crate::manager::allocator::allocate_subnet;
 use crate::manager::allocator::networks::{self, INGRESS_ID};
+use crate::manager::encryption;
 
 pub(super) fn create(state: &State, id: ObjectId, spec: &NetworkSpec) -> Result<Vec<Operation>, Reject> {
     check_spec(spec)?;
+    if spec.is_encrypted() {
+        encryption::check_level(state, "option encrypted").map_err(Reject::Precondition)?;
+    }
     let name = &spec.annotations.name;
     if let Some(holder) = networks::all(state).find(|other| other.name().eq_ignore_ascii_case(name)) {
         return Err(Reject::Precondition(refusal::already_exists(Kind::Network, name, holder.id)));
@@ -165,6 +169,9 @@ pub(crate) fn check_spec(spec: &NetworkSpec) -> Checked {
     demand(spec.config_from.is_empty(), message, "give the subnet and the options directly")?;
     let message = || "attachable: nothing can attach to an ingress network".to_owned();
     demand(!(spec.ingress && spec.attachable), message, "leave out --attachable")?;
+    let message = || "option encrypted: an ingress network carries no traffic".to_owned();
+    let hint = "`skep cluster update --encrypt-traffic` encrypts that of published ports";
+    demand(!(spec.ingress && spec.is_encrypted()), message, hint)?;
     if let Some(driver) = &spec.driver {
         let message = || format!("driver: {:.80?} is not supported", driver.name);
         let hint = "use the driver overlay, or attach the service to the network host";
@@ -180,10 +187,6 @@ pub(crate) fn check_spec(spec: &NetworkSpec) -> Checked {
 
 fn check_option(key: &str, value: &str) -> Checked {
     match key {
-        "encrypted" => {
-            let hint = "leave out the option, and join the nodes by an encrypted link such as WireGuard";
-            demand(value == "false", || "option encrypted: skep cannot encrypt overlay networks".to_owned(), hint)
-        }
         MTU_OPTION => {
             let is_mtu = value.parse::<u32>().is_ok_and(|mtu| (576..=65_485).contains(&mtu));
             demand(

@@ -7,7 +7,7 @@ use crate::base::codec::envelope;
 use crate::base::template;
 use crate::base::types::api::Answer;
 use crate::base::types::object::{
-    Annotations, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
+    Annotations, Cluster, Config, Driver, JobStatus, Meta, Runtime, Secret, Service, ServiceMode, ServiceSpec,
 };
 use crate::base::types::workload::wire::{WorkloadWrite, WorkloadWriteRequest};
 use crate::base::types::workload::{MAX_DESIRED_TASKS, WORKLOAD_LEVEL, pushed};
@@ -16,6 +16,7 @@ use crate::base::types::{
 };
 use crate::consensus::store::State;
 use crate::manager::allocator::{allocate_ports, set_default_pool};
+use crate::manager::encryption;
 use crate::manager::images::names;
 use crate::manager::orchestrator::record::Record;
 use crate::manager::orchestrator::update;
@@ -78,7 +79,7 @@ fn subject(state: &State, request: &WorkloadWriteRequest, revision: Revision) ->
         CreateService(_) => object_id(request.change, Kind::Service),
         CreateSecret(_) => object_id(request.change, Kind::Secret),
         CreateConfig(_) => object_id(request.change, Kind::Config),
-        UpdateCluster { .. } | SetAddressPool { .. } => cluster_id(state).unwrap_or_default(),
+        UpdateCluster { .. } | SetAddressPool { .. } | ChangeEncryption { .. } => cluster_id(state).unwrap_or_default(),
         CreateNetwork(_) => object_id(request.change, Kind::Network),
         PutImage { name, .. } => pushed::id(name),
         RemoveService { .. } | RemoveNetwork { .. } | RemoveImages { .. } | ReleaseVolume { .. } => ObjectId(0),
@@ -144,27 +145,38 @@ fn operations(state: &State, request: &WorkloadWriteRequest, now_ms: u64) -> Res
                 .map_err(Reject::Precondition)
         }
         WorkloadWrite::SetAddressPool { pools, mask_length, if_version } => {
-            let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
-            expect_version(&stored, "default", *if_version)?;
-            let mut object = stored.object.clone();
-            if let Object::Cluster(cluster) = &mut object {
-                set_default_pool(cluster, pools, *mask_length).map_err(Reject::Precondition)?;
-            }
-            Ok(vec![Operation::Update(object)])
+            update_cluster(state, *if_version, |cluster| set_default_pool(cluster, pools, *mask_length))
+        }
+        WorkloadWrite::ChangeEncryption { change, if_version } => {
+            let settings = encryption::changed_settings(state, change).map_err(Reject::Precondition)?;
+            update_cluster(state, *if_version, |cluster| {
+                settings.write_to(cluster);
+                Ok(())
+            })
         }
         WorkloadWrite::UpdateCluster { heartbeat_period_ms, task_history_limit, if_version } => {
             heartbeat_period_ms.map_or(Ok(()), validate::heartbeat)?;
-            let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
-            expect_version(&stored, "default", *if_version)?;
-            let mut object = stored.object.clone();
-            if let Object::Cluster(cluster) = &mut object {
-                let spec = &mut cluster.spec;
+            update_cluster(state, *if_version, |Cluster { spec, .. }| {
                 spec.heartbeat_period_ms = heartbeat_period_ms.unwrap_or(spec.heartbeat_period_ms);
                 spec.task_history_retention_limit = task_history_limit.unwrap_or(spec.task_history_retention_limit);
-            }
-            Ok(vec![Operation::Update(object)])
+                Ok(())
+            })
         }
     }
+}
+
+fn update_cluster(
+    state: &State,
+    if_version: Option<Revision>,
+    edit: impl FnOnce(&mut Cluster) -> Result<(), Status>,
+) -> Result<Vec<Operation>, Reject> {
+    let stored = resolve(state, Kind::Cluster, &cluster_id(state)?.to_string())?;
+    expect_version(&stored, "default", if_version)?;
+    let mut object = stored.object.clone();
+    if let Object::Cluster(cluster) = &mut object {
+        edit(cluster).map_err(Reject::Precondition)?;
+    }
+    Ok(vec![Operation::Update(object)])
 }
 
 fn create(state: &State, id: ObjectId, spec: &ServiceSpec, now_ms: u64) -> Result<Vec<Operation>, Reject> {
@@ -209,6 +221,7 @@ fn checked_spec(state: &State, spec: &ServiceSpec) -> Result<ServiceSpec, Reject
     }
     validate::service(&spec)?;
     settings::check_level(&spec.annotations.labels, state.feature_level()).map_err(Reject::Precondition)?;
+    encryption::check_networks(state, &spec).map_err(Reject::Precondition)?;
     super::devices::check_swarm(state, &spec).map_err(Reject::Precondition)?;
     if let Runtime::Container(container) = &mut spec.task.runtime {
         let secrets = container.secrets.iter_mut().map(|it| (Kind::Secret, &mut it.secret_id, &it.secret_name));

@@ -471,6 +471,8 @@ mod tests {
             subnet: [10, 0, 1, 0].into(),
             prefix_len: 24,
             vxlan_id: 4097,
+            encryption: Default::default(),
+            tunnel_mtu: None,
             mtu: None,
             internal: false,
             nodes: Vec::new(),

@@ -30,6 +30,8 @@ fn state() -> NetworkState {
         subnet: [127, 0, number, 0].into(),
         prefix_len: 24,
         vxlan_id: 4096 + u32::from(number),
+        encryption: Default::default(),
+        tunnel_mtu: None,
         mtu: None,
         internal: number == 2,
         nodes: vec![OverlayNode { id: NODE, host: String::new(), address: [127, 0, number, 254].into() }],

@@ -1,4 +1,4 @@
-//! Resolves the hosts that overlays name.
+//! Resolves the hosts that overlays and the tunnel name.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -7,6 +7,7 @@ use crate::base::sys::queue::Latest;
 use crate::base::sys::thread::{self, Thread};
 use crate::base::types::workload::network::Overlay;
 use crate::worker::network::overlay::Hosts;
+use crate::worker::network::state::TunnelState;
 
 /// Only the first look-up of a name blocks. A name keeps its last address while it cannot be resolved.
 #[derive(Debug, Default)]
@@ -18,11 +19,12 @@ pub struct HostCache {
 }
 
 impl HostCache {
-    /// The addresses of the hosts of these overlays. Other hosts are forgotten.
-    pub fn resolve(&mut self, overlays: &[Overlay]) -> &Hosts {
+    /// The addresses of the hosts of these overlays and of the tunnel. Other hosts are forgotten.
+    pub fn resolve(&mut self, overlays: &[Overlay], tunnel: Option<&TunnelState>) -> &Hosts {
         let nodes = overlays.iter().flat_map(|overlay| &overlay.nodes).map(|node| &node.host);
         let processes = overlays.iter().flat_map(|overlay| &overlay.services).flat_map(|it| &it.process_hosts);
-        let names: BTreeSet<String> = nodes.chain(processes).cloned().collect();
+        let peers = tunnel.into_iter().flat_map(|it| it.peers.values().chain([&it.own])).map(|peer| &peer.host);
+        let names: BTreeSet<String> = nodes.chain(processes).chain(peers).cloned().collect();
         self.addresses.extend(self.refreshed.take().unwrap_or_default());
         self.addresses.extend(look_up(names.difference(&self.names)));
         self.addresses.retain(|name, _| names.contains(name));

@@ -1,4 +1,4 @@
-//! The shim's part in overlay networks: it has the privileges to build them, and it outlives the daemon to serve DNS.
+//! The shim's part in overlay networks and the tunnel: it has the privileges to build them, and it outlives the daemon to serve DNS.
 //!
 //! The daemon sends the whole [`NetworkState`] through [`NetworksClient`], on a socket of its own because each call waits
 //! for the kernel. A connection carries one JSON request and one JSON answer. The `networks` thread keeps the state in a
@@ -13,11 +13,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::files::StateFiles;
-use super::state::{NetworkErrors, NetworkState};
+use super::state::{NetworkErrors, NetworkState, TunnelState, TunnelStatus};
+use super::tunnel;
 use crate::base::types::NodeId;
 use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::tunnel::Report;
 use crate::transport::client::connect_unix;
 
+mod container_mtus;
 mod gateway;
 mod hosts;
 mod preference;
@@ -31,6 +34,8 @@ pub use run::Networks;
 enum Request {
     Probe { node: NodeId, overlay: Overlay },
     Apply(NetworkState),
+    SetTunnel(Option<TunnelState>),
+    TunnelStatus,
 }
 
 /// The daemon's end. Its calls block; an `io::Error` means that no shim has answered.
@@ -62,6 +67,24 @@ impl NetworksClient {
     /// What the shim was last sent.
     pub fn saved_state(&self) -> NetworkState {
         load(&self.files)
+    }
+
+    /// Returns when the tunnel matches the state, or has failed to.
+    pub fn set_tunnel(&self, state: Option<TunnelState>) -> io::Result<TunnelStatus> {
+        self.call(&Request::SetTunnel(state))
+    }
+
+    pub fn tunnel_status(&self) -> io::Result<TunnelStatus> {
+        self.call(&Request::TunnelStatus)
+    }
+
+    /// Whether a shim has a state for the tunnel, or had one when it ended.
+    pub fn has_tunnel(&self) -> bool {
+        self.files.tunnel().exists()
+    }
+
+    pub fn saved_tunnel_report(&self) -> Report {
+        tunnel::saved_report(&self.files)
     }
 
     fn call<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {

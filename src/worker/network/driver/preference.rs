@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::base::types::workload::network::{EndpointState, Overlay, OverlayEndpoint};
+use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::network::overlay::Hosts;
 use crate::worker::network::peers::{Path, Silence, Verdict};
@@ -26,10 +27,11 @@ pub fn targets(node: NodeId, overlays: &[Overlay], hosts: &Hosts, verdicts: &Ver
     for overlay in overlays {
         let ready = overlay.endpoints.iter().filter(|it| it.service.is_some() && it.state == EndpointState::Ready);
         let serving: BTreeSet<NodeId> = ready.map(|endpoint| endpoint.node).collect();
+        let path = if overlay.encryption == Encryption::On { Path::EncryptedOverlay } else { Path::Overlay };
         for peer in overlay.nodes.iter().filter(|peer| peer.id != node) {
             let target = Target { network: Some(overlay.id), address: peer.address };
             if serving.contains(&peer.id) || verdicts.contains_key(&target) {
-                targets.insert(target, Silence { host: peer.host.clone(), path: Path::Overlay(overlay.name.clone()) });
+                targets.insert(target, Silence { host: peer.host.clone(), path: path(overlay.name.clone()) });
             }
         }
         let choices = overlay.services.iter().filter(|service| service.process_hosts.len() > 1);
@@ -109,6 +111,8 @@ mod tests {
             subnet: [10, 0, 1, 0].into(),
             prefix_len: 24,
             vxlan_id: 4097,
+            encryption: Default::default(),
+            tunnel_mtu: None,
             mtu: None,
             internal: false,
             nodes: [1, 2, 3].map(node).into(),

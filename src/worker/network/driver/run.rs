@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use rustix::event::PollFlags;
 
+use super::container_mtus::ContainerMtus;
 use super::gateway::GatewayRules;
 use super::hosts::HostCache;
 use super::preference::{self, Target, Verdicts};
@@ -18,12 +19,16 @@ use super::{Request, load, receive, send};
 use crate::base::sys::thread::{self, Thread};
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::sys::wake::Wake;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::tunnel::Encryption;
+use crate::worker::executor::pool::lock;
 use crate::worker::network::dns::{Dns, Place, Zone};
 use crate::worker::network::files::StateFiles;
 use crate::worker::network::overlay::{self, Kernel};
 use crate::worker::network::peers::Silence;
 use crate::worker::network::sandbox::Sandboxes;
-use crate::worker::network::state::{NetworkErrors, NetworkState, Resolver};
+use crate::worker::network::state::{NetworkErrors, NetworkState, Resolver, TunnelStatus};
+use crate::worker::network::tunnel::Tunnel;
 
 /// The handle of the thread.
 #[derive(Debug)]
@@ -39,6 +44,7 @@ struct Shared {
     must_clear: AtomicBool,
     must_stop: AtomicBool,
     silences: Mutex<BTreeSet<Silence>>,
+    proxy_encryption: Mutex<Option<Encryption>>,
 }
 
 impl Networks {
@@ -48,13 +54,14 @@ impl Networks {
         let _ = fs::remove_file(files.networks_socket());
         let listener = UnixListener::bind(files.networks_socket())?;
         listener.set_nonblocking(true)?;
-        let state = load(&files);
+        let (state, tunnel) = (load(&files), Tunnel::load(files.clone()));
         let shared = Arc::new(Shared {
             wake: Wake::new()?,
-            is_in_use: AtomicBool::new(!state.is_empty()),
+            is_in_use: AtomicBool::new(!state.is_empty() || tunnel.state().is_some_and(|it| it.is_used)),
             must_clear: AtomicBool::new(false),
             must_stop: AtomicBool::new(false),
             silences: Mutex::default(),
+            proxy_encryption: Mutex::default(),
         });
         let runner = Runner {
             sandboxes: Sandboxes::new(files.forwarding()),
@@ -62,6 +69,9 @@ impl Networks {
             shared: shared.clone(),
             kernel: Kernel::new(state.node),
             state,
+            is_saved: true,
+            tunnel,
+            mtus: ContainerMtus::default(),
             hosts: HostCache::default(),
             dns: None,
             gateway: GatewayRules::default(),
@@ -79,16 +89,21 @@ impl Networks {
 
     /// The nodes that do not answer.
     pub fn silences(&self) -> BTreeSet<Silence> {
-        self.shared.silences.lock().expect("no code panics while it holds this lock").clone()
+        lock(&self.shared.silences).clone()
     }
 
-    /// Removes all overlays, and deletes the file.
+    /// For the tunnel's report. `None` if the proxy has no ports.
+    pub fn set_proxy_encryption(&self, encryption: Option<Encryption>) {
+        *lock(&self.shared.proxy_encryption) = encryption;
+    }
+
+    /// Removes all overlays and the tunnel, and deletes their files.
     pub fn clear(&self) {
         self.shared.must_clear.store(true, Ordering::SeqCst);
         self.shared.wake.wake();
     }
 
-    /// Removes all overlays, and waits for that.
+    /// Removes all overlays and the tunnel's device, and waits for that.
     pub fn stop(&mut self) {
         self.shared.must_stop.store(true, Ordering::SeqCst);
         self.shared.wake.wake();
@@ -102,7 +117,10 @@ struct Runner {
     files: StateFiles,
     shared: Arc<Shared>,
     state: NetworkState,
+    is_saved: bool,
     kernel: Kernel,
+    tunnel: Tunnel,
+    mtus: ContainerMtus,
     sandboxes: Sandboxes,
     hosts: HostCache,
     /// Started with the first overlay.
@@ -125,18 +143,27 @@ impl Runner {
         }
         loop {
             let must_stop = self.shared.must_stop.load(Ordering::SeqCst);
-            if self.shared.must_clear.swap(false, Ordering::SeqCst) || must_stop {
+            let must_clear = self.shared.must_clear.swap(false, Ordering::SeqCst);
+            if must_clear {
+                self.tunnel.set(None);
+            }
+            if must_clear || must_stop {
                 self.replace(NetworkState { node: self.state.node, ..NetworkState::default() });
             }
             if must_stop {
-                return;
+                return self.tunnel.remove();
             }
-            if !self.state.is_empty() && monotonic() >= self.check_at {
+            self.keep_tunnel();
+            let is_check_due = monotonic() >= self.check_at;
+            if is_check_due {
                 self.hosts.refresh();
+                self.check_at = monotonic() + CHECK_INTERVAL;
+            }
+            if is_check_due && !self.state.is_empty() {
+                self.is_saved = self.is_saved || self.save().is_ok();
                 self.kernel.recheck();
                 self.gateway.recheck();
                 self.sandboxes.recheck();
-                self.check_at = monotonic() + CHECK_INTERVAL;
                 self.apply();
             }
             if let Some(verdicts) = self.probes.as_ref().and_then(Probes::take) {
@@ -148,6 +175,7 @@ impl Runner {
                 left if self.kernel.awaits_bridge_filter() => left.min(RETRY_INTERVAL),
                 left => left,
             };
+            let timeout = self.tunnel.deadline().map_or(timeout, |deadline| deadline.since(monotonic()).min(timeout));
             if self.shared.wake.wait(Some((listener.as_fd(), PollFlags::IN)), timeout)
                 && let Err(error) = listener.accept().and_then(|(stream, _)| self.answer(&stream))
             {
@@ -162,7 +190,7 @@ impl Runner {
         }
         match receive(stream)? {
             Request::Probe { node, overlay } => {
-                let hosts = HostCache::default().resolve(std::slice::from_ref(&overlay)).clone();
+                let hosts = HostCache::default().resolve(std::slice::from_ref(&overlay), None).clone();
                 send(stream, &overlay::check_requirements().and_then(|()| overlay::mtu(&overlay, node, &hosts)))
             }
             Request::Apply(state) => {
@@ -173,7 +201,45 @@ impl Runner {
                 self.replace(state);
                 send(stream, &self.errors)
             }
+            Request::SetTunnel(state) => {
+                self.tunnel.set(state);
+                send(stream, &self.tunnel_status())
+            }
+            Request::TunnelStatus => send(stream, &self.tunnel_status()),
         }
+    }
+
+    fn keep_tunnel(&mut self) {
+        let has_new_namespace = self.provide_tunnel_namespace();
+        if self.tunnel.deadline().is_some_and(|deadline| monotonic() >= deadline) {
+            self.tunnel.maintain(self.hosts.resolve(&self.state.overlays, self.tunnel.state()));
+        }
+        if has_new_namespace && !self.state.is_empty() {
+            self.apply();
+        }
+        let is_in_use = !self.state.is_empty() || self.tunnel.state().is_some_and(|state| state.is_used);
+        self.shared.is_in_use.store(is_in_use, Ordering::SeqCst);
+    }
+
+    /// Returns whether the namespace is new.
+    fn provide_tunnel_namespace(&mut self) -> bool {
+        let is_needed = self.state.overlays.iter().any(|overlay| overlay.encryption > Encryption::Off);
+        let is_new = self.tunnel.provide_namespace(is_needed.then_some(self.state.node));
+        if is_new {
+            self.kernel.follow_tunnel();
+        }
+        is_new
+    }
+
+    /// An overlay or a route counts only once it is saved, because the next shim starts from the files.
+    fn tunnel_status(&mut self) -> TunnelStatus {
+        self.keep_tunnel();
+        let (of_proxy, state, kernel) = (*lock(&self.shared.proxy_encryption), &self.state, &self.kernel);
+        self.tunnel.status(|wanted| {
+            let follows =
+                |overlay: &Overlay| overlay.encryption >= wanted && kernel.container_mtu(overlay.id).is_some();
+            of_proxy.is_none_or(|found| found == wanted) && self.is_saved && state.overlays.iter().all(follows)
+        })
     }
 
     /// The file is written before anything is built and deleted after everything is removed, so a shim that is killed
@@ -189,13 +255,14 @@ impl Runner {
         } else if before != self.state {
             self.sandboxes.inherit(&before);
             self.shared.is_in_use.store(true, Ordering::SeqCst);
-            self.save().unwrap_or_else(|error| warn!("cannot save the networks: {error}"));
+            self.is_saved = self.save().inspect_err(|error| warn!("cannot save the networks: {error}")).is_ok();
             self.apply();
         }
     }
 
     fn apply(&mut self) {
-        let (hosts, mut state) = (self.hosts.resolve(&self.state.overlays), self.state.clone());
+        self.provide_tunnel_namespace();
+        let (hosts, mut state) = (self.hosts.resolve(&self.state.overlays, self.tunnel.state()), self.state.clone());
         let targets = preference::targets(state.node, &state.overlays, hosts, &self.verdicts);
         state.overlays.iter_mut().for_each(|overlay| preference::prefer_reachable(overlay, hosts, &self.verdicts));
         let mut kernel_errors = self.kernel.apply(&state.overlays, hosts, !state.is_builtin);
@@ -203,6 +270,7 @@ impl Runner {
         let mut errors = self.serve_names(&state);
         errors.extend(kernel_errors);
         self.gateway.apply(&state);
+        self.mtus.apply(&state, &self.kernel);
         for overlay in &state.overlays {
             self.kernel.end_connections(overlay.id, &preference::abandoned(overlay, &self.verdicts));
         }
@@ -227,7 +295,7 @@ impl Runner {
             }
         }
         let silences = targets.into_iter().filter_map(|(target, it)| self.verdicts.contains_key(&target).then_some(it));
-        *self.shared.silences.lock().expect("no code panics while it holds this lock") = silences.collect();
+        *lock(&self.shared.silences) = silences.collect();
     }
 
     fn serve_names(&mut self, state: &NetworkState) -> NetworkErrors {
@@ -238,7 +306,7 @@ impl Runner {
             }
         };
         let mut errors = NetworkErrors::new();
-        for (place, error) in dns.serve(Zone::new(state, self.hosts.resolve(&state.overlays))) {
+        for (place, error) in dns.serve(Zone::new(state, self.hosts.resolve(&state.overlays, self.tunnel.state()))) {
             match place {
                 Place::Overlay { network, .. } => drop(errors.insert(network, error)),
                 Place::Container { namespace } => {
@@ -258,10 +326,9 @@ impl Runner {
     }
 
     fn forget(&mut self) {
-        self.dns = None;
+        (self.dns, self.is_saved) = (None, true);
         // There may be no file.
         let _ = fs::remove_file(self.files.networks());
-        self.shared.is_in_use.store(false, Ordering::SeqCst);
     }
 }
 

@@ -11,6 +11,8 @@
 //! VXLAN device floods to the network's other nodes and learns from their answers. It therefore needs no container's MAC
 //! address, which some engines draw at random.
 //!
+//! The VXLAN device of an encrypted overlay has its UDP socket in the namespace of the `tunnel`, which must exist.
+//!
 //! [`Kernel::apply`] makes the kernel match a list of overlays. `plan` decides what to run, and `system` runs `ip`,
 //! `bridge` and `nft`. The caller needs root, and may block for as long as those programs take.
 //!
@@ -22,6 +24,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::MetadataExt as _;
 
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::{NodeId, ObjectId};
@@ -34,7 +37,7 @@ pub mod system;
 mod tests;
 
 pub use names::{Names, gateway_bridge, node_tag};
-pub use plan::{BRIDGE, Chain, mac, set, table};
+pub use plan::{BRIDGE, Chain, TUNNEL_VXLAN_PORT, mac, set, table};
 use plan::{Contents, Plan};
 use system::Link;
 pub use system::{check_requirements, has_chain, in_namespace, is_namespace, links, nft};
@@ -50,6 +53,8 @@ pub struct Kernel {
     links: Option<Vec<Link>>,
     /// The firewall script that was last loaded; `None` if that is unknown.
     guard: Option<String>,
+    /// The same for the tunnel's namespace.
+    tunnel_guard: Option<String>,
     applied: BTreeMap<ObjectId, Plan>,
     /// `br_netfilter` was loaded when the namespaces were last configured.
     has_bridge_filter: bool,
@@ -57,7 +62,7 @@ pub struct Kernel {
 
 impl Kernel {
     pub const fn new(node: NodeId) -> Self {
-        Self { node, links: None, guard: None, applied: BTreeMap::new(), has_bridge_filter: false }
+        Self { node, links: None, guard: None, tunnel_guard: None, applied: BTreeMap::new(), has_bridge_filter: false }
     }
 
     /// Builds and updates these overlays, and removes the node's others. Returns why each overlay that failed did so.
@@ -82,7 +87,15 @@ impl Kernel {
         if !system::has_chain(&names::guard_table(self.node), "input") {
             self.guard = None;
         }
+        let has_guard = || Ok(system::has_chain(plan::TUNNEL_TABLE, "input"));
+        self.tunnel_guard.take_if(|_| in_namespace(&names::tunnel_path(self.node), has_guard) != Ok(true));
         self.configure_namespaces();
+    }
+
+    /// Makes the next [`Self::apply`] move the encrypted overlays to a new namespace of the tunnel.
+    pub fn follow_tunnel(&mut self) {
+        self.tunnel_guard = None;
+        self.applied.retain(|_, plan| !plan.is_encrypted);
     }
 
     /// Whether `br_netfilter` is still to be loaded; if so, this must be called again soon. Docker loads the module when it
@@ -141,12 +154,22 @@ impl Kernel {
             nft(&guard)?;
         }
         self.guard = Some(guard);
+        if plans.values().any(|plan| plan.is_encrypted) {
+            let guard = plan::tunnel_guard(plans.values());
+            // Without the namespace no VXLAN device is created either, and each overlay reports that.
+            let is_loaded = self.tunnel_guard.as_ref() == Some(&guard)
+                || in_namespace(&names::tunnel_path(self.node), || nft(&guard))
+                    .inspect_err(|error| warn!("cannot guard the encrypted overlays against other nodes: {error}"))
+                    .is_ok();
+            self.tunnel_guard = is_loaded.then_some(guard);
+        }
         // Links that are created below are missing from the list.
         self.links = (intact.len() == plans.len()).then_some(links);
         for (id, plan) in plans {
             let created = if intact.contains(&plan.names) { Ok(()) } else { create(&plan) };
-            let before = self.applied.remove(&id);
-            match created.and_then(|()| update(&plan, before.as_ref())) {
+            let before = self.applied.remove(&id).filter(|before| before.is_encrypted == plan.is_encrypted);
+            let connected = created.and_then(|()| if before.is_none() { connect(&plan, self.node) } else { Ok(()) });
+            match connected.and_then(|()| update(&plan, before.as_ref())) {
                 Ok(()) => drop(self.applied.insert(id, plan)),
                 Err(error) => drop(errors.insert(id, error)),
             }
@@ -172,11 +195,31 @@ fn create(plan: &Plan) -> Result<(), String> {
     in_namespace(&names.path(), || system::set_sysctls(&plan::NAMESPACE_SYSCTLS))?;
     system::set_sysctls(&[(&format!("ipv6/conf/{}/disable_ipv6", names.bridge()), "1")])?;
     system::ip(&plan.host_links())?;
-    in_namespace(&names.path(), || {
-        nft(&plan.arp_filter())?;
-        system::ip(&plan.inner_links())
-    })?;
+    in_namespace(&names.path(), || system::ip(&plan.inner_links()))?;
     system::ip(&plan.seal())
+}
+
+/// Gives the namespace the VXLAN device that it should have, in place of any other. Its containers keep their connections.
+fn connect(plan: &Plan, node: NodeId) -> Result<(), String> {
+    let (path, vxlan, tunnel) = (plan.names.path(), plan.names.vxlan(), names::tunnel_path(node));
+    // The device of a plain overlay has no alias.
+    let inode = || tunnel.metadata().map_or(0, |file| file.ino());
+    let alias = if plan.is_encrypted { format!("skep,{}", inode()) } else { String::new() };
+    let is_right = in_namespace(&path, || match system::links()?.iter().find(|link| link.ifname == vxlan) {
+        Some(link) if link.ifalias == alias && link.master == BRIDGE => Ok(true),
+        Some(_) => system::ip(&format!("link delete dev {vxlan}\n")).map(|()| false),
+        None => Ok(false),
+    })?;
+    if is_right {
+        return Ok(());
+    }
+    let create = || system::ip(&plan.vxlan_link());
+    if plan.is_encrypted { in_namespace(&tunnel, create) } else { create() }?;
+    let label = if plan.is_encrypted { format!("link set dev {vxlan} alias {alias}\n") } else { String::new() };
+    in_namespace(&path, || {
+        nft(&plan.bridge_filter())?;
+        system::ip(&format!("{label}link set dev {vxlan} master {BRIDGE} up\n"))
+    })
 }
 
 /// `before` is the plan that the namespace is known to match.

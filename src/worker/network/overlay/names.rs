@@ -10,6 +10,8 @@ use crate::base::types::{NodeId, ObjectId};
 pub const NAMESPACE_DIR: &str = "/var/run/netns";
 pub const BRIDGE_PREFIX: &str = "skb";
 pub const GATEWAY_PREFIX: &str = "skg";
+pub const PATCH_PREFIX: &str = "skp";
+pub const TUNNEL_PREFIX: &str = "skw";
 
 /// The names of one overlay on one node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +47,7 @@ impl Names {
 
     /// The host's end of the link between the engine's bridge and the namespace.
     pub(super) fn patch(&self) -> String {
-        format!("skp{}", self.tag)
+        format!("{PATCH_PREFIX}{}", self.tag)
     }
 
     pub(super) fn vxlan(&self) -> String {
@@ -61,6 +63,20 @@ pub fn gateway_bridge(node: NodeId) -> String {
 /// Begins the name of the [`gateway_bridge`], and of the host's end of the link to each built-in container.
 pub fn gateway_prefix(node: NodeId) -> String {
     format!("{GATEWAY_PREFIX}{:.8}", node_tag(node))
+}
+
+/// The WireGuard device.
+pub fn tunnel_device(node: NodeId) -> String {
+    format!("{TUNNEL_PREFIX}{}", node_tag(node))
+}
+
+pub fn tunnel_namespace(node: NodeId) -> String {
+    format!("skep-{}-tunnel", node_tag(node))
+}
+
+/// The file of the [`tunnel_namespace`].
+pub fn tunnel_path(node: NodeId) -> PathBuf {
+    Path::new(NAMESPACE_DIR).join(tunnel_namespace(node))
 }
 
 /// A short hash of a node's id.

@@ -8,9 +8,10 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::Hosts;
 use super::conntrack::Flow;
-use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, guard_table};
+use super::names::{BRIDGE_PREFIX, GATEWAY_PREFIX, Names, PATCH_PREFIX, guard_table};
 use super::system::Link;
 use crate::base::types::workload::network::{EndpointState, Overlay};
+use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::{NodeId, ObjectId};
 
 /// One overlay on one node.
@@ -26,6 +27,8 @@ pub struct Plan {
     pub container_mtu: u32,
     /// The ready tasks behind each virtual address.
     pub backends: BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>>,
+    /// The VXLAN device sends from the tunnel's namespace, to the other nodes' addresses there.
+    pub is_encrypted: bool,
     vxlan_id: u32,
     /// The node's address on the overlay.
     address: Ipv4Addr,
@@ -60,24 +63,29 @@ impl Plan {
         let overhead = if advertised.is_ipv4() { IPV4_OVERHEAD_BYTES } else { IPV6_OVERHEAD_BYTES };
         let underlay_mtu = uplink.map_or(ETHERNET_MTU, |link| link.mtu.min(ETHERNET_MTU));
         let mtu = overlay.mtu.unwrap_or(underlay_mtu.saturating_sub(overhead));
-        let peers = overlay.nodes.iter().filter(|other| other.id != node).filter_map(|other| hosts.get(&other.host));
+        let container_mtu = uplink.map_or(mtu, |link| mtu.min(link.mtu.saturating_sub(overhead)));
+        let in_tunnel = overlay.tunnel_mtu.map_or(u32::MAX, |mtu| mtu.saturating_sub(IPV4_OVERHEAD_BYTES));
+        let is_encrypted = overlay.encryption == Encryption::On;
+        // A VXLAN device has one address family.
+        let is_usable = |peer: &IpAddr| peer.is_ipv4() == advertised.is_ipv4() && *peer != advertised;
+        let peers = overlay.nodes.iter().filter(|other| other.id != node).filter_map(|other| match is_encrypted {
+            true => Some(tunnel::address(other.id).into()),
+            false => hosts.get(&other.host).copied().filter(is_usable),
+        });
         let nodes = overlay.nodes.iter().map(|node| (node.address, (node.id, None)));
         let tasks = overlay.endpoints.iter().map(|endpoint| (endpoint.address, (endpoint.node, Some(endpoint.task))));
         Ok(Self {
             names: Names::new(node, overlay.id),
             has_engine: true,
             mtu,
-            container_mtu: uplink.map_or(mtu, |link| mtu.min(link.mtu.saturating_sub(overhead))),
+            container_mtu: container_mtu.min(in_tunnel),
+            is_encrypted,
             backends: backends(overlay),
             vxlan_id: overlay.vxlan_id,
             address: own.address,
             prefix_len: overlay.prefix_len,
             source: if uplink.is_some() || advertised.is_ipv6() { advertised } else { Ipv4Addr::UNSPECIFIED.into() },
-            // A VXLAN device has one address family.
-            peers: peers
-                .copied()
-                .filter(|peer| peer.is_ipv4() == advertised.is_ipv4() && *peer != advertised)
-                .collect(),
+            peers: peers.collect(),
             holders: nodes.chain(tasks).collect(),
         })
     }
@@ -89,33 +97,45 @@ impl Plan {
         links.iter().any(|link| link.ifname == patch && link.master == bridge && link.ifalias == settings)
     }
 
-    /// For `ip` on the host. The VXLAN device is created there, so that its UDP socket stays there. With ARP on, the
-    /// engine's bridge would answer for the host's addresses, and cut off a container that has one of them.
+    /// For `ip` on the host. With ARP on, the engine's bridge would answer for the host's addresses, and cut off a container
+    /// that has one of them.
     pub fn host_links(&self) -> String {
-        let Self { names, mtu, vxlan_id, source, .. } = self;
-        let (namespace, bridge, patch, vxlan) = (names.namespace(), names.bridge(), names.patch(), names.vxlan());
-        let local = if source.is_unspecified() { String::new() } else { format!(" local {source}") };
+        let Self { names, mtu, .. } = self;
+        let (namespace, bridge, patch) = (names.namespace(), names.bridge(), names.patch());
         let (no_arp, master) = match self.has_engine {
             true => (format!("link set dev {bridge} arp off\n"), format!(" master {bridge}")),
             false => Default::default(),
         };
         format!(
             "{no_arp}link add name {patch} mtu {mtu}{master} type veth peer name patch mtu {mtu} netns {namespace}\n\
-             link set dev {patch} addrgenmode none\n\
-             link add name {vxlan} netns {namespace} mtu {mtu} type vxlan id {vxlan_id}{local} dstport {VXLAN_PORT}\n"
+             link set dev {patch} addrgenmode none\n"
+        )
+    }
+
+    /// For `ip` on the host, or if encrypted in the tunnel's namespace. The device's UDP socket stays where it is created.
+    pub fn vxlan_link(&self) -> String {
+        let Self { names, mtu, vxlan_id, source, .. } = self;
+        let ends = match self.is_encrypted {
+            true => format!("dstport {TUNNEL_VXLAN_PORT}"),
+            false if source.is_unspecified() => format!("dstport {VXLAN_PORT}"),
+            false => format!("local {source} dstport {VXLAN_PORT}"),
+        };
+        format!(
+            "link add name {} netns {} mtu {mtu} type vxlan id {vxlan_id} {ends}\n",
+            names.vxlan(),
+            names.namespace()
         )
     }
 
     /// For `ip` in the namespace.
     pub fn inner_links(&self) -> String {
         let Self { mtu, address, prefix_len, .. } = self;
-        let (vxlan, mac) = (self.names.vxlan(), mac(*address));
+        let mac = mac(*address);
         format!(
             "link set dev lo up\n\
              link add name {BRIDGE} mtu {mtu} address {mac} type bridge\n\
              address add {address}/{prefix_len} dev {BRIDGE}\n\
              link set dev patch master {BRIDGE} up\n\
-             link set dev {vxlan} master {BRIDGE} up\n\
              link set dev {BRIDGE} up\n"
         )
     }
@@ -131,9 +151,18 @@ impl Plan {
     }
 
     /// For `nft` in the namespace. Every node has every virtual address, and answers only its own containers for it.
-    pub fn arp_filter(&self) -> String {
+    ///
+    /// Any process of the host can send a broadcast through an engine's bridge, but only with an address of the host.
+    pub fn bridge_filter(&self) -> String {
         let rule = format!("iifname \"{}\" arp daddr ip != {} drop", self.names.vxlan(), self.address);
-        table("bridge skep", &[Chain { name: "input", hook: "filter hook input priority 0", rules: vec![rule] }])
+        let subnet = ipnet::Ipv4Net::new(self.address, self.prefix_len).unwrap_or_default().trunc();
+        let foreign = format!("iifname \"patch\" ether daddr & {GROUP_BIT} == {GROUP_BIT} ip saddr != {subnet} drop");
+        let rules = Vec::from_iter(self.is_encrypted.then_some(foreign));
+        let chains = [
+            Chain { name: "input", hook: "filter hook input priority 0", rules: vec![rule] },
+            Chain { name: "prerouting", hook: "filter hook prerouting priority 0", rules },
+        ];
+        table("bridge skep", &chains)
     }
 
     /// For `nft` in the namespace. The source is rewritten so that answers come back through here, also from a backend on
@@ -222,9 +251,14 @@ pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String 
     let name = guard_table(node);
     let matches = |ids: &dyn Display| format!("udp dport {VXLAN_PORT} @th,96,24 {ids}");
     let (mut ids, mut accepts, mut transits) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut output = Vec::new();
     for plan in plans {
         ids.insert(plan.vxlan_id);
-        if !plan.peers.is_empty() {
+        if plan.is_encrypted && plan.has_engine {
+            // A socket that is bound to a link needs no route. The engine names the links of containers `veth*`.
+            output = Vec::from([BRIDGE_PREFIX, PATCH_PREFIX].map(|prefix| format!("oifname \"{prefix}*\" drop")));
+            output.push("oifname \"veth*\" meta skuid != 0 ip daddr 224.0.0.0/3 drop".to_owned());
+        } else if !plan.is_encrypted && !plan.peers.is_empty() {
             let family = if plan.source.is_ipv4() { "ip" } else { "ip6" };
             let (id, peers) = (matches(&plan.vxlan_id), set(&plan.peers));
             accepts.push(format!("{id} {family} saddr {peers} accept"));
@@ -245,8 +279,18 @@ pub fn guard<'a>(node: NodeId, plans: impl Iterator<Item = &'a Plan>) -> String 
     let chains = [
         Chain { name: "input", hook: "filter hook input priority -10", rules: input },
         Chain { name: "forward", hook: "filter hook forward priority -10", rules: forward },
+        Chain { name: "output", hook: "filter hook output priority -10", rules: output },
     ];
     table(&name, &chains)
+}
+
+/// For `nft` in the tunnel's namespace, where a source address proves the node. A peer may share only some of the networks.
+pub fn tunnel_guard<'a>(plans: impl Iterator<Item = &'a Plan>) -> String {
+    let shared = plans.filter(|plan| plan.is_encrypted && !plan.peers.is_empty());
+    let accept = |plan: &Plan| format!("@th,96,24 {} ip saddr {} accept", plan.vxlan_id, set(&plan.peers));
+    let rules = shared.map(accept).chain(["counter drop".to_owned()]);
+    let rules = rules.map(|rule| format!("udp dport {TUNNEL_VXLAN_PORT} {rule}")).collect();
+    table(TUNNEL_TABLE, &[Chain { name: "input", hook: "filter hook input priority 0", rules }])
 }
 
 pub struct Chain {
@@ -300,6 +344,12 @@ pub const NAMESPACE_SYSCTLS: [(&str, &str); 6] = [
     ("bridge/bridge-nf-call-iptables", "0"),
 ];
 const VXLAN_PORT: u16 = 4789;
+/// The proxy reaches published ports in the tunnel too, and must never be sent to this one. Nobody can publish it anyway on a
+/// node whose WireGuard has the default port.
+pub const TUNNEL_VXLAN_PORT: u16 = tunnel::DEFAULT_PORT;
+pub const TUNNEL_TABLE: &str = "ip skep";
+/// Set in the MAC address of a broadcast or multicast.
+const GROUP_BIT: &str = "01:00:00:00:00:00";
 /// The default MTU assumes no more, because other nodes may lack this node's jumbo frames.
 const ETHERNET_MTU: u32 = 1500;
 /// The outer IP, UDP and VXLAN headers, and the inner Ethernet header.

@@ -24,6 +24,9 @@ use crate::worker::linux::programs::find;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Link {
+    pub ifindex: u32,
+    /// The index of its other end, if that is in another namespace.
+    pub link_index: u32,
     pub ifname: String,
     pub ifalias: String,
     pub master: String,

@@ -36,6 +36,8 @@ fn overlay() -> Overlay {
         subnet: [10, 0, 1, 0].into(),
         prefix_len: 24,
         vxlan_id: 4097,
+        encryption: Default::default(),
+        tunnel_mtu: None,
         mtu: None,
         internal: false,
         nodes: vec![node(1), node(2)],
@@ -82,8 +84,8 @@ fn containers_send_no_more_than_the_link_carries_whatever_the_network_sets() {
 
 #[test]
 fn packets_leave_from_the_advertised_address_if_the_host_has_it() {
-    assert!(plan(&overlay()).host_links().contains("id 4097 local 192.0.2.1 dstport"));
-    assert!(plan_on(&overlay(), "172.16.0.5", 1500).host_links().contains("id 4097 dstport"));
+    assert!(plan(&overlay()).vxlan_link().contains("id 4097 local 192.0.2.1 dstport"));
+    assert!(plan_on(&overlay(), "172.16.0.5", 1500).vxlan_link().contains("id 4097 dstport"));
 }
 
 #[test]
@@ -97,6 +99,20 @@ fn each_vxlan_id_is_accepted_only_from_the_nodes_of_its_network() {
     let between_peers = "@th,96,24 4097 ip saddr { 192.0.2.2 } ip daddr { 192.0.2.2 } accept";
     assert_eq!(rules[4..], [drop, drop, between_peers, drop]);
     assert!(guard(NODE, [].iter()).lines().last().unwrap().starts_with("delete table inet skep-"));
+}
+
+#[test]
+fn an_encrypted_overlay_knows_no_address_outside_the_tunnel() {
+    use crate::base::types::workload::tunnel::{Encryption, address};
+    let with = |encryption| plan(&Overlay { encryption, tunnel_mtu: Some(1320), ..overlay() });
+    let (prepared, encrypted) = (with(Encryption::Preparing), with(Encryption::On));
+    assert_eq!([prepared.container_mtu, encrypted.container_mtu], [1270; 2]);
+    assert_eq!(prepared.vxlan_link(), plan(&overlay()).vxlan_link());
+    let peers = encrypted.peer_changes(&Default::default());
+    assert!(peers.ends_with(&format!("dst {}\n", address(NodeId(2)))), "{peers}");
+    assert!(!(peers + &encrypted.vxlan_link() + &guard(NODE, [&encrypted].into_iter())).contains("192.0.2."));
+    let accept = format!("4097 ip saddr {{ {} }} accept", address(NodeId(2)));
+    assert!(super::plan::tunnel_guard([&encrypted].into_iter()).contains(&accept));
 }
 
 #[test]

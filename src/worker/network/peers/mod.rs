@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 mod machine;
@@ -27,7 +26,10 @@ pub struct Silence {
 pub enum Path {
     /// With the name of the network.
     Overlay(String),
+    EncryptedOverlay(String),
     TaskPorts,
+    /// Its published ports inside the tunnel.
+    Tunnel,
     /// The node's own address, which is where its processes are.
     Host,
 }
@@ -39,16 +41,12 @@ pub struct Report {
     silences: BTreeSet<Silence>,
 }
 
-impl Silence {
-    pub fn on_task_ports(host: IpAddr) -> Self {
-        Self { host: host.to_string(), path: Path::TaskPorts }
-    }
-}
-
 impl std::fmt::Display for Path {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Overlay(name) => write!(f, "on the network {} (4789/udp)", name.escape_debug()),
+            Self::EncryptedOverlay(name) => write!(f, "on the network {} in the tunnel", name.escape_debug()),
+            Self::Tunnel => f.write_str("to the proxy in the tunnel"),
             Self::TaskPorts => f.write_str("on its task ports"),
             Self::Host => f.write_str("to ICMP"),
         }

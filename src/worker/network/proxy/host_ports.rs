@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use socket2::Socket;
 
+use super::dialer::Dialer;
 use super::run::{Handle, Meters, Target};
 use super::{CLOSE_PATIENCE, CLOSE_POLL, SHARE_PATIENCE, listener, name};
 use crate::base::sys::error::describe;
@@ -61,7 +62,7 @@ impl HostPorts {
     fn bind(&mut self, binding: &Binding) -> io::Result<Socket> {
         if self.thread.is_none() {
             let budget = Budget::of((allow_open_files(0) / DESCRIPTOR_DIVISOR).try_into().unwrap_or(usize::MAX));
-            self.thread = Some(Handle::start(Meters::default(), &budget, SHARE_PATIENCE)?);
+            self.thread = Some(Handle::start(Meters::default(), &budget, SHARE_PATIENCE, &Dialer::default())?);
         }
         listener::bind(binding.protocol, (binding.ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), binding.port).into())
     }

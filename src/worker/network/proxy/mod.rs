@@ -8,6 +8,8 @@
 //! Each service has a share of the connections and of the flows, so a service that hangs holds up no other. The tasks
 //! of a node that does not answer are left out (`probes`), unless that leaves none.
 //!
+//! While the swarm encrypts its traffic, the hop to another node leads through the tunnel, to that node's `inlet`.
+//!
 //! Not here: which tasks a route has (the managers), and the wait before a task is stopped (`task`).
 
 use std::collections::btree_map::Entry;
@@ -24,17 +26,23 @@ use socket2::Socket;
 
 use crate::base::sys::error::describe;
 use crate::base::sys::time::monotonic;
-use crate::base::types::ObjectId;
 use crate::base::types::object::Protocol;
 use crate::base::types::workload::addresses::is_relative;
+use crate::base::types::workload::tunnel::{self, Encryption};
 use crate::base::types::workload::{Backend, ProxyCounts, Route};
+use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Exposure;
 use crate::worker::executor::container::protocol_name;
 use crate::worker::linux::budget::{self, Budget, Claim};
+use crate::worker::network::overlay::TUNNEL_VXLAN_PORT;
+use crate::worker::network::overlay::names::tunnel_path;
+use crate::worker::network::peers::{self, Silence};
 
 mod balancer;
+mod dialer;
 mod header;
 pub mod host_ports;
+mod inlet;
 mod listener;
 mod overload;
 mod pktinfo;
@@ -47,6 +55,8 @@ mod tcp;
 mod tests;
 mod udp;
 
+use dialer::Dialer;
+use inlet::{Backends, Inlet};
 use overload::Overloads;
 use resolver::Resolver;
 use run::{Handle, Meters, Target};
@@ -74,6 +84,7 @@ pub struct Proxy {
     meters: Meters,
     /// Started with the first port.
     thread: Option<Handle>,
+    inlet: Inlet,
 }
 
 /// What is kept in the file.
@@ -84,9 +95,21 @@ struct State {
     routes: Vec<Route>,
     #[serde(default)]
     exposure: Exposure,
+    #[serde(default)]
+    node: NodeId,
 }
 
 impl State {
+    /// `None` without routes.
+    fn encryption(&self) -> Option<Encryption> {
+        self.routes.iter().map(|route| route.encryption).max()
+    }
+
+    /// It leads into the tunnel if the routes have at least that encryption.
+    fn dialer(&self, least: Encryption) -> Dialer {
+        Dialer { tunnel: (self.encryption() >= Some(least)).then(|| tunnel_path(self.node)) }
+    }
+
     fn load(path: &Path) -> Option<Self> {
         serde_json::from_slice::<Self>(&fs::read(path).ok()?).ok().filter(|state| state.version == VERSION)
     }
@@ -103,6 +126,7 @@ impl Proxy {
                 listen_ip: Ipv4Addr::UNSPECIFIED.into(),
                 routes: Vec::new(),
                 exposure: Exposure::default(),
+                node: NodeId::default(),
             },
             is_saved: true,
             has_save_failed: false,
@@ -116,6 +140,7 @@ impl Proxy {
             resolver: Resolver::new(Arc::new(wake)),
             meters: Meters::default(),
             thread: None,
+            inlet: Inlet::default(),
         }
     }
 
@@ -130,6 +155,11 @@ impl Proxy {
         }
         self.state = state;
         self.apply();
+    }
+
+    /// To be called before [`Self::publish`].
+    pub const fn set_node(&mut self, node: NodeId) {
+        self.state.node = node;
     }
 
     /// Moves the ports that are served to the addresses of a daemon that has just started.
@@ -151,10 +181,19 @@ impl Proxy {
             return;
         }
         let has_same_ports = routes.iter().map(port).eq(self.state.routes.iter().map(port));
+        let before = self.state.encryption();
         (self.state.listen_ip, self.state.routes, self.is_saved) = (listen_ip, routes, false);
+        let now = self.state.encryption();
+        if (before == Some(Encryption::On)) != (now == Some(Encryption::On)) {
+            // Open connections would go on in the clear, or hang once the tunnel is gone.
+            self.finish_thread();
+        }
+        if now <= Some(Encryption::Off) {
+            self.inlet.close();
+        }
         self.apply();
         // Backends change in bursts, and are saved by `maintain`.
-        if !has_same_ports {
+        if !has_same_ports || before != now {
             self.save();
         }
     }
@@ -180,7 +219,8 @@ impl Proxy {
             warn!("port {} has turned away {count} clients: {OVERLOADED}", name(*port));
         }
         let has_errors = !self.errors.is_empty() || !refusals.is_empty();
-        if self.resolver.refresh(&self.state.routes) || has_errors || self.thread.is_none() {
+        let is_inlet_outdated = self.inlet.is_outdated(&self.state.dialer(Encryption::Preparing));
+        if self.resolver.refresh(&self.state.routes) || has_errors || self.thread.is_none() || is_inlet_outdated {
             self.apply();
         }
         if !self.is_saved {
@@ -194,9 +234,13 @@ impl Proxy {
         if !self.is_saved {
             self.save();
         }
-        if let Some(thread) = self.thread.take() {
-            thread.finish(FINISH_PATIENCE);
-        }
+        self.inlet.close();
+        self.finish_thread();
+    }
+
+    /// How this shim and the next one send traffic to other nodes. `None` without routes.
+    pub fn encryption(&self) -> Option<Encryption> {
+        self.state.encryption().map(|encryption| if self.has_save_failed { Encryption::Off } else { encryption })
     }
 
     pub fn has_routes(&self) -> bool {
@@ -220,8 +264,15 @@ impl Proxy {
     }
 
     /// The hosts of tasks that do not answer.
-    pub fn unreachable(&self) -> BTreeSet<IpAddr> {
-        self.meters.unreachable().clone()
+    pub fn silences(&self) -> BTreeSet<Silence> {
+        let silence = |ip: &IpAddr| {
+            let mut backends = self.state.routes.iter().flat_map(|route| &route.backends);
+            match backends.find(|backend| *ip == tunnel::address(backend.node)) {
+                Some(backend) => Silence { host: backend.host.clone(), path: peers::Path::Tunnel },
+                None => Silence { host: ip.to_string(), path: peers::Path::TaskPorts },
+            }
+        };
+        self.meters.unreachable().iter().map(silence).collect()
     }
 
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -236,6 +287,9 @@ impl Proxy {
         for (port, ip) in self.state.routes.iter().flat_map(|route| ips.iter().map(|ip| (port(route), *ip))) {
             match self.state.exposure.daemon_flag((ip, port.1).into()).filter(|_| port.0 == Protocol::Tcp) {
                 Some(flag) => drop(self.errors.insert(name(port), format!("it is the port of the node's {flag}"))),
+                None if port == RESERVED_PORT && self.state.encryption() > Some(Encryption::Off) => {
+                    self.errors.insert(name(port), "it is reserved while traffic is encrypted".to_owned());
+                }
                 None => drop(wanted.insert((port, ip))),
             }
         }
@@ -295,18 +349,56 @@ impl Proxy {
         (!is_refused).then_some(SocketAddr::new(ip, backend.port))
     }
 
+    /// For encrypted traffic. A node's own address may be that of a NAT, which is reached only in the clear.
+    fn split_backends(&self, route: &Route) -> Backends {
+        let backends = route.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
+        let (local, remote): (Vec<_>, Vec<_>) = backends.partition(|backend| backend.node == self.state.node);
+        let stated = local.first().and_then(|backend| self.resolver.get(&backend.host));
+        let own = stated.into_iter().chain([self.state.listen_ip]).find(|ip| probes::is_local(*ip));
+        let own = own.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        Backends {
+            service: route.service,
+            local: local.iter().map(|backend| SocketAddr::new(own, backend.port)).collect(),
+            // An inlet is listed once for each of its tasks, so that all tasks get equal shares.
+            remote: remote.iter().map(|backend| (tunnel::address(backend.node), route.published_port).into()).collect(),
+        }
+    }
+
+    fn backends(&self, route: &Route) -> Vec<SocketAddr> {
+        if route.encryption == Encryption::On {
+            let Backends { local, remote, .. } = self.split_backends(route);
+            return [local, remote].concat();
+        }
+        let backends = route.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
+        backends.filter_map(|backend| self.address_of(backend)).collect()
+    }
+
     fn start_thread(&mut self) -> io::Result<()> {
         if self.thread.is_none() {
-            self.thread = Some(Handle::start(self.meters.clone(), &self.budget, self.patience)?);
+            let dialer = self.state.dialer(Encryption::On);
+            self.thread = Some(Handle::start(self.meters.clone(), &self.budget, self.patience, &dialer)?);
         }
         Ok(())
     }
 
-    fn send_table(&self) {
+    fn finish_thread(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            thread.finish(FINISH_PATIENCE);
+        }
+    }
+
+    fn serve_inlet(&mut self) {
+        let routes = self.state.routes.iter().filter(|it| it.encryption > Encryption::Off && port(it) != RESERVED_PORT);
+        let ports = routes.map(|route| (port(route), self.split_backends(route))).collect();
+        if let Err(error) = self.inlet.serve(&self.state.dialer(Encryption::Preparing), &self.budget, ports) {
+            warn!("cannot take published ports' connections from the tunnel, and will retry: {error}");
+        }
+    }
+
+    fn send_table(&mut self) {
+        self.serve_inlet();
         let Some(thread) = &self.thread else { return };
         let target = |route: &Route| {
-            let backends = route.backends.iter().filter(|backend| !self.excluded.contains(&backend.task));
-            let backends = backends.filter_map(|backend| self.address_of(backend));
             let sockets = Some(self.sockets_of(port(route))).filter(|sockets| !sockets.is_empty())?;
             Some((
                 port(route),
@@ -314,7 +406,7 @@ impl Proxy {
                     sockets,
                     service: route.service,
                     proxy_protocol: route.proxy_protocol,
-                    backends: backends.collect(),
+                    backends: self.backends(route),
                 },
             ))
         };
@@ -353,6 +445,8 @@ fn name((protocol, number): Port) -> String {
 }
 
 const VERSION: u32 = 1;
+/// In the tunnel it takes the packets of encrypted overlays.
+const RESERVED_PORT: Port = (Protocol::Udp, TUNNEL_VXLAN_PORT);
 const OVERLOADED: &str =
     "the service has its share of the node's connections; check that its tasks answer and close them";
 const SHARE_PATIENCE: Duration = Duration::from_secs(5);

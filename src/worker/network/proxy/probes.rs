@@ -14,6 +14,7 @@ use mio::{Interest, Registry};
 use socket2::{Domain, Socket, Type};
 
 use super::Port;
+use super::dialer::Dialer;
 use super::run::Source;
 use super::tcp::Balancers;
 use crate::base::sys::time::Instant;
@@ -24,6 +25,7 @@ use crate::worker::network::peers::{Reachability, TICK};
 #[derive(Debug)]
 pub struct Probes {
     registry: Registry,
+    dialer: Dialer,
     descriptors: Pool,
     peers: Reachability<IpAddr>,
     hosts: BTreeMap<IpAddr, Host>,
@@ -55,8 +57,9 @@ struct Attempt {
 }
 
 impl Probes {
-    pub fn new(registry: Registry, descriptors: Pool) -> Self {
+    pub fn new(registry: Registry, descriptors: Pool, dialer: Dialer) -> Self {
         Self {
+            dialer,
             registry,
             descriptors,
             peers: Reachability::default(),
@@ -76,7 +79,7 @@ impl Probes {
             for backend in balancer.all() {
                 let host = self.hosts.entry(backend.ip()).or_insert_with_key(|ip| match before.get(ip) {
                     Some(known) => Host { is_local: known.is_local, probes: known.probes, ..Host::default() },
-                    None => Host { is_local: is_local(*ip), ..Host::default() },
+                    None => Host { is_local: self.dialer.tunnel_to(*ip).is_none() && is_local(*ip), ..Host::default() },
                 });
                 host.published.insert(*port);
                 host.ports.push(backend.port());
@@ -130,7 +133,7 @@ impl Probes {
         host.probes += 1;
         let address = SocketAddr::new(ip, host.ports[host.probes % host.ports.len()]);
         // This node's lack of descriptors says nothing against the peer.
-        let Some((claim, socket)) = self.descriptors.claim(1).zip(open(address).ok()) else {
+        let Some((claim, socket)) = self.descriptors.claim(1).zip(open(&self.dialer, address).ok()) else {
             return self.peers.on_answer(&ip);
         };
         if socket.connect(&address.into()).is_err_and(|error| error.raw_os_error() != Some(libc::EINPROGRESS)) {
@@ -149,8 +152,8 @@ impl Probes {
 
 /// Without quick acknowledgements Linux holds back the last packet of the handshake for 200 ms. Closing the socket before
 /// that sends a reset in its place. HAProxy's checks work this way.
-fn open(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+fn open(dialer: &Dialer, address: SocketAddr) -> io::Result<Socket> {
+    let socket = dialer.socket(address, Type::STREAM)?;
     socket.set_tcp_quickack(false)?;
     socket.set_linger(Some(Duration::ZERO))?;
     Ok(socket)
@@ -161,7 +164,7 @@ fn is_refusal(error: &io::Error) -> bool {
 }
 
 /// The kernel reaches one of its own addresses from that address. Nothing is sent.
-fn is_local(ip: IpAddr) -> bool {
+pub fn is_local(ip: IpAddr) -> bool {
     let source = || {
         let address = SocketAddr::new(ip, 9);
         let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
@@ -188,7 +191,10 @@ mod tests {
         let is_unseen = || {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = listener.local_addr().unwrap();
-            open(address).unwrap().connect_timeout(&address.into(), Duration::from_secs(30)).unwrap();
+            open(&Dialer::default(), address)
+                .unwrap()
+                .connect_timeout(&address.into(), Duration::from_secs(30))
+                .unwrap();
             let client = TcpStream::connect(address).unwrap();
             listener.accept().unwrap().1 == client.local_addr().unwrap()
         };

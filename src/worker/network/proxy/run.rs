@@ -13,6 +13,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use socket2::Socket;
 
 use super::Port;
+use super::dialer::Dialer;
 use super::probes::Probes;
 use super::tcp::{Balancers, Connections};
 use super::udp::Flows;
@@ -73,8 +74,8 @@ pub struct Handle {
 
 enum Order {
     Serve(BTreeMap<Port, Target>),
-    /// Accept no more, and end with the last connection.
-    Finish,
+    /// Accept no more, and end with the last connection or at this time.
+    Finish(Instant),
 }
 
 /// What a token stands for.
@@ -90,7 +91,7 @@ pub enum Source {
 }
 
 impl Handle {
-    pub fn start(meters: Meters, budget: &Budget, patience: Duration) -> io::Result<Self> {
+    pub fn start(meters: Meters, budget: &Budget, patience: Duration, dialer: &Dialer) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), Source::Inbox.token())?;
         let inbox = Latest::default();
@@ -99,13 +100,19 @@ impl Handle {
             inbox: inbox.clone(),
             listeners: BTreeMap::new(),
             balancers: Balancers::new(),
-            connections: Connections::new(poll.registry().try_clone()?, meters.clone(), budget, patience),
-            flows: Flows::new(poll.registry().try_clone()?, meters.clone(), budget.flows),
-            probes: Probes::new(poll.registry().try_clone()?, budget.descriptors.clone()),
+            connections: Connections::new(
+                poll.registry().try_clone()?,
+                meters.clone(),
+                budget,
+                patience,
+                dialer.clone(),
+            ),
+            flows: Flows::new(poll.registry().try_clone()?, meters.clone(), budget.flows, dialer.clone()),
+            probes: Probes::new(poll.registry().try_clone()?, budget.descriptors.clone(), dialer.clone()),
             ready: BTreeSet::new(),
             stalled: BTreeSet::new(),
             resume_at: Instant::default(),
-            is_finishing: false,
+            finish_at: None,
             meters,
             poll,
         };
@@ -116,10 +123,10 @@ impl Handle {
         self.order(Order::Serve(table));
     }
 
-    /// Waits for the open connections to end, at most for `patience`.
+    /// Waits for the open connections to end, and closes those that are left after `patience`.
     pub fn finish(self, patience: Duration) {
-        self.order(Order::Finish);
-        self.thread.join(patience);
+        self.order(Order::Finish(monotonic() + patience));
+        self.thread.join(2 * patience);
     }
 
     fn order(&self, order: Order) {
@@ -187,14 +194,14 @@ struct Server {
     /// Listeners whose clients wait in the backlog until `resume_at`, for lack of room or descriptors.
     stalled: BTreeSet<Source>,
     resume_at: Instant,
-    is_finishing: bool,
+    finish_at: Option<Instant>,
     meters: Meters,
 }
 
 impl Server {
     fn run(mut self) {
         let mut events = Events::with_capacity(1024);
-        while !self.is_finishing || self.connections.count() > 0 {
+        while self.finish_at.is_none_or(|time| self.connections.count() > 0 && monotonic() < time) {
             let timeout = self.deadline().map(|deadline| deadline.since(monotonic()));
             if let Err(error) = self.poll.poll(&mut events, timeout) {
                 assert!(error.kind() == io::ErrorKind::Interrupted, "the proxy cannot wait for its sockets: {error}");
@@ -221,15 +228,15 @@ impl Server {
         let ready = (!self.ready.is_empty()).then(Instant::default);
         let stalled = (!self.stalled.is_empty()).then_some(self.resume_at);
         let parts = [self.connections.deadline(), self.flows.deadline(), self.probes.deadline()];
-        [ready, stalled].into_iter().chain(parts).flatten().min()
+        [ready, stalled, self.finish_at].into_iter().chain(parts).flatten().min()
     }
 
     fn on_event(&mut self, event: &Event, now: Instant) {
         match Source::of(event.token()) {
             Source::Inbox => match self.inbox.take() {
                 Some(Order::Serve(table)) => self.serve(table),
-                Some(Order::Finish) => {
-                    self.is_finishing = true;
+                Some(Order::Finish(time)) => {
+                    self.finish_at = Some(time);
                     self.retain_listeners(|_, _| false);
                 }
                 None => {}

@@ -10,9 +10,10 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry};
 use rustc_hash::FxHashMap;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use socket2::{SockRef, Socket, TcpKeepalive};
+use socket2::{SockRef, Socket, TcpKeepalive, Type};
 
 use super::balancer::Balancer;
+use super::dialer::Dialer;
 use super::relay::{Buffers, Relay};
 use super::run::{Meters, Source};
 use super::{Port, header};
@@ -26,6 +27,7 @@ pub type Balancers = BTreeMap<Port, Balancer>;
 #[derive(Debug)]
 pub struct Connections {
     registry: Registry,
+    dialer: Dialer,
     connections: FxHashMap<usize, Connection>,
     next_id: usize,
     /// When each [`Search`] goes on.
@@ -70,9 +72,10 @@ struct Search {
 }
 
 impl Connections {
-    pub fn new(registry: Registry, meters: Meters, budget: &Budget, patience: Duration) -> Self {
+    pub fn new(registry: Registry, meters: Meters, budget: &Budget, patience: Duration, dialer: Dialer) -> Self {
         Self {
             registry,
+            dialer,
             connections: FxHashMap::default(),
             next_id: 0,
             timers: BTreeSet::new(),
@@ -260,7 +263,7 @@ impl Connections {
         };
         *stream = None;
         while let Some(backend) = next {
-            *stream = connect(backend, id, &self.registry).ok();
+            *stream = connect(&self.dialer, backend, id, &self.registry).ok();
             if stream.is_some() {
                 break;
             }
@@ -307,9 +310,14 @@ impl Connections {
     }
 }
 
-fn connect(backend: SocketAddr, id: usize, registry: &Registry) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(backend)?;
-    configure(&SockRef::from(&stream))?;
+fn connect(dialer: &Dialer, backend: SocketAddr, id: usize, registry: &Registry) -> io::Result<TcpStream> {
+    let socket = dialer.socket(backend, Type::STREAM)?;
+    configure(&socket)?;
+    match socket.connect(&backend.into()) {
+        Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
+        _ => {}
+    }
+    let mut stream = TcpStream::from_std(socket.into());
     registry.register(&mut stream, Source::Backend(id).token(), Interest::READABLE | Interest::WRITABLE)?;
     Ok(stream)
 }

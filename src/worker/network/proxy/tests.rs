@@ -78,7 +78,7 @@ fn route(protocol: Protocol, published_port: u16, backends: &[SocketAddr]) -> Ro
         port: to.port(),
     };
     let (service, backends) = (ObjectId(published_port.into()), backends.iter().map(backend).collect());
-    Route { service, protocol, published_port, proxy_protocol: None, backends }
+    Route { service, protocol, published_port, proxy_protocol: None, backends, encryption: Encryption::Off }
 }
 
 fn read_all(stream: &mut TcpStream) -> Vec<u8> {
@@ -277,8 +277,14 @@ fn a_host_name_is_resolved_in_the_background() {
     let (sender, woken) = crossbeam_channel::bounded(1);
     let mut resolver = Resolver::new(Arc::new(move || sender.send(()).unwrap()));
     let backends = vec![Backend { task: ObjectId(1), node: NodeId(1), host: "localhost".to_owned(), port: 1 }];
-    let routes =
-        [Route { service: ObjectId(1), protocol: Protocol::Tcp, published_port: 1, proxy_protocol: None, backends }];
+    let routes = [Route {
+        service: ObjectId(1),
+        protocol: Protocol::Tcp,
+        published_port: 1,
+        proxy_protocol: None,
+        backends,
+        encryption: Encryption::Off,
+    }];
     assert!(!resolver.refresh(&routes));
     woken.recv_timeout(PATIENCE).unwrap();
     assert!(resolver.refresh(&routes));

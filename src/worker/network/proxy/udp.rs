@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,9 +11,10 @@ use std::time::Duration;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry};
 use rustc_hash::FxHashMap;
-use socket2::{SockRef, Socket};
+use socket2::{SockRef, Socket, Type};
 
 use super::balancer::Balancer;
+use super::dialer::Dialer;
 use super::pktinfo::{self, Local, Received};
 use super::run::{Meters, Source};
 use super::tcp::AVOID_REFUSED;
@@ -26,6 +27,7 @@ use crate::worker::linux::budget::{Permit, Shares};
 #[derive(Debug)]
 pub struct Flows {
     registry: Registry,
+    dialer: Dialer,
     flows: FxHashMap<usize, Flow>,
     by_client: BTreeMap<Key, usize>,
     next_id: usize,
@@ -59,8 +61,9 @@ struct Flow {
 }
 
 impl Flows {
-    pub fn new(registry: Registry, meters: Meters, capacity: usize) -> Self {
+    pub fn new(registry: Registry, meters: Meters, capacity: usize, dialer: Dialer) -> Self {
         Self {
+            dialer,
             registry,
             flows: FxHashMap::default(),
             by_client: BTreeMap::new(),
@@ -144,9 +147,8 @@ impl Flows {
                 }
             }
         };
-        let any: IpAddr = if backend.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(backend).and_then(|()| socket.set_nonblocking(true)).ok()?;
+        let socket = UdpSocket::from(self.dialer.socket(backend, Type::DGRAM).ok()?);
+        socket.connect(backend).ok()?;
         let id = Source::next_id(&mut self.next_id, |id| self.flows.contains_key(&id));
         self.registry
             .register(&mut SourceFd(&socket.as_raw_fd()), Source::Flow(id).token(), Interest::READABLE)

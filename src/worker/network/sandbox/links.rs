@@ -87,7 +87,11 @@ impl Veth {
         let Self { name, address, .. } = self;
         let (prefix_len, route) = match self.peer {
             Peer::Host { .. } => (32, format!("route add default via {} dev {name} onlink\n", router(*address))),
-            Peer::Overlay { prefix_len, .. } => (prefix_len, String::new()),
+            // Without the link, the overlay's traffic must not take the default route and leave the node in the clear.
+            Peer::Overlay { prefix_len, .. } => {
+                let subnet = ipnet::Ipv4Net::new(*address, prefix_len).unwrap_or_default().trunc();
+                (prefix_len, format!("route replace unreachable {subnet} metric 9999\n"))
+            }
         };
         format!(
             "address add {address}/{prefix_len} broadcast + dev {name}\n\

@@ -37,12 +37,10 @@ fn set_unavailable(machine: &mut Machine, inventory: Option<&[ObjectId]>) {
 
 /// The state that the machine reports by itself. It must ask nothing of its executor.
 fn reported(machine: &mut Machine) -> Option<TaskState> {
-    assert!(
-        machine
-            .decide(at(0), 1)
-            .iter()
-            .all(|effect| matches!(effect, Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_)))
-    );
+    assert!(machine.decide(at(0), 1).iter().all(|effect| matches!(
+        effect,
+        Effect::Publish(_) | Effect::Networks(_) | Effect::Peers(_) | Effect::Tunnel(_)
+    )));
     machine.take_report(Instant::default()).map(|batch| batch.0[0].1.state)
 }
 

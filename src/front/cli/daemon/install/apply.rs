@@ -320,6 +320,8 @@ Or save the output of `skep token show --role worker` on that machine, and run t
     skep install --join {address} --token-file FILE
 If other machines reach this one at another address:
     skep install --advertise ADDRESS
+To encrypt the traffic of tasks between machines, install wireguard-tools on each, and run:
+    skep cluster update --encrypt-traffic
 To use the docker command with this swarm:
     export DOCKER_HOST=unix://{docker_socket}
 "

@@ -4,15 +4,19 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::base::sys::error::describe;
 use crate::base::types::api::Filter;
 use crate::base::types::object::Node;
 use crate::base::types::workload::addresses::AddressCheck;
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::links;
 use crate::manager::constraint::host;
+use crate::manager::encryption;
 use crate::node::PortNotes;
 use crate::transport::client::Client;
+use crate::worker::network::driver::NetworksClient;
 use crate::worker::network::firewall;
+use crate::worker::network::state::TunnelStatus;
 use crate::worker::shim::layout::Layout;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,16 +30,21 @@ pub struct AddressFacts {
     pub subnet_conflicts: Vec<String>,
     /// The nodes whose advertised address was rejected, as (host name, advertised address, address in use).
     pub refused: Vec<(String, String, String)>,
+    /// From this node's shim, if it has a tunnel.
+    pub tunnel: Option<Result<TunnelStatus, String>>,
+    /// On a manager: the other nodes' faults, each with a hint.
+    pub tunnel_faults: Vec<(String, String)>,
 }
 
 impl AddressFacts {
     /// `manager` is the control socket, if a manager answers there. The reads are stale, so no leader is needed.
     pub fn collect(dir: &Path, manager: Option<&Path>, timeout: Duration) -> Self {
-        let notes = PortNotes::read(dir);
+        let (notes, shim) = (PortNotes::read(dir), NetworksClient::new(Layout::of(dir).network()));
         let mut facts = Self {
             absent_ips: notes.absent_ips(),
             notes,
             firewall_error: firewall::error(&Layout::of(dir).network()),
+            tunnel: shim.has_tunnel().then(|| shim.tunnel_status().map_err(|error| describe(&error))),
             ..Self::default()
         };
         let Some(mut client) = manager.and_then(|socket| Client::local(socket, timeout).ok()) else { return facts };
@@ -44,6 +53,8 @@ impl AddressFacts {
         let nodes: Vec<Node> = nodes.into_iter().filter_map(as_node).collect();
         let networks = client.networks(&Filter::default(), true, timeout).unwrap_or_default();
         facts.subnet_conflicts = networks.iter().filter_map(|network| links::conflict(network, nodes.iter())).collect();
+        let own = client.hello().node_id;
+        facts.tunnel_faults = encryption::faults(nodes.iter(), |one, other| one != own && other != own);
         for node in &nodes {
             if let AddressCheck::Refused(stated) = node.description.address_check() {
                 facts.refused.push((node.description.hostname.clone(), stated.to_owned(), host(node).to_owned()));

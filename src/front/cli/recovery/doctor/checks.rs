@@ -9,6 +9,7 @@ use crate::manager::control::{OUTLIVED, even_managers};
 
 mod containers;
 mod ports;
+mod tunnel;
 
 /// The severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +55,7 @@ type Found = (Severity, String, String);
 type Check = fn(&Facts) -> Vec<Found>;
 
 /// Every check, in output order.
-const CHECKS: [(&str, Check); 30] = [
+const CHECKS: [(&str, Check); 31] = [
     ("daemon", daemon),
     ("stopped", stopped),
     ("version", version),
@@ -63,6 +64,7 @@ const CHECKS: [(&str, Check); 30] = [
     ("executor", executor),
     ("engine", containers::engine),
     ("traffic", traffic),
+    ("tunnel", tunnel::tunnel),
     ("ports", ports::published),
     ("task-ports", ports::task_ports),
     ("subnets", ports::subnets),
@@ -224,7 +226,8 @@ fn executor(facts: &Facts) -> Vec<Found> {
 fn traffic(facts: &Facts) -> Vec<Found> {
     let hint = "unless that node is down, open 4789/udp and the task ports (20000-29999, TCP and UDP) between the nodes; \
                 until then, services use their tasks on other nodes";
-    facts.dir.unreachable_peers.iter().flat_map(|silence| warn(silence, hint)).collect()
+    let hint = |silence: &str| if silence.ends_with("in the tunnel") { "see the check `tunnel`" } else { hint };
+    facts.dir.unreachable_peers.iter().flat_map(|silence| warn(silence, hint(silence))).collect()
 }
 
 fn version(facts: &Facts) -> Vec<Found> {

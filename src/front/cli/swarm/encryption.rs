@@ -1,0 +1,166 @@
+//! `skep cluster update --encrypt-traffic`, and the other settings of the tunnels.
+//!
+//! Turning it on or off takes two writes. Between them every node has a tunnel and still takes plain traffic, so the nodes need
+//! not switch at one instant.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::api::Filter;
+use crate::base::types::object::{Node, NodeState};
+use crate::base::types::workload::tunnel::{Encryption, Settings};
+use crate::base::types::workload::wire::{EncryptionChange, WorkloadWrite};
+use crate::base::types::{Code, Kind, Object, Revision};
+use crate::front::cli::common::args::boolean;
+use crate::front::cli::common::context::CommandContext;
+use crate::front::cli::common::escape::clean;
+use crate::front::cli::common::exit::Failure;
+use crate::front::cli::common::output::{tell, warn};
+use crate::manager::encryption::{carries_traffic, faults, lasting_obstacle, refuse_if_any};
+use crate::transport::client::Written;
+
+#[derive(Clone, Debug, Args)]
+#[group(skip)]
+pub struct EncryptionArgs {
+    /// Encrypt all overlays, and published ports between nodes, with WireGuard; `--encrypt-traffic=false` turns this off
+    #[arg(long, value_name = "BOOL", value_parser = boolean(), ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", group = "settings")]
+    encrypt_traffic: Option<bool>,
+    /// Encrypt traffic although some nodes cannot reach each other in the tunnel
+    #[arg(long, requires = "encrypt_traffic")]
+    force: bool,
+    /// Make each node replace its key for encrypted traffic, which pauses that traffic for a few seconds
+    #[arg(long, group = "settings")]
+    rotate_traffic_keys: bool,
+    /// The MTU of the paths between nodes, for encrypted traffic; 1500 leaves it to the nodes' own links
+    #[arg(long, value_name = "N", group = "settings")]
+    path_mtu: Option<u32>,
+}
+
+impl EncryptionArgs {
+    pub const fn is_given(&self) -> bool {
+        self.encrypt_traffic.is_some() || self.rotate_traffic_keys || self.path_mtu.is_some()
+    }
+}
+
+struct Rollout<'a> {
+    context: &'a mut CommandContext,
+    deadline: Instant,
+}
+
+/// Returns the last write, once every node that is up follows it.
+pub fn change(
+    context: &mut CommandContext,
+    args: &EncryptionArgs,
+    if_version: Option<Revision>,
+) -> Result<Written, Failure> {
+    let deadline = monotonic() + if context.is_limited { context.timeout } else { PATIENCE };
+    let mut rollout = Rollout { context, deadline };
+    let before = rollout.settings()?.encryption;
+    let wanted = args.encrypt_traffic.map(|is_on| if is_on { Encryption::On } else { Encryption::Off });
+    let first = wanted.filter(|wanted| *wanted != before).map(|_| Encryption::Preparing);
+    let change =
+        EncryptionChange { encryption: first, rotates_keys: args.rotate_traffic_keys, path_mtu: args.path_mtu };
+    let mut written = rollout.write(change, if_version)?;
+    let to = |encryption| EncryptionChange { encryption: Some(encryption), ..EncryptionChange::default() };
+    match first.and(wanted) {
+        Some(Encryption::On) => {
+            rollout.tell("preparing: the nodes build their tunnels, and lower the MTU of their containers");
+            let switched = rollout.await_preparation(args.force).and_then(|()| rollout.write(to(Encryption::On), None));
+            // If this fails too, the swarm stays prepared, and `skep doctor` says so.
+            written = switched.inspect_err(|_| drop(rollout.write(to(Encryption::Off), None)))?;
+        }
+        Some(_) => {
+            // A node that does not follow must not keep the operator from turning it off.
+            rollout.deadline = rollout.deadline.min(monotonic() + PATIENCE_FOR_OFF);
+            rollout.await_nodes(false).map_or_else(|failure| rollout.warn(&failure.message), drop);
+            return rollout.write(to(Encryption::Off), None);
+        }
+        None => {}
+    }
+    if wanted == Some(Encryption::On) || args.rotate_traffic_keys {
+        let nodes = rollout.await_nodes(false)?;
+        faults(nodes.iter(), |_, _| true).iter().for_each(|(text, hint)| rollout.warn(&format!("{text}; {hint}")));
+    }
+    Ok(written)
+}
+
+impl Rollout<'_> {
+    fn await_preparation(&mut self, is_forced: bool) -> Result<(), Failure> {
+        let faults = faults(self.await_nodes(true)?.iter(), |_, _| true);
+        let Some((text, hint)) = faults.first().filter(|_| !is_forced) else { return Ok(()) };
+        faults.iter().skip(1).take(MAX_WARNINGS).for_each(|(text, hint)| self.warn(&format!("{text}; {hint}")));
+        Err(Failure::refused(Code::FailedPrecondition, text)
+            .with_hint(format!("{hint}; --force encrypts all the same")))
+    }
+
+    /// Waits until the nodes follow the settings. A node that cannot is an error if `needs_all`, and is else passed over.
+    fn await_nodes(&mut self, needs_all: bool) -> Result<Vec<Node>, Failure> {
+        let Settings { encryption, key_generation, .. } = self.settings()?;
+        loop {
+            let nodes = self.nodes()?;
+            let obstacle = |node: &Node| Some((node.description.hostname.clone(), lasting_obstacle(node)?.to_owned()));
+            refuse_if_any(&Vec::from_iter(nodes.iter().filter(|_| needs_all).filter_map(obstacle)))?;
+            let is_awaited = |node: &&Node| {
+                let report = node.description.tunnel_report();
+                // While nothing is encrypted, no node has a key.
+                let has_nothing_to_do = encryption == Encryption::Off && report.end.is_none();
+                let is_able = node.status.state != NodeState::Down && obstacle(node).is_none();
+                is_able && !has_nothing_to_do && report.follows != Some((encryption, key_generation))
+            };
+            let awaited =
+                Vec::from_iter(nodes.iter().filter(is_awaited).map(|node| node.description.hostname.as_str()));
+            if awaited.is_empty() {
+                let passed_over = nodes.iter().filter(|_| encryption == Encryption::On).filter_map(obstacle);
+                passed_over
+                    .take(MAX_WARNINGS)
+                    .for_each(|(node, why)| self.warn(&format!("node {node} has not followed: {why}")));
+                return Ok(nodes);
+            }
+            if monotonic() >= self.deadline {
+                let names = awaited[..awaited.len().min(MAX_WARNINGS)].join(", ");
+                return Err(Failure::refused(
+                    Code::DeadlineExceeded,
+                    format!("these nodes have not followed in time: {names}"),
+                )
+                .with_hint("see `skep doctor` on each, and run the command again"));
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn write(&mut self, change: EncryptionChange, if_version: Option<Revision>) -> Result<Written, Failure> {
+        let write = WorkloadWrite::ChangeEncryption { change, if_version };
+        Ok(self.context.client.write_workload(write, None, self.context.timeout)?)
+    }
+
+    fn settings(&mut self) -> Result<Settings, Failure> {
+        let of = |object| if let Object::Cluster(cluster) = object { Some(Settings::of(&cluster)) } else { None };
+        Ok(self.list(Kind::Cluster)?.into_iter().find_map(of).unwrap_or_default())
+    }
+
+    fn nodes(&mut self) -> Result<Vec<Node>, Failure> {
+        let as_node = |object| if let Object::Node(node) = object { Some(*node) } else { None };
+        Ok(self.list(Kind::Node)?.into_iter().filter_map(as_node).filter(carries_traffic).collect())
+    }
+
+    fn list(&mut self, kind: Kind) -> Result<Vec<Object>, Failure> {
+        Ok(self.context.client.list(kind, &Filter::default(), false, self.context.timeout)?)
+    }
+
+    fn tell(&self, text: &str) {
+        if !self.context.out.json {
+            tell(text);
+        }
+    }
+
+    fn warn(&self, text: &str) {
+        warn(self.context.out.json, &clean(text));
+    }
+}
+
+const PATIENCE: Duration = Duration::from_secs(90);
+const PATIENCE_FOR_OFF: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(250);
+const MAX_WARNINGS: usize = 10;

@@ -1,0 +1,81 @@
+//! What nodes are told of the swarm's tunnels.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::base::types::NodeId;
+use crate::base::types::workload::tunnel::{self, Encryption, Peer, Settings};
+use crate::base::types::workload::wire::Assignment;
+use crate::consensus::store::State;
+use crate::manager::constraint::host;
+use crate::manager::controller::Changed;
+use crate::manager::encryption;
+
+/// What all streams share.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Tunnels {
+    /// `None` while nothing is encrypted.
+    settings: Option<Settings>,
+    peers: BTreeMap<NodeId, Peer>,
+}
+
+/// What one stream has sent.
+#[derive(Debug, Default)]
+pub(super) struct TunnelFeed {
+    sent: Arc<Tunnels>,
+    host: String,
+    /// The node would ignore the records, if it could decode them.
+    is_outdated: bool,
+    is_all_encrypted: bool,
+}
+
+impl Tunnels {
+    pub fn of(state: &State) -> Self {
+        if !encryption::is_wanted(state) {
+            return Self::default();
+        }
+        let peers = state.nodes().filter_map(|node| Some((node.id, encryption::peer(node)?)));
+        Self { settings: Some(encryption::settings(state)), peers: peers.collect() }
+    }
+
+    /// Whether an event may change [`Self::of`].
+    pub fn depend_on(change: Changed<'_>) -> bool {
+        match change {
+            Changed::Cluster => true,
+            Changed::Network { old, new } => old.into_iter().chain(new).any(|network| network.spec.is_encrypted()),
+            Changed::Node { old, new } => old.and_then(encryption::peer) != new.and_then(encryption::peer),
+            Changed::Task { .. } | Changed::Service { .. } | Changed::Claim => false,
+        }
+    }
+}
+
+impl TunnelFeed {
+    /// The records that bring the node up to date. They must precede all routes and overlays.
+    pub fn records(&mut self, state: &State, receiver: NodeId, now: &Arc<Tunnels>) -> Vec<Assignment> {
+        self.is_all_encrypted = now.settings.is_some_and(|it| it.encryption == Encryption::On);
+        if now.settings.is_none() && self.sent.settings.is_none() {
+            return Vec::new();
+        }
+        let node = state.node(receiver);
+        self.is_outdated = node.and_then(|node| node.description.feature_level()) < Some(tunnel::LEVEL);
+        let host = node.map_or("", host);
+        if self.is_outdated || Arc::ptr_eq(&self.sent, now) && self.host == host {
+            return Vec::new();
+        }
+        let (before, mut records) = (std::mem::replace(&mut self.sent, now.clone()), Vec::new());
+        if before.settings != now.settings || self.host != host {
+            host.clone_into(&mut self.host);
+            records.push(Assignment::Tunnel { settings: now.settings, host: host.to_owned() });
+        }
+        let gone = before.peers.keys().filter(|node| !now.peers.contains_key(node));
+        let changed = now.peers.iter().filter(|(node, peer)| before.peers.get(node) != Some(peer));
+        let nodes = gone.chain(changed.map(|(node, _)| node));
+        records.extend(nodes.map(|node| Assignment::TunnelPeer { node: *node, peer: now.peers.get(node).cloned() }));
+        records
+    }
+
+    /// Whether the node must not learn of something, because it would send that traffic in the clear.
+    pub const fn withholds(&self, is_encrypted: bool) -> bool {
+        self.is_outdated && (is_encrypted || self.is_all_encrypted)
+    }
+}

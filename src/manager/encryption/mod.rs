@@ -1,0 +1,166 @@
+//! The managers' part in encrypted traffic: which tasks need a tunnel, which nodes can have one, and the swarm's setting.
+//!
+//! The setting goes from `Off` to `On` through `Preparing`, and only when every node has said that it is prepared.
+//!
+//! Not here: the tunnel itself (`worker::network::tunnel`), and what nodes are told (`dispatcher`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::base::types::object::{MembershipState, Node, NodeState, PublishMode, Service, ServiceSpec, TaskSpec};
+use crate::base::types::workload::addresses::AddressCheck;
+use crate::base::types::workload::capabilities::ExecutorState;
+use crate::base::types::workload::network::HOST_NETWORK_ID;
+use crate::base::types::workload::tunnel::{self, Encryption, PATH_MTUS, Peer, Report, Settings};
+use crate::base::types::workload::wire::EncryptionChange;
+use crate::base::types::workload::{DOCKER_EXECUTOR, PROCESS_EXECUTOR};
+use crate::base::types::{Code, NodeId, Selector, Status};
+use crate::consensus::store::State;
+use crate::manager::allocator::networks;
+use crate::manager::constraint::host;
+use crate::manager::settings;
+
+pub fn settings(state: &State) -> Settings {
+    state.cluster().map(Settings::of).unwrap_or_default()
+}
+
+/// Whether nodes must make keys.
+pub fn is_wanted(state: &State) -> bool {
+    settings(state).encryption > Encryption::Off || networks::all(state).any(|network| network.spec.is_encrypted())
+}
+
+pub fn needs_tunnel(state: &State, task: &TaskSpec, has_ingress_port: bool) -> bool {
+    let overlays = task.networks.iter().filter(|it| it.target != HOST_NETWORK_ID && task.executor() == DOCKER_EXECUTOR);
+    let mut overlays = overlays.filter_map(|it| state.network(it.target)).peekable();
+    (has_ingress_port || overlays.peek().is_some()) && settings(state).encryption == Encryption::On
+        || overlays.any(|network| network.spec.is_encrypted())
+}
+
+/// `None` for a node without a key, and for one that waits for approval.
+pub fn peer(node: &Node) -> Option<Peer> {
+    let end = node.description.tunnel_end().filter(|_| node.spec.membership == MembershipState::Accepted)?;
+    let is_own = |ip: IpAddr| ip.is_loopback() || node.description.link_addresses().any(|it| it.addr() == ip);
+    let is_behind_nat =
+        host(node).parse().is_ok_and(|ip| !is_own(ip)) || node.description.address_check() == AddressCheck::Unconfirmed;
+    Some(Peer { name: node.description.hostname.clone(), host: host(node).to_owned(), is_behind_nat, end })
+}
+
+/// A node that states another's key would take its place among everybody's peers. Its own key is then left out.
+pub fn refuse_copied_key(state: &State, stored: &Node, reported: &mut Node) {
+    let key = |node: &Node| node.description.tunnel_end().map(|end| end.public_key);
+    let Some(new) = key(reported).filter(|new| key(stored).as_ref() != Some(new)) else { return };
+    if let Some(other) = state.nodes().find(|other| key(other).as_ref() == Some(&new)) {
+        let error = Some(format!("node {} has the same key", other.description.hostname));
+        reported.description.state_tunnel(&Report { error, ..Report::default() });
+    }
+}
+
+/// Whether a node has a proxy or containers.
+pub fn carries_traffic(node: &Node) -> bool {
+    let has = |executor| node.description.executor(executor) != ExecutorState::Missing;
+    node.spec.membership == MembershipState::Accepted && (has(PROCESS_EXECUTOR) || has(DOCKER_EXECUTOR))
+}
+
+/// Why waiting would not make a node follow.
+pub fn lasting_obstacle(node: &Node) -> Option<&str> {
+    let obstacle = node.description.tunnel_obstacle().filter(|why| *why != tunnel::NO_KEY);
+    (node.status.state == NodeState::Down).then_some("it is down").or(obstacle)
+}
+
+pub fn changed_settings(state: &State, change: &EncryptionChange) -> Result<Settings, Status> {
+    check_level(state, "encrypting traffic")?;
+    let mut settings = settings(state);
+    let wanted = change.encryption.unwrap_or(settings.encryption);
+    if wanted > settings.encryption {
+        let obstacle = |node: &Node| {
+            let is_prepared = node.description.tunnel_report().follows.is_some_and(|it| it.0 > Encryption::Off);
+            let unprepared = (wanted == Encryption::On && !is_prepared).then_some("it has not prepared yet");
+            Some((node.description.hostname.clone(), lasting_obstacle(node).or(unprepared)?.to_owned()))
+        };
+        refuse_if_any(&Vec::from_iter(state.nodes().filter(|node| carries_traffic(node)).filter_map(obstacle)))?;
+    }
+    settings.encryption = wanted;
+    settings.key_generation += u64::from(change.rotates_keys);
+    if let Some(mtu) = change.path_mtu {
+        if !PATH_MTUS.contains(&mtu) {
+            let message = format!("--path-mtu must be from {} to {}", PATH_MTUS.start(), PATH_MTUS.end());
+            return Err(Status::new(Code::InvalidArgument, message).with_hint("1500 leaves it to the nodes' links"));
+        }
+        settings.path_mtu = Some(mtu).filter(|mtu| mtu < PATH_MTUS.end());
+    }
+    Ok(settings)
+}
+
+/// Takes the names of the nodes that cannot follow, each with the reason.
+pub fn refuse_if_any(obstacles: &[(String, String)]) -> Result<(), Status> {
+    let named = obstacles.iter().take(NAMED_NODES).map(|(node, why)| format!("node {node} cannot follow: {why}"));
+    let more = obstacles.len().checked_sub(NAMED_NODES).filter(|it| *it > 0).map(|it| format!("nor can {it} more"));
+    match Vec::from_iter(named.chain(more)).join("; ") {
+        message if message.is_empty() => Ok(()),
+        message => Err(Status::new(Code::FailedPrecondition, message)
+            .with_hint("mend each such node, or remove it with `skep node rm`")),
+    }
+}
+
+pub fn check_level(state: &State, what: &str) -> Result<(), Status> {
+    if state.feature_level() >= tunnel::LEVEL {
+        return Ok(());
+    }
+    let status = Status::new(Code::FailedPrecondition, format!("{what} needs this version of skep on every manager"));
+    Err(status.with_hint("upgrade the managers one at a time"))
+}
+
+/// The name of a service of processes leads to its nodes' own addresses, outside the tunnel.
+pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
+    let networks = spec.task.networks.iter().filter(|_| spec.task.executor() == PROCESS_EXECUTOR);
+    let Some(network) = networks.filter_map(|it| state.network(it.target)).find(|it| it.spec.is_encrypted()) else {
+        return Ok(());
+    };
+    let message = format!("network {} is encrypted, and a process uses its node's own network", network.name());
+    Err(Status::new(Code::InvalidArgument, message).with_hint("run it as a container, or leave the network out"))
+}
+
+/// What `service why` says of the tunnels that the service's traffic takes.
+pub fn explain(state: &State, service: &Service) -> Vec<String> {
+    let has_port = settings::ports(&service.spec).iter().any(|port| port.publish_mode == PublishMode::Ingress);
+    let (task, is_all_encrypted) = (&service.spec.task, settings(state).encryption == Encryption::On);
+    let mut texts = Vec::new();
+    if is_all_encrypted
+        && task.executor() == PROCESS_EXECUTOR
+        && task.networks.iter().any(|it| it.target != HOST_NETWORK_ID)
+    {
+        texts.push("containers that use the name of this service reach its processes unencrypted".to_owned());
+    }
+    if !needs_tunnel(state, task, has_port) {
+        return texts;
+    }
+    let wanted = state.tasks(Selector::Service(service.id)).filter(|task| task.is_wanted());
+    let own: BTreeSet<NodeId> = wanted.filter_map(|task| task.node_id).collect();
+    for node in state.nodes().filter(|node| node.status.state != NodeState::Down && carries_traffic(node)) {
+        let is_concerned = own.contains(&node.id) || has_port && is_all_encrypted;
+        let obstacle = node.description.tunnel_obstacle().filter(|_| is_concerned);
+        texts.extend(obstacle.map(|why| format!("node {} cannot encrypt traffic: {why}", node.description.hostname)));
+    }
+    let faults = faults(state.nodes(), |one, other| own.contains(&one) || own.contains(&other));
+    texts.extend(faults.into_iter().map(|(text, hint)| format!("{text}; {hint}")));
+    texts
+}
+
+/// What the nodes that are up have found of each other, with hints. Each pair that `is_wanted` is named once.
+pub fn faults<'a>(
+    nodes: impl Iterator<Item = &'a Node>,
+    is_wanted: impl Fn(NodeId, NodeId) -> bool,
+) -> Vec<(String, String)> {
+    let nodes: BTreeMap<NodeId, &Node> =
+        nodes.filter(|node| node.status.state != NodeState::Down).map(|node| (node.id, node)).collect();
+    let mut found = BTreeMap::new();
+    for (id, node) in &nodes {
+        for (other, fault) in node.description.tunnel_report().faults.into_iter().filter(|it| is_wanted(*id, it.0)) {
+            let Some((own, peer)) = peer(node).zip(nodes.get(&other).and_then(|other| peer(other))) else { continue };
+            found.entry((other.min(*id), other.max(*id))).or_insert_with(|| fault.explain(&own, &peer));
+        }
+    }
+    found.into_values().collect()
+}
+
+const NAMED_NODES: usize = 5;

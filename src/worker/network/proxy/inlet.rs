@@ -1,0 +1,110 @@
+//! Takes the connections that other nodes' proxies send through the tunnel, and passes them to this node's tasks.
+//!
+//! The tunnel's namespace has no link to the host, so a second proxy thread listens there, on the published ports that have
+//! a task here. It reaches the tasks as a local client does, which a host firewall allows.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use socket2::Socket;
+
+use super::dialer::{Dialer, within};
+use super::run::{Handle, Meters, Target};
+use super::{FINISH_PATIENCE, Port, SHARE_PATIENCE, listener};
+use crate::base::sys::time::{Instant, monotonic};
+use crate::base::types::ObjectId;
+use crate::worker::linux::budget::{Budget, Claim};
+
+#[derive(Debug, Default)]
+pub struct Inlet {
+    thread: Option<Handle>,
+    /// Of the namespace that the sockets are in.
+    inode: u64,
+    listeners: BTreeMap<Port, Listener>,
+    has_failed: bool,
+}
+
+#[derive(Debug)]
+struct Listener {
+    socket: Arc<Socket>,
+    /// Set when the port has lost its last local task.
+    close_at: Option<Instant>,
+    _claim: Claim,
+}
+
+/// The tasks of a published port.
+pub struct Backends {
+    pub service: ObjectId,
+    pub local: Vec<SocketAddr>,
+    /// The inlets of the other nodes.
+    pub remote: Vec<SocketAddr>,
+}
+
+impl Inlet {
+    /// Whether [`Self::serve`] must be called although nothing has changed.
+    pub fn is_outdated(&self, dialer: &Dialer) -> bool {
+        self.has_failed
+            || inode(dialer) != self.inode
+            || self.listeners.values().any(|listener| listener.close_at.is_some())
+    }
+
+    /// Other nodes learn a moment later that a port's last task has left this node. Until then their clients go on to
+    /// another node.
+    pub fn serve(&mut self, dialer: &Dialer, budget: &Budget, ports: BTreeMap<Port, Backends>) -> io::Result<()> {
+        let (now, inode) = (monotonic(), inode(dialer));
+        if std::mem::replace(&mut self.inode, inode) != inode {
+            self.listeners.clear();
+        }
+        self.listeners.retain(|port, listener| {
+            let has_task = ports.get(port).is_some_and(|backends| !backends.local.is_empty());
+            listener.close_at = (!has_task).then(|| listener.close_at.unwrap_or(now + LINGER));
+            listener.close_at.is_none_or(|time| now < time)
+        });
+        let (mut table, mut result) = (BTreeMap::new(), Ok(()));
+        for (port, Backends { service, local, remote }) in ports {
+            let tunnel = dialer.tunnel.as_deref().filter(|_| inode != 0 && !local.is_empty());
+            if let (Entry::Vacant(entry), Some(tunnel)) = (self.listeners.entry(port), tunnel) {
+                let bound = within(tunnel, || listener::bind(port.0, (Ipv4Addr::UNSPECIFIED, port.1).into()));
+                let listener = |socket: Socket| Listener {
+                    socket: socket.into(),
+                    close_at: None,
+                    _claim: budget.descriptors.force(1),
+                };
+                result = result.and(bound.map(|socket| _ = entry.insert(listener(socket))));
+            }
+            let Some(Listener { socket, .. }) = self.listeners.get(&port) else { continue };
+            let backends = if local.is_empty() { remote } else { local };
+            // The first proxy has sent the header of the PROXY protocol.
+            table.insert(port, Target { sockets: vec![socket.clone()], service, proxy_protocol: None, backends });
+        }
+        self.has_failed = true;
+        if self.thread.is_none() && !table.is_empty() {
+            self.thread = Some(Handle::start(Meters::default(), budget, SHARE_PATIENCE, dialer)?);
+        }
+        if let Some(thread) = &self.thread {
+            thread.send(table);
+        }
+        self.has_failed = result.is_err();
+        result
+    }
+
+    /// Closes the ports, so that the other nodes try elsewhere, and gives open connections a moment to end.
+    pub fn close(&mut self) {
+        let thread = std::mem::take(self).thread;
+        if let Some(thread) = thread {
+            thread.finish(FINISH_PATIENCE);
+        }
+    }
+}
+
+/// 0 without a namespace.
+fn inode(dialer: &Dialer) -> u64 {
+    dialer.tunnel.as_ref().and_then(|path| fs::metadata(path).ok()).map_or(0, |file| file.ino())
+}
+
+const LINGER: Duration = Duration::from_secs(2);

@@ -1,0 +1,171 @@
+//! Creates the namespace and the device, and runs `wg`.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::key::Key;
+use super::peers::{self, Dump, Peers};
+use crate::base::sys::error::describe;
+use crate::base::sys::time::monotonic;
+use crate::base::types::NodeId;
+use crate::base::types::workload::tunnel::address;
+use crate::worker::linux::programs::find;
+use crate::worker::network::overlay::Hosts;
+use crate::worker::network::overlay::names::{TUNNEL_PREFIX, tunnel_device, tunnel_namespace, tunnel_path};
+use crate::worker::network::overlay::system::{self, in_namespace, ip, run};
+use crate::worker::network::state::TunnelState;
+
+/// It is held open, because a device in a namespace whose name was deleted keeps its UDP port until it is removed.
+#[derive(Debug)]
+pub struct Namespace {
+    pub node: NodeId,
+    file: File,
+}
+
+#[derive(Debug, Default)]
+pub struct Device {
+    peers: Peers,
+}
+
+impl Namespace {
+    pub fn open(node: NodeId) -> Result<Self, String> {
+        let file = File::open(tunnel_path(node)).ok().filter(|_| system::is_namespace(&tunnel_path(node)));
+        file.map(|file| Self { node, file }).ok_or_else(|| "the tunnel's namespace has vanished".to_owned())
+    }
+
+    pub fn create(node: NodeId) -> Result<Self, String> {
+        // A killed `ip` may have left an empty file.
+        let _ = fs::remove_file(tunnel_path(node));
+        ip(&format!("netns add {}\n", tunnel_namespace(node)))?;
+        Self::open(node)
+    }
+
+    pub fn has_its_name(&self) -> bool {
+        let id = |file: fs::Metadata| (file.dev(), file.ino());
+        self.file.metadata().map(id).ok() == fs::metadata(tunnel_path(self.node)).map(id).ok()
+    }
+
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+        in_namespace(&PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd())), work)
+    }
+
+    /// There may be none. `wireguard-go` ends with its device, and then deletes its socket, even if that is its successor's by now.
+    pub fn remove_device(&self) {
+        let name = tunnel_device(self.node);
+        let _ = self.enter(|| ip(&format!("link delete dev {name}\n")));
+        let (socket, deadline) = (Path::new(SOCKET_DIR).join(name + ".sock"), monotonic() + EXIT_PATIENCE);
+        while UnixStream::connect(&socket).is_ok() && monotonic() < deadline {
+            std::thread::sleep(EXIT_POLL);
+        }
+        let _ = fs::remove_file(socket);
+    }
+
+    pub fn remove(self) {
+        system::attempt("ip", &format!("netns delete {}\n", tunnel_namespace(self.node)));
+    }
+}
+
+impl Device {
+    pub fn last_handshake(&self, node: NodeId) -> Option<u64> {
+        self.peers.last_handshake(node)
+    }
+
+    /// Builds or repairs the device, and sets its key and its peers.
+    pub fn apply(
+        &mut self,
+        namespace: &Namespace,
+        key: &Key,
+        state: &TunnelState,
+        hosts: &Hosts,
+        lost: &BTreeSet<NodeId>,
+    ) -> Result<(), String> {
+        let (name, port) = (tunnel_device(state.node), state.own.end.port);
+        let show = || Dump::parse(&run("wg", &["show", &name, "dump"], "").ok()?);
+        let found = match namespace.enter(|| Ok(show()))? {
+            Some(found) if found.port == port => found,
+            _ => create(namespace, state).map(|()| Dump::default())?,
+        };
+        let changes = self.peers.changes(state, hosts, &found, lost);
+        namespace.enter(|| {
+            if found.public_key != key.public {
+                run(
+                    "wg",
+                    &["set", &name, "listen-port", &port.to_string(), "private-key", "/dev/stdin"],
+                    &key.private,
+                )?;
+            }
+            configure_link(state)?;
+            changes.iter().flat_map(|changes| changes.chunks(PEERS_PER_COMMAND)).try_for_each(|peers| {
+                let words = ["set", &name].into_iter().chain(peers.iter().flat_map(|peer| peer.split(' ')));
+                run("wg", &Vec::from_iter(words), "").map(drop)
+            })
+        })?;
+        peers::clash(state).map_or(Ok(()), Err)
+    }
+}
+
+/// Says what the node lacks, and which package has it.
+pub fn check_requirements(node: NodeId) -> Result<(), String> {
+    system::check_requirements().map_err(|why| why.replace("overlay networks need", "encryption needs"))?;
+    find("wg").map_err(|_| "it lacks `wg`: install wireguard-tools".to_owned())?;
+    if find(PROGRAM).is_ok() {
+        return Ok(());
+    }
+    let name = tunnel_device(node);
+    system::attempt("ip", &format!("link delete dev {name}\n"));
+    ip(&format!("link add name {name} type wireguard\nlink delete dev {name}\n")).map_err(|_| NO_WIREGUARD.to_owned())
+}
+
+/// Whether a child of the shim is the `wireguard-go` of a tunnel, and not something that a task has left behind.
+pub fn is_own_process(pid: i32) -> bool {
+    let is_root = fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == 0);
+    let command = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let is_program = |(program, rest): (&str, &str)| program.ends_with(PROGRAM) && rest.starts_with(TUNNEL_PREFIX);
+    is_root && command.split_once('\0').is_some_and(is_program)
+}
+
+/// The device is created on the host, so that its UDP socket stays there.
+fn create(namespace: &Namespace, state: &TunnelState) -> Result<(), String> {
+    let (name, port, mtu) = (tunnel_device(state.node), state.own.end.port, state.mtu);
+    namespace.remove_device();
+    // A shim may have been killed before it moved one.
+    system::attempt("ip", &format!("link delete dev {name}\n"));
+    // `wireguard-go` would not say so.
+    UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(|error| {
+        format!("cannot listen on {port}/udp: {}; `skep run --tunnel-port` sets another port", describe(&error))
+    })?;
+    if ip(&format!("link add name {name} type wireguard\n")).is_err() {
+        find(PROGRAM).map_err(|_| NO_WIREGUARD.to_owned())?;
+        run(PROGRAM, &[&name], "").map_err(|_| format!("`{PROGRAM}` cannot create a device; it needs /dev/net/tun"))?;
+        // It answers once it has looked the device up by its name, which it can only do on the host.
+        run("wg", &["show", &name, "listen-port"], "")?;
+    }
+    ip(&format!("link set dev {name} mtu {mtu}\nlink set dev {name} netns {}\n", tunnel_namespace(state.node)))
+}
+
+/// In the namespace. Each line leaves a link that is right as it is.
+fn configure_link(state: &TunnelState) -> Result<(), String> {
+    let (name, own, mtu) = (tunnel_device(state.node), address(state.node), state.mtu);
+    system::set_sysctls(&[("ipv4/ip_forward", "0"), ("ipv6/conf/all/disable_ipv6", "1")])?;
+    ip(&format!(
+        "link set dev lo up\n\
+         link set dev {name} mtu {mtu} up\n\
+         address replace {own}/32 dev {name}\n\
+         route replace 240.0.0.0/4 dev {name} src {own}\n"
+    ))
+}
+
+const PROGRAM: &str = "wireguard-go";
+const NO_WIREGUARD: &str = "its kernel has no WireGuard: install wireguard-go";
+/// Where `wireguard-go` listens for `wg`.
+const SOCKET_DIR: &str = "/var/run/wireguard";
+const EXIT_PATIENCE: Duration = Duration::from_secs(5);
+const EXIT_POLL: Duration = Duration::from_millis(20);
+/// Keeps a command line far below the kernel's limit.
+const PEERS_PER_COMMAND: usize = 500;

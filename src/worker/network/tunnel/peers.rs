@@ -1,0 +1,157 @@
+//! Reads what `wg` shows of a device, and decides how its peers must change. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+
+use crate::base::types::NodeId;
+use crate::base::types::workload::tunnel::{address, is_key};
+use crate::worker::network::overlay::Hosts;
+use crate::worker::network::state::TunnelState;
+
+/// The output of `wg show DEVICE dump`, without the private key.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Dump {
+    pub public_key: String,
+    pub port: u16,
+    /// By public key.
+    pub peers: BTreeMap<String, Found>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Found {
+    endpoint: Option<SocketAddr>,
+    allowed_ips: String,
+    /// In seconds since 1970.
+    last_handshake: Option<u64>,
+}
+
+/// The peers that the device was given.
+#[derive(Debug, Default)]
+pub struct Peers(BTreeMap<NodeId, Known>);
+
+#[derive(Debug)]
+struct Known {
+    /// From the node's address. `None` while its name does not resolve.
+    stated: Option<SocketAddr>,
+    /// Where its packets came from, as behind NAT. A device that is built again starts with it.
+    learnt: Option<SocketAddr>,
+    last_handshake: Option<u64>,
+}
+
+impl Dump {
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.lines().map(|line| Vec::from_iter(line.split('\t')));
+        let [_, public_key, port, ..] = lines.next()?[..] else { return None };
+        let peer = |fields: Vec<&str>| {
+            let [key, _, endpoint, allowed_ips, handshake, ..] = fields[..] else { return None };
+            let last_handshake = handshake.parse().ok().filter(|time| *time > 0);
+            Some((
+                key.to_owned(),
+                Found { endpoint: endpoint.parse().ok(), allowed_ips: allowed_ips.to_owned(), last_handshake },
+            ))
+        };
+        Some(Self {
+            public_key: public_key.to_owned(),
+            port: port.parse().ok()?,
+            peers: lines.filter_map(peer).collect(),
+        })
+    }
+}
+
+impl Peers {
+    pub fn last_handshake(&self, node: NodeId) -> Option<u64> {
+        self.0.get(&node)?.last_handshake
+    }
+
+    /// The arguments of `wg set DEVICE`, for one peer each: first the removals, then the rest.
+    ///
+    /// A `lost` peer is removed and added again. WireGuard then forgets an address that it has learnt, and the time of the last
+    /// handshake, by which it would ignore a peer whose clock has gone back.
+    pub fn changes(
+        &mut self,
+        state: &TunnelState,
+        hosts: &Hosts,
+        found: &Dump,
+        lost: &BTreeSet<NodeId>,
+    ) -> [Vec<String>; 2] {
+        let (mut before, mut kept, mut settings) = (std::mem::take(&mut self.0), BTreeSet::new(), Vec::new());
+        let mut addresses = BTreeSet::from([address(state.node)]);
+        for (node, peer) in &state.peers {
+            let (key, allowed) = (&peer.end.public_key, address(*node));
+            if !is_key(key) || !addresses.insert(allowed) {
+                continue;
+            }
+            let stated = hosts.get(&peer.host).map(|ip| SocketAddr::new(*ip, peer.end.port));
+            let (known, is_lost) = (before.remove(node), lost.contains(node));
+            let present = found.peers.get(key).filter(|it| !is_lost && it.allowed_ips == format!("{allowed}/32"));
+            let has_moved = known.as_ref().is_some_and(|known| known.stated != stated);
+            let learnt = present.and_then(|it| it.endpoint).or(known.as_ref().and_then(|known| known.learnt));
+            let learnt = learnt.filter(|_| !is_lost && !has_moved);
+            if present.is_none() || learnt.is_none() && stated.is_some() {
+                settings.push(setting(key, allowed, learnt.or(stated)));
+            }
+            kept.extend(present.map(|_| key));
+            let last_handshake = present.and_then(|it| it.last_handshake).or(known.and_then(|it| it.last_handshake));
+            self.0.insert(*node, Known { stated, learnt, last_handshake });
+        }
+        let removals = found.peers.keys().filter(|key| !kept.contains(key)).map(|key| format!("peer {key} remove"));
+        [removals.collect(), settings]
+    }
+}
+
+/// Keep-alives hold a NAT's mapping open while no shim sends probes.
+fn setting(key: &str, allowed: Ipv4Addr, endpoint: Option<SocketAddr>) -> String {
+    let endpoint = endpoint.map(|endpoint| format!(" endpoint {endpoint}")).unwrap_or_default();
+    format!("peer {key}{endpoint} allowed-ips {allowed}/32 persistent-keepalive 25")
+}
+
+/// A sentence if two nodes of the tunnel have one address. Only the first of them is a peer.
+pub fn clash(state: &TunnelState) -> Option<String> {
+    let mut holders = BTreeMap::new();
+    let mut nodes = state.peers.iter().chain([(&state.node, &state.own)]);
+    let (one, other) =
+        nodes.find_map(|(node, peer)| Some((holders.insert(address(*node), &peer.name)?, &peer.name)))?;
+    Some(format!("the nodes {one} and {other} have the same address in the tunnel; remove one, and let it join again"))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::types::workload::tunnel::{End, Peer};
+
+    const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+
+    /// Node 2 is stated to be at `host`, if it is a peer, and the device has it at `found`. Returns the changes in short.
+    fn check(peers: &mut Peers, host: Option<&str>, found: Option<&str>, is_lost: bool) -> String {
+        let end = End { public_key: KEY.to_owned(), port: 4243, link_mtu: 1500 };
+        let peer = host.map(|host| (NodeId(2), Peer { host: host.to_owned(), end, ..Peer::default() }));
+        let state = TunnelState { node: NodeId(1), peers: peer.into_iter().collect(), ..TunnelState::default() };
+        let hosts = host.and_then(|host| Some((host.to_owned(), host.parse().ok()?))).into_iter().collect();
+        let line = found.map(|at| format!("{KEY}\t(none)\t{at}\t{}/32\t99\t1\t1\t25\n", address(NodeId(2))));
+        let dump = Dump::parse(&format!("private\tpublic\t4243\toff\n{}", line.unwrap_or_default())).unwrap();
+        let changes = peers.changes(&state, &hosts, &dump, &is_lost.then_some(NodeId(2)).into_iter().collect());
+        let short = |change: &String| change.split(" allowed-ips").next().unwrap().replace(&format!("peer {KEY}"), "");
+        String::from_iter(changes.concat().iter().map(short)).trim().to_owned()
+    }
+
+    #[test]
+    fn an_address_that_was_learnt_stays_until_the_peer_moves_or_is_lost() {
+        let (mut peers, private, public) = (Peers::default(), Some("10.0.0.2"), Some("192.0.2.9:7000"));
+        assert_eq!(check(&mut peers, private, None, false), "endpoint 10.0.0.2:4243");
+        assert_eq!(check(&mut peers, private, public, false), "");
+        assert_eq!(check(&mut Peers::default(), private, public, false), "", "a new shim adopts it");
+        assert_eq!(check(&mut peers, private, None, false), "endpoint 192.0.2.9:7000", "the device was deleted");
+        assert_eq!(check(&mut peers, private, public, true), "remove endpoint 10.0.0.2:4243");
+        assert_eq!(check(&mut peers, Some("fd00::2"), public, false), "endpoint [fd00::2]:4243");
+        assert_eq!(peers.last_handshake(NodeId(2)), Some(99));
+        assert_eq!(check(&mut peers, None, public, false), "remove");
+    }
+
+    #[test]
+    fn a_peer_gets_its_address_once_its_name_resolves() {
+        let mut peers = Peers::default();
+        assert_eq!(check(&mut peers, Some("n2"), Some("(none)"), false), "");
+        assert_eq!(check(&mut peers, Some("10.0.0.2"), Some("(none)"), false), "endpoint 10.0.0.2:4243");
+    }
+}

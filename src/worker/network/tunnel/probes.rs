@@ -1,0 +1,165 @@
+//! Sends each peer a small and a full-sized echo request through the tunnel. WireGuard itself reports no failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use socket2::Socket;
+
+use super::device::Namespace;
+use crate::base::types::NodeId;
+use crate::base::types::workload::tunnel::{Fault, address};
+use crate::worker::network::icmp::{self, ECHO_REQUEST};
+
+pub const TICK: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub struct Probes {
+    socket: Option<Socket>,
+    peers: BTreeMap<Ipv4Addr, (NodeId, Health)>,
+    /// The size of the large requests.
+    mtu: u32,
+}
+
+/// Counts ticks, so a thread that was held up takes nobody for silent.
+#[derive(Debug, Default)]
+struct Health {
+    /// The requests since the last reply of any size, and since the last large one.
+    unanswered: u32,
+    large_unanswered: u32,
+    has_answered: bool,
+    /// `unanswered` when the peer was last given up.
+    lost_at: u32,
+}
+
+impl Probes {
+    /// Asks new peers at once.
+    pub fn set(&mut self, namespace: &Namespace, nodes: impl Iterator<Item = NodeId>, mtu: u32) -> Result<(), String> {
+        if self.socket.is_none() {
+            self.socket = Some(namespace.enter(icmp::open)?);
+        }
+        let mut before = std::mem::take(&mut self.peers);
+        if std::mem::replace(&mut self.mtu, mtu) != mtu {
+            before.clear();
+        }
+        for node in nodes {
+            let known = before.remove(&address(node));
+            if known.is_none() {
+                self.ask(address(node));
+            }
+            self.peers.insert(address(node), known.unwrap_or((node, Health::default())));
+        }
+        Ok(())
+    }
+
+    pub fn tick(&mut self) {
+        self.read_replies();
+        self.peers.values_mut().for_each(|(_, health)| health.asked());
+        self.peers.keys().for_each(|address| self.ask(*address));
+    }
+
+    pub fn read_replies(&mut self) {
+        let (Some(mut socket), mut packet) = (self.socket.as_ref(), [0; 128]) else { return };
+        for _ in 0..MAX_REPLIES {
+            let Ok(length) = socket.read(&mut packet) else { break };
+            if let Some((_, health)) = icmp::replier(&packet[..length]).and_then(|it| self.peers.get_mut(&it)) {
+                health.answered(length == packet.len());
+            }
+        }
+    }
+
+    pub fn verdict(&self, node: NodeId) -> Option<Result<(), Fault>> {
+        self.peers.get(&address(node))?.1.verdict()
+    }
+
+    /// Whether a peer has just failed to answer, which may be the fault of this node's device.
+    pub fn has_doubts(&self) -> bool {
+        self.peers.values().any(|(_, health)| health.unanswered == 2)
+    }
+
+    /// The peers that have been silent for long, each again after as long.
+    pub fn take_lost(&mut self) -> BTreeSet<NodeId> {
+        self.peers.values_mut().filter_map(|(node, health)| health.take_loss().then_some(*node)).collect()
+    }
+
+    fn ask(&self, address: Ipv4Addr) {
+        let mut large = ECHO_REQUEST.to_vec();
+        large.resize(self.mtu.saturating_sub(IP_HEADER_BYTES) as usize, 0);
+        for (socket, request) in self.socket.iter().flat_map(|socket| [(socket, &ECHO_REQUEST[..]), (socket, &large)]) {
+            // A probe that cannot leave is not answered, and traffic would fare no better.
+            let _ = socket.send_to(request, &SocketAddr::from((address, 0)).into());
+        }
+    }
+}
+
+impl Health {
+    const fn asked(&mut self) {
+        self.unanswered = self.unanswered.saturating_add(1);
+        // While no size is answered, nothing is learnt about the MTU.
+        if self.unanswered == 1 {
+            self.large_unanswered = self.large_unanswered.saturating_add(1);
+        }
+    }
+
+    const fn answered(&mut self, is_large: bool) {
+        (self.unanswered, self.lost_at) = (0, 0);
+        if is_large {
+            (self.large_unanswered, self.has_answered) = (0, true);
+        }
+    }
+
+    const fn verdict(&self) -> Option<Result<(), Fault>> {
+        match self {
+            Self { unanswered: FAULT_TICKS.., .. } => Some(Err(Fault::Silent)),
+            Self { large_unanswered: FAULT_TICKS.., .. } => Some(Err(Fault::MtuTooLarge)),
+            Self { has_answered: true, .. } => Some(Ok(())),
+            _ => None,
+        }
+    }
+
+    const fn take_loss(&mut self) -> bool {
+        let is_lost = self.unanswered - self.lost_at >= LOSS_TICKS;
+        if is_lost {
+            self.lost_at = self.unanswered;
+        }
+        is_lost
+    }
+}
+
+/// WireGuard repeats a handshake after 5 s, and the first one is lost if the peer does not know this node yet.
+const FAULT_TICKS: u32 = 7;
+/// Longer than the 15 s after which WireGuard itself begins a new handshake.
+const LOSS_TICKS: u32 = 15;
+const IP_HEADER_BYTES: u32 = 20;
+const MAX_REPLIES: usize = 65_536;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A tick for each letter: the peer answers `a`ll requests, the `s`mall one, or `n`one.
+    fn check(ticks: &str) -> (Option<Result<(), Fault>>, usize) {
+        let (mut health, mut losses) = (Health::default(), 0);
+        for tick in ticks.chars() {
+            health.asked();
+            [false, true].iter().take("nsa".find(tick).unwrap_or(0)).for_each(|is_large| health.answered(*is_large));
+            losses += usize::from(health.take_loss());
+        }
+        (health.verdict(), losses)
+    }
+
+    #[test]
+    fn a_fault_takes_several_ticks_and_ends_with_one_answer() {
+        assert_eq!(
+            ["nnnnnn", "s", "annnnnn", "nnnnnnna"].map(|it| check(it).0),
+            [None, None, Some(Ok(())), Some(Ok(()))]
+        );
+        assert_eq!(
+            ["annnnnnn", "asssssss"].map(|it| check(it).0),
+            [Some(Err(Fault::Silent)), Some(Err(Fault::MtuTooLarge))]
+        );
+        assert_eq!(check("annnnnnnns").0, Some(Ok(())), "an outage says nothing of the MTU");
+        assert_eq!([14, 15, 30].map(|count| check(&"n".repeat(count)).1), [0, 1, 2]);
+    }
+}

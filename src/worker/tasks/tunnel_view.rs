@@ -1,0 +1,73 @@
+//! What the assignments say of the swarm's tunnels, and what follows for this node. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::types::NodeId;
+use crate::base::types::workload::Route;
+use crate::base::types::workload::network::Overlay;
+use crate::base::types::workload::tunnel::{Encryption, OVERHEAD_BYTES, PATH_MTUS, Peer, Settings};
+use crate::worker::network::state::TunnelState;
+
+#[derive(Debug, Default)]
+pub struct TunnelView {
+    /// `None` while the swarm encrypts nothing.
+    pub settings: Option<Settings>,
+    /// The address at which the others look for this node.
+    pub host: String,
+    /// All nodes that have a key.
+    pub peers: BTreeMap<NodeId, Peer>,
+}
+
+impl TunnelView {
+    pub fn routes<'a>(&self, routes: impl Iterator<Item = &'a Route>) -> Vec<Route> {
+        routes.map(|route| Route { encryption: self.encryption(), ..route.clone() }).collect()
+    }
+
+    pub fn overlays<'a>(&self, overlays: impl Iterator<Item = &'a Overlay>) -> Vec<Overlay> {
+        let mtu = self.mtu();
+        let complete = |overlay: &Overlay| {
+            let encryption = overlay.encryption.max(self.encryption());
+            Overlay { encryption, tunnel_mtu: (encryption > Encryption::Off).then_some(mtu), ..overlay.clone() }
+        };
+        overlays.map(complete).collect()
+    }
+
+    /// Only the nodes that share traffic with this one are its peers.
+    pub fn state<'a>(
+        &self,
+        node: NodeId,
+        overlays: impl Iterator<Item = &'a Overlay>,
+        routes: impl Iterator<Item = &'a Route>,
+    ) -> Option<TunnelState> {
+        let (settings, is_all) = (self.settings?, self.encryption() > Encryption::Off);
+        let overlays = overlays.filter(|overlay| is_all || overlay.encryption == Encryption::On);
+        let backends = routes.filter(|_| is_all).flat_map(|route| &route.backends);
+        let mut partners: BTreeSet<NodeId> = backends.map(|backend| backend.node).collect();
+        // Every node's proxy may connect to a task of this one.
+        if partners.contains(&node) {
+            partners.extend(self.peers.keys());
+        }
+        partners.extend(overlays.flat_map(|overlay| &overlay.nodes).map(|other| other.id));
+        let others = || partners.iter().filter(|other| **other != node);
+        Some(TunnelState {
+            node,
+            settings,
+            own: self.peers.get(&node).cloned().unwrap_or_else(|| Peer { host: self.host.clone(), ..Peer::default() }),
+            mtu: self.mtu(),
+            // The proxy's tunnel stays between two tasks of a service.
+            is_used: is_all || !partners.is_empty(),
+            awaits_keys: others().any(|other| !self.peers.contains_key(other)),
+            peers: others().filter_map(|other| Some((*other, self.peers.get(other)?.clone()))).collect(),
+        })
+    }
+
+    /// All nodes use the least that any has, because a sender's MTU must suit the receiver.
+    pub fn mtu(&self) -> u32 {
+        let limits = self.peers.values().map(|peer| peer.end.link_mtu).chain(self.settings.and_then(|it| it.path_mtu));
+        limits.fold(*PATH_MTUS.end(), u32::min).max(*PATH_MTUS.start()) - OVERHEAD_BYTES
+    }
+
+    fn encryption(&self) -> Encryption {
+        self.settings.unwrap_or_default().encryption
+    }
+}
