@@ -310,7 +310,7 @@ fn encrypted_traffic_takes_the_tunnel_and_nothing_else() {
     for line in ["cluster update --encrypt-traffic=false --timeout 5m", "service rm web client", "network rm net"] {
         site.run(line).ok();
     }
-    let left = || site.host.sh("ip netns list | grep tunnel; find /run -name 'skw*'; true");
+    let left = || site.host.sh("ip netns list | grep tunnel || true; find /run -name 'skw*' || true");
     let has_key = || site.swarm.managers.iter().any(|node| node.dir.join("shim/tunnel-key").exists());
     eventually("the tunnels and their keys are gone", || (left().is_empty() && !has_key()).then_some(()));
 }
