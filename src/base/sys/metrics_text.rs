@@ -88,6 +88,8 @@ const HELP: &[(&str, &str)] = &[
     ("skep_node_streams", "Sessions of exec and forwarded connections in this node's tasks."),
     ("skep_node_task_starts_total", "Tasks that this node has asked an executor to start."),
     ("skep_node_tasks", "This node's tasks, by state."),
+    ("skep_node_tunnel_failed", "1 if this node should have a tunnel for encrypted traffic and cannot."),
+    ("skep_node_tunnel_peers", "The peers in this node's tunnel, by state."),
     ("skep_node_unreachable_peers", "Nodes that do not answer this node on overlays or task ports."),
     ("skep_nodes", "Nodes of the swarm, by state."),
     ("skep_peer_clock_offset_seconds", "How far another manager's clock is ahead of this one's."),

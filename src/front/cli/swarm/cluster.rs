@@ -18,6 +18,7 @@ use crate::front::cli::common::steps::{inspect, milliseconds, show_written, writ
 use crate::front::syntax::values;
 
 #[derive(Clone, Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process parses one command")]
 pub enum ClusterCommand {
     /// Show the settings
     Inspect,
@@ -65,7 +66,7 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "N", group = "settings")]
         default_addr_pool_mask_length: Option<u32>,
         #[command(flatten)]
-        encryption: Box<EncryptionArgs>,
+        encryption: EncryptionArgs,
         #[command(flatten)]
         version: VersionArg,
         #[command(flatten)]
