@@ -209,6 +209,40 @@ check_faults() {
     all_arrive
 }
 
+check_missed_switch() {
+    local switch
+    mkdir "$dir/h3/skep/shim/routes.new"
+    encrypt true 2>/dev/null &
+    switch=$!
+    # h3 cannot save its routes, which holds the switch up until h2 has prepared and lost its daemon.
+    eventually says 'preparing [0-9]' skep --json node inspect h2
+    end 2 skep KILL
+    rmdir "$dir/h3/skep/shim/routes.new"
+    check "a switch that a node misses fails" fails wait $switch
+    check "and says what is plain" grep -q 'node h2 has not switched' "$dir/said"
+    check "so does doctor" doctor_says 1 'node h2 has not switched'
+    start_node 2
+    check "the node follows when its daemon is back" eventually encrypt true
+    encrypt false
+}
+
+# A directory in the way of each temporary file does what a full disk does.
+check_unsaved_switch() {
+    local name files=("$dir"/h1/skep/shim/{routes,networks})
+    mkdir "$dir/h3/skep/shim/routes.new"
+    skep cluster update --encrypt-traffic --timeout 60s &>/dev/null &
+    eventually says 'preparing [0-9]' skep --json node inspect h1
+    mkdir "${files[@]/%/.new}"
+    rmdir "$dir/h3/skep/shim/routes.new"
+    for name in "${files[@]}"; do
+        check "the next shim finds its ${name##*/} encrypted, although they cannot be saved" \
+            eventually prints '["on"]' jq -c '[.. | .encryption? // empty] | unique' "$name"
+    done
+    rmdir "${files[@]/%/.new}"
+    check "and the switch completes once they can" wait $!
+    encrypt false
+}
+
 switch_on() { began=$(date +%s.%N) && encrypt true; }
 switch_off() { began=$(date +%s.%N) && encrypt false; }
 # shellcheck disable=SC2034 # check_failures reads `began`.
@@ -244,6 +278,8 @@ step_encrypted() {
     check_captures at_rest
 
     for name in far near {to-far,to-near}-{plain,secret} published; do end 0 "$name"; done
+    check_unsaved_switch
+    check_missed_switch
     skep service rm app_near app_far >/dev/null
     skep network rm plain secret >/dev/null
     check "no key is left" eventually eval "! compgen -G '$dir/h?/skep/shim/tunnel*'"

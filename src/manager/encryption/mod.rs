@@ -142,8 +142,24 @@ pub fn explain(state: &State, service: &Service) -> Vec<String> {
         texts.extend(obstacle.map(|why| format!("node {} cannot encrypt traffic: {why}", node.description.hostname)));
     }
     let faults = faults(state.nodes(), |one, other| own.contains(&one) || own.contains(&other));
-    texts.extend(faults.into_iter().map(|(text, hint)| format!("{text}; {hint}")));
+    let laggards = laggards(state.nodes().filter(|node| is_all_encrypted && (has_port || own.contains(&node.id))));
+    texts.extend(laggards.into_iter().chain(faults).map(|(text, hint)| format!("{text}; {hint}")));
     texts
+}
+
+/// For a swarm that encrypts all traffic: the nodes that have missed the switch, with hints. Without its daemon, a shim goes on as
+/// it was last told.
+pub fn laggards<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<(String, String)> {
+    let is_plain = |node: &&Node| match node.description.tunnel_report() {
+        Report { follows: Some((encryption, _)), .. } => encryption < Encryption::On,
+        Report { end, .. } => end.is_some() && node.status.state == NodeState::Down,
+    };
+    let describe = |node: &Node| {
+        let name = &node.description.hostname;
+        let text = format!("node {name} has not switched to encryption, so its traffic may be in the clear");
+        (text, "let its daemon reach a manager, or stop its shim and remove the node".to_owned())
+    };
+    nodes.filter(is_plain).map(describe).collect()
 }
 
 /// What the nodes that are up have found of each other, with hints. Each pair that `is_wanted` is named once.

@@ -38,7 +38,12 @@ pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
     let unknown =
         unknown.map(|key| format!("option {key:.80} has no effect: an overlay has only encrypted and {MTU_OPTION}"));
     let of_ipam = spec.ipam.iter().flat_map(|ipam| ipam.driver.options.keys());
-    unknown.chain(of_ipam.map(|key| format!("ipam-opt {key:.80} has no effect: the IPAM driver has none"))).collect()
+    let is_turned_off = spec.driver.iter().any(|it| it.options.contains_key(tunnel::OPTION)) && !spec.is_encrypted();
+    let plain = "option encrypted=false leaves the network plain, whereas Docker encrypts with any value";
+    unknown
+        .chain(is_turned_off.then(|| plain.to_owned()))
+        .chain(of_ipam.map(|key| format!("ipam-opt {key:.80} has no effect: the IPAM driver has none")))
+        .collect()
 }
 
 /// A stored spec leaves the network `bridge` out, so the client that drops it gives this warning.

@@ -82,6 +82,8 @@ fn all_traffic_is_encrypted_only_when_every_node_can_follow_and_an_old_node_then
     set(&mut world, Encryption::On).unwrap();
     assert_eq!([1, 2, 3].map(|it| peers(&mut world, it)), [vec![2, 3], vec![1], vec![1]]);
     assert_eq!(world.node(2).routes[0].encryption, Encryption::On);
+    let why = world.why("a").join("\n");
+    assert!(why.contains("node n3 has not switched to encryption"), "its report is still that of before: {why}");
 
     world.add_node();
     world.run(5000);

@@ -1,6 +1,10 @@
 //! The files in which the network's parts keep their state for the next shim.
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
 
 #[derive(Clone, Debug)]
 pub struct StateFiles {
@@ -39,5 +43,25 @@ impl StateFiles {
 
     pub fn networks_socket(&self) -> PathBuf {
         self.root.join("networks.socket")
+    }
+}
+
+/// Replaces a file in one step.
+pub fn save(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    fs::write(&temporary, serde_json::to_vec(value)?)?;
+    fs::rename(&temporary, path)
+}
+
+/// For a file that the next shim must not find as it is, after [`save`] has failed. A value that is no longer than the file
+/// needs no free space. A file system that copies on write may refuse it all the same, and the file is then deleted.
+pub fn overwrite_or_delete(path: &Path, value: &impl Serialize) {
+    let overwrite = || {
+        let (mut file, mut bytes) = (File::options().write(true).open(path)?, serde_json::to_vec(value)?);
+        bytes.resize(bytes.len().max(file.metadata()?.len() as usize), b' ');
+        file.write_all(&bytes)
+    };
+    if let Err(error) = overwrite().or_else(|_| fs::remove_file(path)) {
+        error!("cannot change or delete {}, which is out of date: {error}", path.display());
     }
 }

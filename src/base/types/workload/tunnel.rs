@@ -145,6 +145,12 @@ impl Fault {
                 format!("large packets are lost in the tunnel between the nodes {name} and {other}"),
                 "give the MTU of the path between them to `skep cluster update --path-mtu`".to_owned(),
             ),
+            _ if own.is_behind_nat && peer.is_behind_nat && own.host == peer.host => (
+                format!(
+                    "the nodes {name} and {other} are behind the same NAT, and cannot reach each other at its address"
+                ),
+                "give each its own private address with `--advertise`".to_owned(),
+            ),
             _ if own.is_behind_nat && peer.is_behind_nat => (
                 format!("the nodes {name} and {other} are both behind NAT, and cannot reach each other"),
                 format!("forward {peer} to {other}, or give the two no tasks that share traffic"),

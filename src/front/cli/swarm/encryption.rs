@@ -18,7 +18,7 @@ use crate::front::cli::common::context::CommandContext;
 use crate::front::cli::common::escape::clean;
 use crate::front::cli::common::exit::Failure;
 use crate::front::cli::common::output::{tell, warn};
-use crate::manager::encryption::{carries_traffic, faults, lasting_obstacle, refuse_if_any};
+use crate::manager::encryption::{carries_traffic, faults, laggards, lasting_obstacle, peer, refuse_if_any};
 use crate::transport::client::Written;
 
 #[derive(Clone, Debug, Args)]
@@ -69,21 +69,39 @@ pub fn change(
             rollout.tell("preparing: the nodes build their tunnels, and lower the MTU of their containers");
             let switched = rollout.await_preparation(args.force).and_then(|()| rollout.write(to(Encryption::On), None));
             // If this fails too, the swarm stays prepared, and `skep doctor` says so.
-            written = switched.inspect_err(|_| drop(rollout.write(to(Encryption::Off), None)))?;
+            let undone = switched.inspect_err(|_| drop(rollout.write(to(Encryption::Off), None)));
+            written = undone.map_err(|failure| with_outcome(failure, "the traffic stays plain"))?;
         }
         Some(_) => {
             // A node that does not follow must not keep the operator from turning it off.
             rollout.deadline = rollout.deadline.min(monotonic() + PATIENCE_FOR_OFF);
             rollout.await_nodes(false).map_or_else(|failure| rollout.warn(&failure.message), drop);
+            for peer in rollout.nodes()?.iter().filter_map(peer).filter(|it| it.is_behind_nat).take(MAX_WARNINGS) {
+                rollout
+                    .warn(&format!("node {} seems to be behind NAT, where plain traffic cannot reach it", peer.name));
+            }
             return rollout.write(to(Encryption::Off), None);
         }
         None => {}
     }
     if wanted == Some(Encryption::On) || args.rotate_traffic_keys {
-        let nodes = rollout.await_nodes(false)?;
+        let outcome = match wanted {
+            Some(Encryption::On) => "the other nodes encrypt, and these may send in the clear",
+            _ => "the other nodes have new keys",
+        };
+        let nodes = rollout.await_nodes(false).map_err(|failure| with_outcome(failure, outcome))?;
+        if let Some((text, hint)) = laggards(nodes.iter()).first().filter(|_| wanted == Some(Encryption::On)) {
+            let failure = Failure::refused(Code::Unavailable, text).with_hint(hint);
+            return Err(with_outcome(failure, "the other nodes encrypt"));
+        }
         faults(nodes.iter(), |_, _| true).iter().for_each(|(text, hint)| rollout.warn(&format!("{text}; {hint}")));
     }
     Ok(written)
+}
+
+fn with_outcome(mut failure: Failure, outcome: &str) -> Failure {
+    failure.message = format!("{}; {outcome}", failure.message);
+    failure
 }
 
 impl Rollout<'_> {
@@ -102,10 +120,13 @@ impl Rollout<'_> {
             let nodes = self.nodes()?;
             let obstacle = |node: &Node| Some((node.description.hostname.clone(), lasting_obstacle(node)?.to_owned()));
             refuse_if_any(&Vec::from_iter(nodes.iter().filter(|_| needs_all).filter_map(obstacle)))?;
+            // No node calls itself prepared while a peer lacks a key. On the way to `Off` it need only have left `On`.
+            let stays_unprepared = encryption == Encryption::Preparing && nodes.iter().any(|it| obstacle(it).is_some());
             let is_awaited = |node: &&Node| {
                 let report = node.description.tunnel_report();
                 // While nothing is encrypted, no node has a key.
-                let has_nothing_to_do = encryption == Encryption::Off && report.end.is_none();
+                let has_nothing_to_do = encryption == Encryption::Off && report.end.is_none()
+                    || stays_unprepared && report.follows.is_none();
                 let is_able = node.status.state != NodeState::Down && obstacle(node).is_none();
                 is_able && !has_nothing_to_do && report.follows != Some((encryption, key_generation))
             };

@@ -23,7 +23,7 @@ use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::worker::executor::pool::lock;
 use crate::worker::network::dns::{Dns, Place, Zone};
-use crate::worker::network::files::StateFiles;
+use crate::worker::network::files::{self, StateFiles};
 use crate::worker::network::overlay::{self, Kernel};
 use crate::worker::network::peers::Silence;
 use crate::worker::network::sandbox::Sandboxes;
@@ -320,9 +320,20 @@ impl Runner {
     }
 
     fn save(&self) -> io::Result<()> {
-        let temporary = self.files.networks().with_extension("new");
-        fs::write(&temporary, serde_json::to_vec(&self.state)?)?;
-        fs::rename(&temporary, self.files.networks())
+        files::save(&self.files.networks(), &self.state).inspect_err(|_| self.encrypt_saved_overlays())
+    }
+
+    /// The next shim may start from old overlays, but must not send in the clear what this one encrypts.
+    fn encrypt_saved_overlays(&self) {
+        let (mut saved, mut is_changed) = (load(&self.files), false);
+        for now in self.state.overlays.iter().filter(|it| it.encryption == Encryption::On) {
+            for old in saved.overlays.iter_mut().filter(|old| old.id == now.id && old.encryption != Encryption::On) {
+                (old.encryption, old.tunnel_mtu, is_changed) = (Encryption::On, now.tunnel_mtu, true);
+            }
+        }
+        if is_changed {
+            files::overwrite_or_delete(&self.files.networks(), &saved);
+        }
     }
 
     fn forget(&mut self) {

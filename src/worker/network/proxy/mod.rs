@@ -34,6 +34,7 @@ use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Exposure;
 use crate::worker::executor::container::protocol_name;
 use crate::worker::linux::budget::{self, Budget, Claim};
+use crate::worker::network::files;
 use crate::worker::network::overlay::TUNNEL_VXLAN_PORT;
 use crate::worker::network::overlay::names::tunnel_path;
 use crate::worker::network::peers::{self, Silence};
@@ -414,18 +415,25 @@ impl Proxy {
     }
 
     fn save(&mut self) {
-        let write = || {
-            let temporary = self.path.with_extension("new");
-            fs::write(&temporary, serde_json::to_vec(&self.state)?)?;
-            fs::rename(&temporary, &self.path)
-        };
-        match if self.has_routes() { write() } else { fs::remove_file(&self.path) } {
+        match if self.has_routes() { files::save(&self.path, &self.state) } else { fs::remove_file(&self.path) } {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 if !std::mem::replace(&mut self.has_save_failed, true) {
                     warn!("cannot save the routes, and will retry: {error}");
                 }
+                self.encrypt_saved_routes();
             }
             _ => (self.is_saved, self.has_save_failed) = (true, false),
+        }
+    }
+
+    /// The next shim may start from old routes, but must not send in the clear what this one encrypts.
+    fn encrypt_saved_routes(&self) {
+        let is_encrypted = |state: &State| state.encryption() == Some(Encryption::On);
+        if is_encrypted(&self.state)
+            && let Some(mut saved) = State::load(&self.path).filter(|saved| !is_encrypted(saved))
+        {
+            saved.routes.iter_mut().for_each(|route| route.encryption = Encryption::On);
+            files::overwrite_or_delete(&self.path, &saved);
         }
     }
 }

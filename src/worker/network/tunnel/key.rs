@@ -13,6 +13,8 @@ pub struct Key {
     pub generation: u64,
     pub public: String,
     pub private: String,
+    #[serde(skip)]
+    is_unsaved: bool,
 }
 
 impl Key {
@@ -21,11 +23,15 @@ impl Key {
         super::load::<Self>(path).filter(|key| is_key(&key.public) && is_key(&key.private))
     }
 
-    /// On a full disk the key lasts as long as this shim. The shim's umask keeps the file from other users.
-    pub fn generate(generation: u64, path: &Path) -> Result<Self, String> {
+    /// Does nothing once it has succeeded. The shim's umask keeps the file from other users.
+    pub fn save(&mut self, path: &Path) {
+        self.is_unsaved = self.is_unsaved && !super::save(path, self);
+    }
+
+    pub fn generate(generation: u64) -> Result<Self, String> {
         let private = run("wg", &["genkey"], "")?.trim().to_owned();
-        let key = Self { generation, public: run("wg", &["pubkey"], &private)?.trim().to_owned(), private };
-        super::save(path, &key);
+        let key =
+            Self { generation, public: run("wg", &["pubkey"], &private)?.trim().to_owned(), private, is_unsaved: true };
         info!("made a key for the tunnel, whose public half is {}", key.public);
         Ok(key)
     }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::files::StateFiles;
+use super::files::{self, StateFiles};
 use super::overlay::{Hosts, system};
 use super::routes::{default_routes, routing_table};
 use super::state::{PeerStatus, TunnelState, TunnelStatus};
@@ -195,8 +195,9 @@ impl Tunnel {
             self.is_capable = true;
         }
         if self.key.as_ref().is_none_or(|key| key.generation != state.settings.key_generation) {
-            self.key = Some(Key::generate(state.settings.key_generation, &self.files.tunnel_key())?);
+            self.key = Some(Key::generate(state.settings.key_generation)?);
         }
+        self.key.iter_mut().for_each(|key| key.save(&self.files.tunnel_key()));
         self.link_mtu = link_mtu(state, hosts)?;
         let Some((namespace, key)) = self.namespace.as_ref().zip(self.key.as_ref()) else {
             return if state.is_used { Err("cannot create a network namespace".to_owned()) } else { Ok(()) };
@@ -246,9 +247,7 @@ fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
 
 /// Returns whether the file was written. A failure is logged.
 fn save(path: &Path, value: &impl Serialize) -> bool {
-    let temporary = path.with_extension("new");
-    let write = || fs::write(&temporary, serde_json::to_vec(value)?).and_then(|()| fs::rename(&temporary, path));
-    write().inspect_err(|error| warn!("cannot save {}: {error}", path.display())).is_ok()
+    files::save(path, value).inspect_err(|error| warn!("cannot save {}: {error}", path.display())).is_ok()
 }
 
 /// How often the device is compared with the state while all peers answer.

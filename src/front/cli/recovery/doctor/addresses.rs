@@ -8,6 +8,7 @@ use crate::base::sys::error::describe;
 use crate::base::types::api::Filter;
 use crate::base::types::object::Node;
 use crate::base::types::workload::addresses::AddressCheck;
+use crate::base::types::workload::tunnel::{Encryption, Settings};
 use crate::base::types::{Kind, Object};
 use crate::manager::allocator::links;
 use crate::manager::constraint::host;
@@ -55,6 +56,16 @@ impl AddressFacts {
         facts.subnet_conflicts = networks.iter().filter_map(|network| links::conflict(network, nodes.iter())).collect();
         let own = client.hello().node_id;
         facts.tunnel_faults = encryption::faults(nodes.iter(), |one, other| one != own && other != own);
+        let is_on = |it: &Object| matches!(it, Object::Cluster(it) if Settings::of(it).encryption == Encryption::On);
+        if client.list(Kind::Cluster, &Filter::default(), true, timeout).unwrap_or_default().iter().any(is_on) {
+            facts.tunnel_faults.extend(encryption::laggards(nodes.iter()));
+            let others = nodes.iter().filter(|node| node.id != own && encryption::carries_traffic(node));
+            facts.tunnel_faults.extend(others.filter_map(|node| {
+                let (name, why) = (&node.description.hostname, node.description.tunnel_obstacle()?);
+                let hint = "until it can, its published ports reach no other node".to_owned();
+                Some((format!("node {name} cannot encrypt traffic: {why}"), hint))
+            }));
+        }
         for node in &nodes {
             if let AddressCheck::Refused(stated) = node.description.address_check() {
                 facts.refused.push((node.description.hostname.clone(), stated.to_owned(), host(node).to_owned()));
