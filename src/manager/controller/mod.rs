@@ -107,6 +107,7 @@ impl<'a> Changed<'a> {
 
 /// The operations of one change.
 #[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, PartialEq))]
 pub struct Batch {
     objects: Vec<Operation>,
     tasks: Vec<TaskOperation>,
@@ -140,6 +141,11 @@ impl Batch {
     pub fn edit(&mut self, task: &Task, edit: TaskEdit) {
         self.bytes += envelope::encoded_len(task) + envelope::encoded_len(&edit);
         self.tasks.push(TaskOperation { task: task.id, edit });
+    }
+
+    /// The number of its operations.
+    pub const fn len(&self) -> usize {
+        self.objects.len() + self.tasks.len()
     }
 
     pub const fn is_empty(&self) -> bool {

@@ -1,24 +1,17 @@
 //! The slots of a global service: one for each node that suits it.
 
+use super::index::SlotIndex;
 use super::plan::Plan;
 use super::update;
 use super::view::{Slot, SlotKey, View};
 use crate::base::types::object::{FailureAction, Task, TaskState};
 
-pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
-    let slots = plan.view.slots();
-    if would_stop_everywhere(plan.view) && slots.values().any(|slot| slot.wanted().next().is_some()) {
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, index: &mut SlotIndex) {
+    update::survey(plan.view, index);
+    if would_stop_everywhere(plan.view) && plan.view.slots().values().any(|slot| slot.wanted().next().is_some()) {
         return update::stop(plan, "no node suits the new spec (failure action `continue` stops the tasks anyway)");
     }
-    let mut kept = Vec::new();
-    for slot in slots.values() {
-        if !has_lost_its_node(plan.view, slot) {
-            kept.push(slot);
-        } else if !plan.is_full() {
-            plan.remove_slot(slot);
-        }
-    }
-    update::reconcile(plan, &kept, false);
+    update::reconcile(plan, index, false);
 }
 
 /// Whether an update leaves the service no node, as a mistyped constraint does.

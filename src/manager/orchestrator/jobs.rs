@@ -3,6 +3,7 @@
 //! The completed task is the newest of its slot and stays so, because no successor is made for it. It is never reaped, and is
 //! the record that the slot is finished.
 
+use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
 use super::record::Record;
 use super::view::{Entry, Slot, SlotKey, View};
@@ -22,47 +23,54 @@ pub(super) enum Phase<'s, 'a> {
     Skipped,
 }
 
-pub(super) fn reconcile(plan: &mut Plan<'_, '_>) {
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, index: &mut SlotIndex) {
     let view = plan.view;
-    let slots = view.slots();
-    let (total, concurrent) = limits(view);
-    let (mut active, mut is_busy, mut unstarted) = (0, false, Vec::new());
-    for slot in slots.values() {
-        if plan.is_full() {
-            return;
-        }
-        is_busy |= end_former_iterations(plan, slot);
-        if global::has_lost_its_node(view, slot) || matches!(slot.key, SlotKey::Number(number) if number >= total) {
-            plan.remove_slot(slot);
-            continue;
-        }
-        match phase(view, slot) {
-            Phase::Unstarted => unstarted.push(slot.key),
-            Phase::Active(entry) => {
-                active += 1;
-                step(plan, slot, entry);
-            }
-            Phase::Completed | Phase::Failed(..) | Phase::Skipped => {
-                let given_up =
-                    slot.wanted().filter(|it| is_of_this_run(view, it) && it.task.status.state != TaskState::Complete);
-                given_up.for_each(|entry| _ = plan.give_up(entry));
-            }
+    index.take_changed(view);
+    while !plan.is_full()
+        && let Some(key) = index.next_unsettled()
+    {
+        let before = plan.operation_count();
+        look_at(plan, index, key);
+        index.set_timer(view, key);
+        // The step may not be committed.
+        if plan.operation_count() > before {
+            index.mark(key);
         }
     }
     // Runs do not overlap.
-    if is_busy {
+    if plan.is_full() || index.count(Tag::Unfinished) > 0 {
         return;
     }
-    let empty = (0..total).map(SlotKey::Number).filter(|key| !slots.contains_key(key));
-    let mut unstarted = unstarted.into_iter().chain(empty).peekable();
-    if active == 0 && unstarted.peek().is_none() {
+    let (active, (_, concurrent)) = (index.count(Tag::InFlight), limits(view));
+    if active == 0 && index.queue().next().is_none() {
         return run_again_if_due(plan);
     }
-    for key in unstarted.take(concurrent.saturating_sub(active)) {
+    for key in index.queue().take(concurrent.saturating_sub(active)) {
         if plan.is_full() {
             break;
         }
-        plan.create(slots.get(&key).unwrap_or(&Slot::empty(key)), None, Record::default(), false);
+        plan.create(&index.slot(view, key), None, Record::default(), false);
+    }
+}
+
+/// Takes the next step in one slot, and tags the slot.
+fn look_at(plan: &mut Plan<'_, '_>, index: &mut SlotIndex, key: SlotKey) {
+    let (view, slot, (total, _)) = (plan.view, &index.slot(plan.view, key), limits(plan.view));
+    index.tag_if(end_former_iterations(plan, slot), Tag::Unfinished, key);
+    if global::has_lost_its_node(view, slot) || key.number().is_some_and(|number| number >= total) {
+        return plan.remove_slot(slot);
+    }
+    match phase(view, slot) {
+        Phase::Unstarted => index.tag_if(true, Tag::Queued(slot.entries.is_empty().into()), key),
+        Phase::Active(entry) => {
+            index.tag_if(true, Tag::InFlight, key);
+            step(plan, slot, entry);
+        }
+        Phase::Completed | Phase::Failed(..) | Phase::Skipped => {
+            let given_up =
+                slot.wanted().filter(|it| is_of_this_run(view, it) && it.task.status.state != TaskState::Complete);
+            given_up.for_each(|entry| _ = plan.give_up(entry));
+        }
     }
 }
 

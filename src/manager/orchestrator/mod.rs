@@ -3,8 +3,8 @@
 //! The orchestrator keeps nothing that it cannot rebuild. A pass over a service reads its tasks, groups them into slots (`view`), and
 //! takes at most one step in each slot (`plan`). The step's commit causes the next pass. What a later pass must know, such as
 //! restart counts and the failures of an update, is in the labels of the slot's newest task (`record`). That task is never
-//! reaped, so a new leader continues exactly where the old one was. While the slots of a replicated service are independent,
-//! a change costs a look at its slot alone (`replicated`).
+//! reaped, so a new leader continues exactly where the old one was. Only the first pass after a change of the service reads
+//! all slots. From then on a change of a task costs a look at its slot (`replicated`, `index`).
 //!
 //! | file | decides |
 //! |---|---|
@@ -26,18 +26,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::types::object::{Node, ServiceMode, Task, TaskState};
+use crate::base::types::object::{Node, Service, ServiceMode, Task, TaskState};
 use crate::base::types::workload::change::TaskEdit;
-use crate::base::types::{ObjectId, Selector};
+use crate::base::types::{NodeId, ObjectId, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::Allocator;
 use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::scheduler::Scheduler;
 use crate::manager::volumes;
 
+#[cfg(test)]
+pub mod audit;
 mod enforcer;
 mod events;
 mod global;
+mod index;
 mod jobs;
 mod plan;
 pub mod progress;
@@ -53,9 +56,10 @@ pub mod update;
 mod view;
 
 pub use events::EventLog;
+use index::SlotIndex;
 use plan::Plan;
 use replicated::Agenda;
-use view::View;
+use view::{SlotKey, View};
 
 /// All controllers of a term.
 pub fn controllers() -> Vec<Box<dyn Controller>> {
@@ -71,8 +75,10 @@ pub fn controllers() -> Vec<Box<dyn Controller>> {
 
 #[derive(Debug, Default)]
 struct Orchestrator {
-    /// Services that need a pass over all their slots.
+    /// Services that need a pass.
     services: Dirty<ObjectId>,
+    /// The services whose slots depend on each other.
+    indexes: BTreeMap<ObjectId, SlotIndex>,
     /// The services whose slots are independent.
     agendas: BTreeMap<ObjectId, Agenda>,
     /// Slots of those.
@@ -85,6 +91,12 @@ struct Orchestrator {
     global: BTreeSet<ObjectId>,
 }
 
+/// What a pass leaves for the next one.
+enum Memo {
+    Agenda(Agenda),
+    Index(SlotIndex),
+}
+
 impl Controller for Orchestrator {
     fn rebuild(&mut self, state: &State) {
         *self = Self::default();
@@ -94,6 +106,7 @@ impl Controller for Orchestrator {
     }
 
     fn changed(&mut self, state: &State, change: Changed<'_>) {
+        self.update_indexes(state, change);
         match change {
             Changed::Service { old, new } => {
                 let Some(service) = new.or(old) else { return };
@@ -137,6 +150,7 @@ impl Controller for Orchestrator {
     }
 
     fn clock_stepped(&mut self, state: &State) {
+        self.indexes.clear();
         self.services.extend(state.services().filter(|service| service.spec.mode.is_job()).map(|job| job.id));
     }
 
@@ -166,25 +180,65 @@ impl Orchestrator {
         }
     }
 
+    /// Takes every change, also one that calls for no pass.
+    fn update_indexes(&mut self, state: &State, change: Changed<'_>) {
+        match change {
+            _ if self.indexes.is_empty() => {}
+            Changed::Service { old, new } => _ = new.or(old).map(|service| self.indexes.remove(&service.id)),
+            Changed::Task { old, new } => {
+                let Some((task, (service, index))) = new.or(old).and_then(|it| Some((it, self.index_of(state, it)?)))
+                else {
+                    return;
+                };
+                index.task_changed(SlotKey::of(task, service.spec.mode), task.id, new.is_some());
+                // Whether a task exceeds a limit for each node depends on its neighbours.
+                let is_limited = service.spec.task.placement.as_ref().is_some_and(|it| it.max_replicas > 0);
+                task.node_id.filter(|_| is_limited).into_iter().for_each(|node| self.mark_in_indexes(state, node));
+            }
+            Changed::Node { old, new } => {
+                let Some(node) = new.or(old) else { return };
+                self.mark_in_indexes(state, node.id);
+                for id in &self.global {
+                    self.indexes.entry(*id).and_modify(|index| index.mark(SlotKey::Node(node.id)));
+                }
+            }
+            Changed::Network { .. } | Changed::Cluster | Changed::Claim => {}
+        }
+    }
+
+    fn mark_in_indexes(&mut self, state: &State, node: NodeId) {
+        for task in state.tasks(Selector::Node(node.into())) {
+            if let Some((service, index)) = self.index_of(state, task) {
+                index.mark(SlotKey::of(task, service.spec.mode));
+            }
+        }
+    }
+
+    fn index_of<'a>(&mut self, state: &'a State, task: &Task) -> Option<(&'a Service, &mut SlotIndex)> {
+        let index = self.indexes.get_mut(&task.service_id?)?;
+        Some((state.service(task.service_id?)?, index))
+    }
+
     /// Adds the operations that bring services closer to their specs.
     fn reconcile_services(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         self.services.drain(clock.now_ms(), batch, |id, batch| {
             self.agendas.remove(&id);
             let view = View::at(clock, state, state.service(id)?);
-            let mut plan = Plan::new(&view, batch);
-            match view.service.spec.mode {
-                ServiceMode::Replicated { replicas } => {
-                    if let Some(mut agenda) = replicated::reconcile(&mut plan, replicas) {
-                        for (slot, at_ms) in std::mem::take(&mut agenda.postponed) {
-                            self.slots.mark_at((id, slot), Some(at_ms));
-                        }
-                        self.agendas.insert(id, agenda);
+            #[cfg(test)]
+            let check = audit::expect(&view, batch);
+            let (memo, again_at_ms) = pass(&view, batch, self.indexes.remove(&id));
+            #[cfg(test)]
+            check(batch);
+            match memo {
+                Memo::Agenda(mut agenda) => {
+                    for (slot, at_ms) in std::mem::take(&mut agenda.postponed) {
+                        self.slots.mark_at((id, slot), Some(at_ms));
                     }
+                    self.agendas.insert(id, agenda);
                 }
-                ServiceMode::Global => global::reconcile(&mut plan),
-                ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => jobs::reconcile(&mut plan),
+                Memo::Index(index) => _ = self.indexes.insert(id, index),
             }
-            plan.finish()
+            again_at_ms
         });
     }
 
@@ -204,6 +258,24 @@ impl Orchestrator {
             plan.finish()
         });
     }
+}
+
+/// One pass over a service. Also returns when the next one is due.
+fn pass(view: &View<'_>, batch: &mut Batch, index: Option<SlotIndex>) -> (Memo, Option<u64>) {
+    let mut plan = Plan::new(view, batch);
+    let memo = match view.service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicated::reconcile(&mut plan, replicas, index),
+        mode => {
+            let mut index = index.unwrap_or_else(|| SlotIndex::new(view));
+            let reconcile = if mode.is_job() { jobs::reconcile } else { global::reconcile };
+            reconcile(&mut plan, &mut index);
+            Memo::Index(index)
+        }
+    };
+    if let Memo::Index(index) = &memo {
+        index.next_deadline_ms().into_iter().for_each(|at_ms| view.look_again_at(at_ms));
+    }
+    (memo, plan.finish())
 }
 
 /// Whether the first task of a slot has only come closer to running, which no step waits for.

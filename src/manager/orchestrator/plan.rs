@@ -46,6 +46,11 @@ impl<'p, 'a> Plan<'p, 'a> {
         self.batch.is_full()
     }
 
+    /// Grows with each step.
+    pub const fn operation_count(&self) -> usize {
+        self.batch.len()
+    }
+
     /// Returns when to look at the service again.
     pub fn finish(self) -> Option<u64> {
         if let Some(service) = self.service {

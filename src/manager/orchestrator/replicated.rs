@@ -1,14 +1,16 @@
 //! The slots of a replicated service: as many as it has replicas, numbered from 1.
 //!
 //! Outside updates, drains and rebalances no step in a slot depends on another slot. A pass over the whole service then leaves
-//! an [`Agenda`], and from there on only the slots that change are looked at.
+//! an [`Agenda`], and from there on only the slots that change are looked at. That takes no memory for a slot, unlike the
+//! [`SlotIndex`] that the other passes leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
 use super::slot::Deadline;
 use super::view::{Slot, SlotKey};
-use super::{slot, update};
+use super::{Memo, slot, update};
 
 /// What a pass over a service with independent slots has left for later.
 #[derive(Debug, Default)]
@@ -21,8 +23,19 @@ pub(super) struct Agenda {
     pub postponed: Vec<(u64, u64)>,
 }
 
-/// Returns `None` if the slots depend on each other.
-pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) -> Option<Agenda> {
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64, index: Option<SlotIndex>) -> Memo {
+    if let Some(mut index) = index {
+        update::survey(plan.view, &mut index);
+        let is_paced = plan.view.is_updating() || index.count(Tag::DueForUpdate) + index.count(Tag::DueForMove) > 0;
+        if is_paced && index.count(Tag::Member) as u64 == replicas {
+            update::reconcile(plan, &mut index, false);
+            return Memo::Index(index);
+        }
+    }
+    reconcile_all(plan, replicas)
+}
+
+fn reconcile_all(plan: &mut Plan<'_, '_>, replicas: u64) -> Memo {
     let slots = plan.view.slots();
     let occupied: Vec<&Slot<'_>> = slots.values().filter(|slot| slot.newest().is_some()).collect();
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
@@ -43,10 +56,12 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) -> Option<Agenda
                 agenda.postponed.extend(plan.view.take_next_deadline_ms().map(|at_ms| (number, at_ms)));
             }
         }
-        return Some(agenda);
+        return Memo::Agenda(agenda);
     }
+    let mut index = SlotIndex::new(plan.view);
     if surplus.is_empty() {
-        update::reconcile(plan, &occupied, occupied.len() < replicas);
+        update::survey(plan.view, &mut index);
+        update::reconcile(plan, &mut index, occupied.len() < replicas);
     }
     for slot in surplus {
         if !plan.is_full() {
@@ -60,7 +75,7 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, replicas: u64) -> Option<Agenda
         // The slot may still have a task that a scale-down is stopping.
         plan.create(slots.get(&key).unwrap_or(&Slot::empty(key)), None, plan.view.first_record(), false);
     }
-    None
+    Memo::Index(index)
 }
 
 impl Agenda {

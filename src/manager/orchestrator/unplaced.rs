@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::index::{SlotIndex, Tag};
 use super::slot::Deadline;
 use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::object::Task;
@@ -28,14 +29,14 @@ pub(super) struct Excused<'s, 'a> {
 }
 
 impl<'s, 'a> Excused<'s, 'a> {
-    pub fn of(view: &View<'_>, slots: &[&'s Slot<'a>]) -> Self {
-        let had_no_node = |slot: &Slot<'_>| slot.newest().is_some_and(|newest| view.had_no_node(newest));
-        let allowed = slots.iter().filter(|slot| had_no_node(slot)).count();
+    /// `slots` are those with [`Tag::Unplaced`].
+    pub fn of(view: &View<'_>, index: &SlotIndex, slots: &'s [Slot<'a>]) -> Self {
+        let allowed = index.count(Tag::HadNoNode);
         // The slots of a global service cannot take each other's room.
-        let candidates = slots.iter().filter(|slot| had_no_node(slot) || !view.service.spec.mode.is_global());
-        let mut waiting: Vec<(SlotKey, &'s Entry<'a>)> = candidates
-            .filter_map(|slot| Some((slot.key, unplaced(slot).filter(|entry| view.is_current(entry.task))?)))
-            .collect();
+        let candidates =
+            slots.iter().filter(|slot| index.has(Tag::HadNoNode, slot.key) || !view.service.spec.mode.is_global());
+        let mut waiting: Vec<(SlotKey, &'s Entry<'a>)> =
+            candidates.filter_map(|slot| Some((slot.key, unplaced(slot)?))).collect();
         // The deadline of those that came last is still whole.
         waiting.sort_by_cached_key(|(_, entry)| (view.is_monitored(entry), view.clock.created_ms(entry.task)));
         waiting.truncate(allowed);

@@ -3,13 +3,15 @@
 //! All of them take the service's order, parallelism and delay, and share one budget of slots in flight. An update begins in
 //! control ([`begin`]) and ends here: completed, paused or rolled back.
 
+use super::global;
+use super::index::{SlotIndex, Tag};
 use super::plan::Plan;
 use super::pull::{self, Pull};
 use super::record::{Cause, Record};
 use super::restart;
 use super::slot::{self, Deadline, Step};
 use super::unplaced::{Excused, unplaced};
-use super::view::{Entry, Slot, View};
+use super::view::{Entry, Slot, SlotKey, View};
 use crate::base::types::duration::short_duration;
 use crate::base::types::object::{
     FailureAction, JobStatus, Runtime, Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState,
@@ -22,51 +24,127 @@ use crate::manager::allocator::{allocate_ports, networks};
 use crate::manager::settings::{self, TaskTemplate};
 use crate::manager::volumes;
 
+/// Gives the slots that have changed the tags that do not depend on other slots. It must precede [`reconcile`].
+pub(super) fn survey(view: &View<'_>, index: &mut SlotIndex) {
+    for key in index.take_changed(view) {
+        let slot = index.slot(view, key);
+        let is_member = match key {
+            SlotKey::Number(_) => slot.newest().is_some(),
+            SlotKey::Node(_) if slot.entries.is_empty() => view.is_open(&slot),
+            SlotKey::Node(_) => !global::has_lost_its_node(view, &slot),
+        };
+        let cause = replacement_due(view, &slot);
+        for (holds, tag) in [
+            (true, Tag::Member),
+            (slot.has_node(), Tag::HasNode),
+            (slot.newest().is_some_and(|it| view.had_no_node(it)), Tag::HadNoNode),
+            (unplaced(&slot).is_some_and(|it| view.is_current(it.task)), Tag::Unplaced),
+            (slot.newest().is_some_and(|it| view.has_failed_update(it)), Tag::Failed),
+            (cause == Some(Cause::Update), Tag::DueForUpdate),
+            (cause == Some(Cause::Move), Tag::DueForMove),
+        ] {
+            index.tag_if(is_member && holds, tag, key);
+        }
+        index.set_timer(view, key);
+    }
+}
+
 /// Takes the next step in each slot, and begins as many replacements as the service allows. `lacks_slots`: the caller has
 /// more to fill, so an update cannot complete yet.
-pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], lacks_slots: bool) {
+pub(super) fn reconcile(plan: &mut Plan<'_, '_>, index: &mut SlotIndex, lacks_slots: bool) {
     let view = plan.view;
-    if view.is_updating() && stop_after_failures(plan, slots) {
+    if view.is_updating() && stop_after_failures(plan, index) {
         return;
     }
-    let mut excused = Excused::of(view, slots);
-    let (mut in_flight, mut waiting, mut is_unfinished, mut due) = (0, 0, lacks_slots, Vec::new());
-    let mut worst = Step::Nothing;
-    for slot in slots {
-        if plan.is_full() {
-            return;
-        }
-        let step = match slot::step(plan, slot, excused.deadline(slot)) {
-            Step::Nothing => mark_if_unplaced(plan, slot),
-            step => step,
-        };
-        worst = worst.max(step);
-        let (cause, is_excused) = (replacement_due(view, slot), excused.contains(slot));
-        // A step may be part of a replacement. The next pass shows whether it was.
-        if step != Step::Nothing || !is_excused && is_in_flight(view, slot) {
-            in_flight += 1;
-            waiting += usize::from(step == Step::Nothing && unplaced(slot).is_some());
-        } else if let Some(cause) = cause {
-            due.push((slot.running(), cause, *slot));
-        }
-        is_unfinished |= cause == Some(Cause::Update);
-        is_unfinished |= !is_excused && slot.wanted().any(|entry| view.is_monitored(entry));
-        is_unfinished |= slot.wanted().count() > 1 && !slot.newest().is_some_and(|it| view.has_failed_update(it));
+    let unplaced = index.slots(view, Tag::Unplaced);
+    let (mut excused, mut worst) = (Excused::of(view, index, &unplaced), Step::Nothing);
+    while !plan.is_full()
+        && let Some(key) = index.next_unsettled()
+    {
+        worst = worst.max(step(plan, index, key, &excused));
     }
+    if plan.is_full() || worst == Step::Failed {
+        return;
+    }
+    let Some(Round { in_flight, needs_excused }) = replace_queued(plan, index, &mut excused) else { return };
+    let mut is_unfinished = lacks_slots || index.count(Tag::Unfinished) + index.count(Tag::DueForUpdate) > 0;
+    if needs_excused && view.is_updating() {
+        for entry in excused.monitored() {
+            is_unfinished = true;
+            if in_flight == 0 && !plan.is_full() {
+                slot::monitor(plan, entry, Deadline::FromBeginning);
+            }
+        }
+    }
+    if worst == Step::Nothing && !is_unfinished && view.is_updating() {
+        complete(plan, &index.slots(view, Tag::Member), excused.monitored());
+    }
+}
+
+/// Takes the next step in one slot, and tags the slot with what the others must know of it.
+fn step(plan: &mut Plan<'_, '_>, index: &mut SlotIndex, key: SlotKey, excused: &Excused<'_, '_>) -> Step {
+    let (view, slot) = (plan.view, &index.slot(plan.view, key));
+    if !index.has(Tag::Member, key) {
+        if slot.newest().is_some() {
+            plan.remove_slot(slot);
+            index.mark(key);
+        }
+        return Step::Nothing;
+    }
+    let step = match slot::step(plan, slot, excused.deadline(slot)) {
+        Step::Nothing => mark_if_unplaced(plan, slot),
+        step => step,
+    };
+    let is_excused = excused.contains(slot);
+    // A step may be part of a replacement. The next pass shows whether it was.
+    let is_in_flight = step != Step::Nothing || !is_excused && is_in_flight(view, slot);
+    index.tag_if(is_in_flight, Tag::InFlight, key);
+    index.tag_if(is_in_flight && step == Step::Nothing && unplaced(slot).is_some(), Tag::Stuck, key);
     // Slots that serve nobody go first, and then those whose pull has begun.
-    let is_pulling = |slot: &Slot<'_>| slot.wanted().any(|entry| entry.record.pull_for.is_some());
-    due.sort_by_key(|(running, _, slot)| (running.is_some(), !is_pulling(slot)));
-    let config = view.update_config();
+    let is_pulling = slot.wanted().any(|entry| entry.record.pull_for.is_some());
+    let rank = 2 * u8::from(slot.running().is_some()) + u8::from(!is_pulling);
+    let is_due = index.has(Tag::DueForUpdate, key) || index.has(Tag::DueForMove, key);
+    index.tag_if(is_due && !is_in_flight, Tag::Queued(rank), key);
+    let is_monitored = !is_excused && slot.wanted().any(|entry| view.is_monitored(entry));
+    let is_overlap = slot.wanted().count() > 1 && !index.has(Tag::Failed, key);
+    index.tag_if(is_monitored || is_overlap, Tag::Unfinished, key);
+    index.set_timer(view, key);
+    // A step may not be committed. Whether a slot is excused, and so how a deadline runs, depends on the other slots.
+    let has_shared_deadline = is_monitored && index.count(Tag::HadNoNode) > 0 && slot.wanted().any(is_starting);
+    if step != Step::Nothing || index.has(Tag::Unplaced, key) || has_shared_deadline {
+        index.mark(key);
+    }
+    step
+}
+
+fn is_starting(entry: &Entry<'_>) -> bool {
+    entry.task.status.state < TaskState::Running
+}
+
+struct Round {
+    /// With the replacements that the round has begun.
+    in_flight: usize,
+    /// Only an excused task can show that the new spec runs.
+    needs_excused: bool,
+}
+
+/// Begins replacements up to the parallelism. Returns `None` if a failed pull has stopped the update.
+fn replace_queued(plan: &mut Plan<'_, '_>, index: &SlotIndex, excused: &mut Excused<'_, '_>) -> Option<Round> {
+    let (view, config) = (plan.view, plan.view.update_config());
     let parallelism = usize::try_from(config.parallelism).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
-    // With no task on a node, nothing shows that the new spec can run.
-    let mut needs_excused = !slots.iter().any(|slot| slot.has_node());
-    for (running, cause, slot) in due {
-        // A drain does not wait for a task that fits nowhere.
-        let counted = if cause == Cause::Move { in_flight - waiting } else { in_flight };
-        if counted >= parallelism || plan.is_full() || worst == Step::Failed {
+    let (mut in_flight, mut needs_excused) = (index.count(Tag::InFlight), index.count(Tag::HasNode) == 0);
+    // A drain does not wait for a task that fits nowhere.
+    let stuck = if index.count(Tag::DueForMove) > 0 { index.count(Tag::Stuck) } else { 0 };
+    for key in index.queue() {
+        if in_flight - stuck >= parallelism || plan.is_full() {
+            break;
+        }
+        let cause = if index.has(Tag::DueForMove, key) { Cause::Move } else { Cause::Update };
+        if cause == Cause::Update && in_flight >= parallelism {
             continue;
         }
-        let stopped = running.filter(|_| cause == Cause::Update && config.order == UpdateOrder::StopFirst);
+        let slot = &index.slot(view, key);
+        let stopped = slot.running().filter(|_| cause == Cause::Update && config.order == UpdateOrder::StopFirst);
         if stopped.is_some_and(|old| !excused.allows_stopping(view, old)) {
             needs_excused = true;
             continue;
@@ -77,25 +155,18 @@ pub(super) fn reconcile(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], lacks_slot
                 plan.set_record(old.task, &Record { pull_for: view.service.spec_version, ..old.record.clone() });
             }
             Some((_, Pull::UnderWay(_))) => {}
-            Some((old, Pull::Failed(why))) if !tolerates(view, failures(view, slots).len() + 1, slots.len()) => {
+            Some((old, Pull::Failed(why)))
+                if !tolerates(view, index.count(Tag::Failed) + 1, index.count(Tag::Member)) =>
+            {
                 let node = view.node_of(old.task).map_or("", |node| &node.description.hostname);
-                return stop(plan, &format!("on {node}: {why}; task {} was not stopped", old.task.full_name()));
+                stop(plan, &format!("on {node}: {why}; task {} was not stopped", old.task.full_name()));
+                return None;
             }
             _ => replace(plan, slot, cause),
         }
         in_flight += 1;
     }
-    if needs_excused && view.is_updating() {
-        for entry in excused.monitored() {
-            is_unfinished = true;
-            if in_flight == 0 && !plan.is_full() {
-                slot::monitor(plan, entry, Deadline::FromBeginning);
-            }
-        }
-    }
-    if worst == Step::Nothing && !is_unfinished && view.is_updating() {
-        complete(plan, slots, excused.monitored());
-    }
+    Some(Round { in_flight, needs_excused })
 }
 
 /// Counts a slot whose task needs no update and has no node, because it competes for the room that the update frees.
@@ -187,16 +258,18 @@ fn replace(plan: &mut Plan<'_, '_>, slot: &Slot<'_>, cause: Cause) {
     plan.create(slot, model, record, stops_first && old.is_some());
 }
 
-fn failures<'s, 'a>(view: &View<'_>, slots: &[&'s Slot<'a>]) -> Vec<&'s Entry<'a>> {
+fn failures<'s, 'a>(view: &View<'_>, slots: &'s [Slot<'a>]) -> Vec<&'s Entry<'a>> {
     slots.iter().filter_map(|slot| slot.newest()).filter(|newest| view.has_failed_update(newest)).collect()
 }
 
 /// Pauses or rolls back an update that has more failed slots than it tolerates. Returns whether it did.
-fn stop_after_failures(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>]) -> bool {
-    let (view, failed) = (plan.view, failures(plan.view, slots));
-    if tolerates(view, failed.len(), slots.len()) {
+fn stop_after_failures(plan: &mut Plan<'_, '_>, index: &SlotIndex) -> bool {
+    let view = plan.view;
+    if tolerates(view, index.count(Tag::Failed), index.count(Tag::Member)) {
         return false;
     }
+    let slots = index.slots(view, Tag::Failed);
+    let failed = failures(view, &slots);
     // The others have been restarted, and their successors have no error to show.
     let Some(culprit) = failed.iter().max_by_key(|entry| entry.task.status.state) else { return false };
     stop(plan, &failure(view, culprit));
@@ -245,7 +318,7 @@ fn failure(view: &View<'_>, entry: &Entry<'_>) -> String {
 }
 
 /// `excused`: the tasks of the update that still have no node. They become ordinary pending tasks first.
-fn complete(plan: &mut Plan<'_, '_>, slots: &[&Slot<'_>], excused: &[&Entry<'_>]) {
+fn complete(plan: &mut Plan<'_, '_>, slots: &[Slot<'_>], excused: &[&Entry<'_>]) {
     for entry in excused {
         if plan.is_full() {
             return;

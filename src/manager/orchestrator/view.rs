@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::record::Record;
 use crate::base::types::object::{
-    Availability, MembershipState, Node, NodeState, Service, Task, TaskSpec, TaskState, UpdateConfig, UpdateOrder,
-    UpdateState,
+    Availability, MembershipState, Node, NodeState, Service, ServiceMode, Task, TaskSpec, TaskState, UpdateConfig,
+    UpdateOrder, UpdateState,
 };
 use crate::base::types::workload::capabilities::ExecutorState;
 use crate::base::types::workload::devices::{Device, HostAccess};
@@ -44,6 +44,10 @@ pub(super) enum SlotKey {
 }
 
 impl SlotKey {
+    pub fn of(task: &Task, mode: ServiceMode) -> Self {
+        task.node_id.filter(|_| mode.is_global()).map_or(Self::Number(task.slot), Self::Node)
+    }
+
     pub const fn number(self) -> Option<u64> {
         if let Self::Number(number) = self { Some(number) } else { None }
     }
@@ -97,8 +101,8 @@ impl<'a> View<'a> {
             slots.extend(keys.map(|key| (key, Slot::empty(key))));
         }
         for task in self.state.tasks(Selector::Service(self.service.id)) {
-            let key = task.node_id.filter(|_| is_global).map_or(SlotKey::Number(task.slot), SlotKey::Node);
-            slots.entry(key).or_insert_with(|| Slot::empty(key)).entries.push(Entry { task, record: Record::of(task) });
+            let key = SlotKey::of(task, self.service.spec.mode);
+            slots.entry(key).or_insert_with(|| Slot::empty(key)).entries.push(Entry::of(task));
         }
         slots.values_mut().for_each(|slot| slot.entries.sort_by_key(|entry| entry.record.sequence));
         slots
@@ -321,13 +325,21 @@ impl<'a> View<'a> {
     }
 }
 
+impl<'a> Entry<'a> {
+    fn of(task: &'a Task) -> Self {
+        #[cfg(test)]
+        super::audit::count_read();
+        Self { task, record: Record::of(task) }
+    }
+}
+
 impl<'a> Slot<'a> {
     pub const fn empty(key: SlotKey) -> Self {
         Self { key, entries: Vec::new() }
     }
 
-    fn of(key: SlotKey, tasks: impl Iterator<Item = &'a Task>) -> Self {
-        let mut entries: Vec<Entry<'a>> = tasks.map(|task| Entry { task, record: Record::of(task) }).collect();
+    pub fn of(key: SlotKey, tasks: impl Iterator<Item = &'a Task>) -> Self {
+        let mut entries: Vec<Entry<'a>> = tasks.map(Entry::of).collect();
         entries.sort_by_key(|entry| entry.record.sequence);
         Self { key, entries }
     }

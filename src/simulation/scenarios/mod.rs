@@ -22,6 +22,7 @@ mod placement;
 mod pulls;
 mod reboots;
 mod restarts;
+mod scale;
 mod shutdowns;
 mod tools;
 mod unplaced;

@@ -1,0 +1,56 @@
+//! The orchestrator's work grows with the number of slots, and not with its square.
+
+use super::*;
+use crate::manager::orchestrator::audit::take_reads;
+
+/// `begin` makes a swarm with so many slots, and begins something that passes through all of them.
+#[track_caller]
+fn check_linear(begin: impl Fn(u64) -> World) {
+    let [few, many] = [15, 60].map(|slots| {
+        let mut world = begin(slots);
+        take_reads();
+        world.settle();
+        assert_eq!(world.summary("a").tasks, Convergence::Converged);
+        take_reads()
+    });
+    assert!((3 * few..5 * few).contains(&many), "four times the slots took {many} reads instead of {few}");
+}
+
+fn paced(spec: Spec) -> Spec {
+    spec.updates(UpdateOrder::StopFirst, 2, FailureAction::Pause)
+}
+
+fn updating(nodes: u64, spec: Spec) -> World {
+    let spec = paced(spec);
+    let mut world = settled(nodes.into(), &spec);
+    world.update(&spec.env("V=2"));
+    world
+}
+
+#[test]
+fn an_update_of_a_replicated_service_is_linear() {
+    check_linear(|slots| updating(3, Spec::replicated("a", slots)));
+}
+
+#[test]
+fn an_update_of_a_global_service_is_linear() {
+    check_linear(|slots| updating(slots, Spec::new("a", ServiceMode::Global)));
+}
+
+#[test]
+fn a_drain_is_linear() {
+    check_linear(|slots| {
+        let mut world = settled(3, &paced(Spec::replicated("a", slots)));
+        set_availability(&mut world, 1, Availability::Drain);
+        world
+    });
+}
+
+#[test]
+fn a_job_is_linear() {
+    check_linear(|slots| {
+        let mut world = World::new(1, 3);
+        world.create(&Spec::job("a", slots, 2));
+        world
+    });
+}
