@@ -36,7 +36,12 @@ pub struct Clock {
     times: BTreeMap<Key, [(Timestamp, u64); 3]>,
 }
 
-type Key = (Kind, ObjectId);
+/// An id in halves, and its kind. The alignment of a `u128` would add a third to each of a million keys.
+type Key = (u64, u64, Kind);
+
+const fn key(kind: Kind, ObjectId(id): ObjectId) -> Key {
+    ((id >> 64) as u64, id as u64, kind)
+}
 
 impl Clock {
     /// The clock of a reader, which has no term and takes stored times as they are.
@@ -164,15 +169,15 @@ fn of_all(state: &State) -> impl Iterator<Item = (Key, [Timestamp; 3])> {
 }
 
 fn of_task(task: &Task) -> (Key, [Timestamp; 3]) {
-    ((Kind::Task, task.id), stored_times(&task.meta, task.status.applied_at))
+    (key(Kind::Task, task.id), stored_times(&task.meta, task.status.applied_at))
 }
 
 fn of_node(node: &Node) -> (Key, [Timestamp; 3]) {
-    ((Kind::Node, node.id.into()), stored_times(&node.meta, None))
+    (key(Kind::Node, node.id.into()), stored_times(&node.meta, None))
 }
 
 fn of_service(service: &Service) -> (Key, [Timestamp; 3]) {
-    ((Kind::Service, service.id), stored_times(&service.meta, service.job_status.and_then(|job| job.last_execution)))
+    (key(Kind::Service, service.id), stored_times(&service.meta, service.job_status.and_then(|job| job.last_execution)))
 }
 
 fn stored_times(meta: &Meta, entered: Option<Timestamp>) -> [Timestamp; 3] {

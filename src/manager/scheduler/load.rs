@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rustc_hash::FxHashMap;
+
 use crate::base::types::object::{
     GenericResource, Node, PortConfig, Protocol, PublishMode, ResourceReservations, Task, TaskState,
 };
@@ -11,7 +13,8 @@ use crate::consensus::store::State;
 /// The loads of all nodes that have tasks.
 #[derive(Debug, Default)]
 pub struct Loads {
-    of_node: BTreeMap<NodeId, NodeLoad>,
+    /// Never iterated, so its order decides nothing.
+    of_node: FxHashMap<NodeId, NodeLoad>,
     /// The nodes of [`Self::list`], by their number of tasks.
     by_tasks: BTreeSet<(i64, NodeId)>,
     /// When each task of [`Self::add_failure`] failed.
@@ -25,8 +28,8 @@ pub struct NodeLoad {
     pub memory_bytes: i64,
     /// Tasks that are meant to run.
     pub tasks: i64,
-    /// The same for each service.
-    replicas: BTreeMap<Option<ObjectId>, i64>,
+    /// The same for each service, and under the id 0 for tasks without one.
+    replicas: BTreeMap<ObjectId, i64>,
     /// By kind and name. A countable resource has no name.
     generic: BTreeMap<(String, Option<String>), i64>,
     ports: BTreeMap<(Protocol, u32), i64>,
@@ -163,7 +166,7 @@ impl NodeLoad {
     }
 
     pub(super) fn replicas(&self, service: Option<ObjectId>) -> i64 {
-        self.replicas.get(&service).copied().unwrap_or(0)
+        self.replicas.get(&service.unwrap_or_default()).copied().unwrap_or(0)
     }
 
     pub(super) fn uses_port(&self, port: &PortConfig) -> bool {
@@ -191,7 +194,7 @@ impl NodeLoad {
 
     fn count_replica(&mut self, task: &Task, sign: i64) {
         self.tasks += sign;
-        add(&mut self.replicas, task.service_id, sign);
+        add(&mut self.replicas, task.service_id.unwrap_or_default(), sign);
     }
 }
 

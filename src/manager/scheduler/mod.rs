@@ -7,7 +7,7 @@
 //! Invariants: a task holds its reservations and host ports from its assignment until it has ended (`load`); the sums never
 //! exceed what the node has when the task is assigned; the stored reason has no counts, so a settled swarm writes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::types::object::{ContainerSpec, GenericResource, Service, Task, TaskState, TaskStatus};
 use crate::base::types::workload::change::TaskEdit;
@@ -37,7 +37,10 @@ pub const PREFERRED_NODE_LABEL: &str = "skep.preferred-node";
 #[derive(Debug, Default)]
 pub struct Scheduler {
     loads: Loads,
-    pending: BTreeMap<Group, BTreeSet<ObjectId>>,
+    /// The tasks that wait for a node and have not been tried.
+    untried: BTreeSet<(Group, ObjectId)>,
+    /// The others. A further task of their group is no reason to try them again.
+    tried: BTreeSet<(Group, ObjectId)>,
     dirty: Dirty<Group>,
     /// Failed tasks that `loads` does not count yet.
     failed: BTreeSet<ObjectId>,
@@ -71,7 +74,8 @@ impl Controller for Scheduler {
     fn reconcile(&mut self, clock: &Clock, state: &State, batch: &mut Batch) {
         let now_ms = clock.now_ms();
         if std::mem::take(&mut self.retry_all) {
-            self.dirty.extend(self.pending.keys().copied());
+            self.dirty.extend(self.tried.iter().map(|(group, _)| *group));
+            self.untried.extend(std::mem::take(&mut self.tried));
         }
         for task in std::mem::take(&mut self.failed).into_iter().filter_map(|id| state.task(id)) {
             self.loads.add_failure(task, clock.entered_ms(task));
@@ -85,7 +89,12 @@ impl Controller for Scheduler {
             volumes: BTreeSet::new(),
         };
         self.dirty.drain(now_ms, batch, |group, batch| {
-            round.schedule(self.pending.get(&group).into_iter().flatten().filter_map(|id| state.task(*id)), batch);
+            let next = || {
+                let key = *self.untried.range((group, ObjectId(0))..=(group, ObjectId(u128::MAX))).next()?;
+                self.tried.extend(self.untried.take(&key));
+                Some(key.1)
+            };
+            round.schedule(std::iter::from_fn(next).filter_map(|id| state.task(id)), batch);
             None
         });
         // The events of the change count them again if it commits.
@@ -104,7 +113,7 @@ impl Controller for Scheduler {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        if self.retry_all && !self.pending.is_empty() { Some(0) } else { self.dirty.next_deadline() }
+        if self.retry_all && !self.tried.is_empty() { Some(0) } else { self.dirty.next_deadline() }
     }
 }
 
@@ -121,22 +130,16 @@ impl Scheduler {
             let keeps_all = new.is_some_and(|new| holds_resources(new) && new.is_wanted() == old.is_wanted());
             // A pending task that did not take what was set aside for it in a batch frees it too.
             self.retry_all |= holds_resources(old) && !keeps_all || is_due(old) && !new.is_some_and(Task::is_wanted);
-            if is_due(old)
-                && let Some(tasks) = self.pending.get_mut(&group(old))
-            {
-                tasks.remove(&old.id);
-                if tasks.is_empty() {
-                    self.pending.remove(&group(old));
-                }
+            if is_due(old) && !new.is_some_and(is_due) {
+                self.untried.remove(&(group(old), old.id));
+                self.tried.remove(&(group(old), old.id));
             }
         }
         let Some(new) = new else { return };
         self.loads.count(new, 1);
-        if is_due(new) {
-            self.pending.entry(group(new)).or_default().insert(new.id);
-            if !old.is_some_and(is_due) {
-                self.dirty.mark(group(new));
-            }
+        if is_due(new) && !old.is_some_and(is_due) {
+            self.untried.insert((group(new), new.id));
+            self.dirty.mark(group(new));
         }
     }
 }
@@ -187,13 +190,12 @@ struct Round<'a, 'l> {
 }
 
 impl<'a> Round<'a, '_> {
-    /// Places tasks that have one spec.
-    fn schedule(&mut self, tasks: impl Iterator<Item = &'a Task>, batch: &mut Batch) {
+    /// Places tasks that have one spec. Takes no more of them than the batch has room for.
+    fn schedule(&mut self, mut tasks: impl Iterator<Item = &'a Task>, batch: &mut Batch) {
         let (mut shared, mut error) = (None, None);
-        for task in tasks {
-            if batch.is_full() {
-                return;
-            }
+        while !batch.is_full()
+            && let Some(task) = tasks.next()
+        {
             let outgoing = outgoing(self.state, task);
             // The names of volumes may differ from slot to slot.
             let has_volume = task.spec.container().is_some_and(ContainerSpec::has_local_volume);

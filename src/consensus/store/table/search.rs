@@ -44,6 +44,12 @@ impl Table {
 
     /// Up to `at_most` objects that match any selector, in id order, each once.
     pub fn find(&self, any_of: &[Selector], at_most: usize) -> Vec<&Arc<Stored>> {
+        // The index of one relation is in id order, so it serves any number of matches without a scan.
+        if let [selector] = any_of
+            && let Some(relation) = Relation::asked_for(selector)
+        {
+            return self.relations.holders(relation, ObjectId(0)).filter_map(|id| self.get(id)).take(at_most).collect();
+        }
         let search = self.search(any_of, ObjectId(0));
         let matches = |stored: &&Arc<Stored>| any_of.iter().any(|selector| selector.matches(&stored.object));
         self.candidates(&search, ObjectId(0)).filter(matches).take(at_most).collect()
