@@ -176,7 +176,10 @@ fn settings_with(
     identity: Option<&NodeIdentity>,
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ClientConfig, PkiError> {
-    let builder = ClientConfig::builder_with_details(provider(), Arc::new(Clock))
+    // A server that is offered P-384 prefers it, which costs more than all the rest of a handshake. X25519 is as strong as the
+    // nodes' ed25519 keys, and every release accepts it.
+    let provider = CryptoProvider { kx_groups: vec![rustls::crypto::ring::kx_group::X25519], ..(*provider()).clone() };
+    let builder = ClientConfig::builder_with_details(provider.into(), Arc::new(Clock))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(PkiError::Tls)?
         .dangerous()

@@ -128,8 +128,9 @@ const LEAKED: &str = "if a token leaked, `skep token rotate` on a manager replac
 /// A rack of boards that start together gets in at once.
 const BURST: u64 = 500;
 
-/// A large site after a power cut: thousands of nodes in a minute or two.
-const PER_SECOND: u64 = 50;
+/// About what one core signs and connects. Only a valid token takes a permit, and [`MAX_UNDER_WAY`] bounds what a leaked one
+/// leaves behind without connecting.
+const PER_SECOND: u64 = 1000;
 
 /// Workers that have a certificate, or wait for one, and have not been heard of. About 2 KiB each.
 pub const MAX_UNDER_WAY: usize = 2000;

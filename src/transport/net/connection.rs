@@ -1,6 +1,6 @@
 //! The state of a connection, and the table of all connections.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
 use mio::Token;
@@ -209,6 +209,8 @@ pub(super) struct Connections {
     slots: Vec<Option<(ConnectionId, Entry)>>,
     free: Vec<usize>,
     sequence: u64,
+    /// The connections of [`Self::add_to_worker`].
+    of_workers: BTreeSet<(NodeId, ConnectionId)>,
 }
 
 impl Connections {
@@ -235,7 +237,19 @@ impl Connections {
             return None;
         }
         self.free.push(slot);
-        place.take().map(|(_, entry)| entry)
+        let (_, entry) = place.take()?;
+        if let Entry::Frames(connection) = &entry
+            && let Some(node) = connection.node()
+        {
+            self.of_workers.remove(&(node, id));
+        }
+        Some(entry)
+    }
+
+    /// Notes that a connection has authenticated as this worker. Returns all that have, oldest first.
+    pub(super) fn add_to_worker(&mut self, worker: NodeId, id: ConnectionId) -> Vec<ConnectionId> {
+        self.of_workers.insert((worker, id));
+        self.of_workers.range((worker, ConnectionId(0))..=(worker, ConnectionId(u64::MAX))).map(|(_, id)| *id).collect()
     }
 
     /// Looks up a frame connection.

@@ -539,3 +539,12 @@ fn a_chain_that_no_node_of_a_swarm_has_is_refused_before_it_is_read() {
     assert!(check(0, 1000) && check(MAX_INTERMEDIATES, 1000));
     assert!(!check(MAX_INTERMEDIATES + 1, 1) && !check(1, MAX_CHAIN_BYTES / 2 + 1));
 }
+
+#[test]
+fn nodes_agree_on_the_cheap_key_exchange() {
+    let root = root(1);
+    let client = client_settings(None, Trust::Anything).unwrap();
+    let server = server_settings(&manager(&root, NODE, NOW_MS), root.certificate_pem()).unwrap();
+    let [client, _] = handshake(client, server, manager_name(), NOW_MS);
+    assert_eq!(client.connection.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519);
+}

@@ -228,10 +228,10 @@ fn newcomers_are_let_in_at_a_bounded_rate() {
         (0..count).filter(|_| gate.admit(&swarm.state, Role::Worker, from_ms).is_ok()).count()
     };
     assert_eq!(let_in(5_000_000, 600), 500);
-    assert_eq!(let_in(5_000_010, 600), 0);
-    assert_eq!(let_in(5_001_000, 600), 50);
+    assert_eq!(let_in(5_000_010, 600), 10);
+    assert_eq!(let_in(5_001_000, 600), 500);
     assert_eq!(let_in(5_001_000, 600), 0);
-    let status = gate.admit(&swarm.state, Role::Worker, 5_001_001).unwrap_err();
+    let status = gate.admit(&swarm.state, Role::Worker, 5_001_000).unwrap_err();
     assert_eq!(status.code, Code::ResourceExhausted);
     assert!(status.code.is_transient());
 }

@@ -92,7 +92,7 @@ impl<H: Handler> Net<H> {
                 self.set_caller(id, &identity, false, Stage::Open);
                 self.authenticated(id, Class::Worker);
                 self.send_hello(id);
-                self.limit_worker_connections(identity.node_id);
+                self.limit_worker_connections(identity.node_id, id);
                 self.handler.worker_connected(identity.node_id);
             }
             (pki::Class::Expired(identity), None) => {
@@ -145,11 +145,10 @@ impl<H: Handler> Net<H> {
 
     /// Closes a worker's oldest connection if the worker is over its limit. A stolen worker key must not be able to
     /// exhaust the descriptors.
-    fn limit_worker_connections(&mut self, worker: NodeId) {
-        let its = |connection: &&Connection| connection.class == Class::Worker && connection.node() == Some(worker);
-        let ids = || self.connections.iter().filter(its).map(|connection| connection.id);
-        if ids().count() > self.settings.limits.per_worker
-            && let Some(oldest) = ids().min()
+    fn limit_worker_connections(&mut self, worker: NodeId, newest: ConnectionId) {
+        let ids = self.connections.add_to_worker(worker, newest);
+        if ids.len() > self.settings.limits.per_worker
+            && let Some(&oldest) = ids.first()
         {
             debug!("closing the oldest connection of worker {worker}: it has too many");
             self.meters.evicted.add(1);
@@ -216,7 +215,7 @@ impl<H: Handler> Net<H> {
         }
         self.authenticated(id, if asks_as_worker { Class::Worker } else { Class::Manager });
         if asks_as_worker {
-            self.limit_worker_connections(node);
+            self.limit_worker_connections(node, id);
         }
         let Some(connection) = self.connections.get_mut(id) else { return };
         (connection.stage, connection.shown) = (Stage::Open, shown);
