@@ -11,10 +11,12 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::address::changes_routes;
 use super::overlays::Overlays;
+use super::pacer::Pacer;
 use super::peers::{self, PeerFeed};
 use super::routes::routes_of;
 use super::tunnels::{TunnelFeed, Tunnels};
 use crate::base::codec::envelope;
+use crate::base::sys::time::Instant;
 use crate::base::types::object::{ContainerSpec, PublishMode, Runtime, Sensitive, Service, Task, TaskSpec, TaskState};
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::tunnel::Encryption;
@@ -44,6 +46,10 @@ pub struct Assignments<K> {
     tunnels: Option<Arc<Tunnels>>,
     /// Streams that have become worth a pull.
     woken: BTreeSet<K>,
+    /// Streams with deferred tasks.
+    starts: Pacer<K>,
+    /// The streams whose [`PeerFeed`] has started.
+    with_peers: BTreeSet<K>,
 }
 
 #[derive(Debug)]
@@ -51,6 +57,8 @@ struct Stream {
     node: NodeId,
     sent: BTreeMap<ObjectId, Sent>,
     dirty_tasks: BTreeSet<ObjectId>,
+    /// New tasks that become dirty at the stream's turn in [`Assignments::starts`].
+    deferred_tasks: Vec<ObjectId>,
     dirty_routes: BTreeSet<ObjectId>,
     /// For each secret or config that the node holds, how many tasks need it.
     files: BTreeMap<ObjectId, usize>,
@@ -71,8 +79,8 @@ struct Stream {
 #[derive(Debug)]
 struct Sent {
     progress: (TaskState, TaskState, Timestamp),
-    files: Vec<ObjectId>,
-    networks: Vec<ObjectId>,
+    files: Box<[ObjectId]>,
+    networks: Box<[ObjectId]>,
     /// The version of the spec whose image the node was asked to pull.
     pull: Option<Revision>,
 }
@@ -88,6 +96,8 @@ impl<K> Default for Assignments<K> {
             devices: None,
             tunnels: None,
             woken: BTreeSet::new(),
+            starts: Pacer::default(),
+            with_peers: BTreeSet::new(),
         }
     }
 }
@@ -109,6 +119,7 @@ impl<K: Copy + Ord> Assignments<K> {
             node,
             sent: BTreeMap::new(),
             dirty_tasks: state.tasks(Selector::Node(node.into())).map(|task| task.id).collect(),
+            deferred_tasks: Vec::new(),
             dirty_routes: self.routes.keys().copied().collect(),
             files: BTreeMap::new(),
             overlays: BTreeMap::new(),
@@ -125,7 +136,8 @@ impl<K: Copy + Ord> Assignments<K> {
         self.by_node.entry(node).or_default().push(key);
     }
 
-    /// After a linearizable read: marks the place in the caller's stream up to which it has all that the store has now.
+    /// After a linearizable read: marks the place in the caller's stream up to which it has all that the store has now,
+    /// apart from deferred tasks. The node knows nothing of those, so it starts none of them on this mark.
     pub fn confirm(&mut self, node: NodeId, is_callers: impl Fn(K) -> bool, request: u64, store: &Store) {
         self.route_events(store);
         for key in self.by_node.get(&node).into_iter().flatten().filter(|key| is_callers(**key)) {
@@ -136,6 +148,7 @@ impl<K: Copy + Ord> Assignments<K> {
 
     pub fn close(&mut self, key: K) {
         let Some(stream) = self.streams.remove(&key) else { return };
+        self.with_peers.remove(&key);
         let keys = self.by_node.entry(stream.node).or_default();
         keys.retain(|other| *other != key);
         if keys.is_empty() {
@@ -171,12 +184,17 @@ impl<K: Copy + Ord> Assignments<K> {
         }
     }
 
-    pub fn has_woken(&self) -> bool {
-        !self.woken.is_empty()
+    /// When [`Self::take_woken`] has something.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        if self.woken.is_empty() { self.starts.next_deadline() } else { Some(Instant::default()) }
     }
 
     /// The streams that have something new since the last call.
-    pub fn take_woken(&mut self) -> BTreeSet<K> {
+    pub fn take_woken(&mut self, now: Instant) -> BTreeSet<K> {
+        while let Some(key) = self.starts.pop(now) {
+            self.streams.entry(key).and_modify(|it| it.dirty_tasks.extend(std::mem::take(&mut it.deferred_tasks)));
+            self.woken.insert(key);
+        }
         std::mem::take(&mut self.woken)
     }
 
@@ -197,6 +215,7 @@ impl<K: Copy + Ord> Assignments<K> {
         stream.sync_devices(state, self.devices.get_or_insert_with(|| wanted_devices(state).into()));
         stream.sync_tunnels(state, self.tunnels.get_or_insert_with(|| Tunnels::of(state).into()), &self.routes);
         stream.fill(state, &self.routes, &mut self.overlays);
+        self.with_peers.extend(stream.peers.is_started().then_some(key));
         let part = stream.outbox.split_to(stream.outbox.len().min(room).min(PART_BYTES)).freeze();
         if stream.outbox.is_empty() {
             // Thousands of idle streams keep no buffer.
@@ -217,9 +236,21 @@ impl<K: Copy + Ord> Assignments<K> {
                     task.service_id
                         .filter(|id| self.routes.contains_key(id) && task.status.state >= TaskState::Running),
                 );
+                let is_new = old.is_none_or(|old| old.status.state < TaskState::Assigned);
+                if is_new && task.status.state < TaskState::Assigned {
+                    return;
+                }
+                // The first task of a slot has no records. A replacement does not wait behind a large deployment.
+                let can_wait = is_new && task.annotations.labels.is_empty() && task.service_id.is_some();
                 for key in task.node_id.and_then(|node| self.by_node.get(&node)).into_iter().flatten() {
-                    self.streams.entry(*key).and_modify(|stream| stream.dirty_tasks.extend([task.id]));
-                    self.woken.insert(*key);
+                    let Some(stream) = self.streams.get_mut(key) else { continue };
+                    if can_wait && stream.is_synced {
+                        stream.deferred_tasks.push(task.id);
+                        self.starts.push(*key);
+                    } else {
+                        stream.dirty_tasks.insert(task.id);
+                        self.woken.insert(*key);
+                    }
                 }
             }
             Changed::Service { old, new } => {
@@ -237,9 +268,10 @@ impl<K: Copy + Ord> Assignments<K> {
                 // It may have been upgraded.
                 self.woken.extend(new.and_then(|node| self.by_node.get(&node.id)).into_iter().flatten());
                 let Some(node) = new.or(old).filter(|_| peers::is_changed(old, new)) else { return };
-                for (key, stream) in &mut self.streams {
-                    self.woken.extend(stream.peers.mark(stream.node, node.id).then_some(*key));
+                for key in &self.with_peers {
+                    self.streams.entry(*key).and_modify(|stream| stream.peers.mark(node.id));
                 }
+                self.woken.extend(&self.with_peers);
             }
             Changed::Network { .. } | Changed::Claim => {}
             Changed::Cluster => self.woken.extend(self.streams.keys()),
@@ -374,7 +406,7 @@ impl Stream {
         let Some(task) = task else {
             if let Some(before) = before {
                 self.push(&Assignment::TaskRemoved(id));
-                self.release(before.files);
+                self.release(before.files.into());
             }
             return;
         };
@@ -382,8 +414,8 @@ impl Stream {
         let may_start = task.is_wanted() && task.status.state < TaskState::Starting;
         let (is_new, is_changed) = (before.is_none(), before.as_ref().is_none_or(|before| before.progress != progress));
         let pull_before = before.as_ref().and_then(|before| before.pull);
-        let mut files =
-            before.map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files);
+        let mut files = before
+            .map_or_else(|| if may_start { self.send_files(state, task) } else { Vec::new() }, |it| it.files.into());
         if is_changed {
             let whole = (is_new && may_start).then(|| names::labelled(state, docker_socket::guarded(task.clone())));
             let whole = whole.map(|task| volumes::labelled(state, task));
@@ -399,7 +431,7 @@ impl Stream {
         if pull != pull_before {
             self.push(&Assignment::Pull { task: id, next: next.map(|service| image_of(state, service).into()) });
         }
-        self.sent.insert(id, Sent { progress, files, networks, pull });
+        self.sent.insert(id, Sent { progress, files: files.into(), networks: networks.into(), pull });
     }
 
     /// Sends those that the node does not hold yet. One that was removed is left out, and the node rejects the task.

@@ -43,6 +43,7 @@ mod address;
 pub(crate) mod assignments;
 pub(crate) mod attendance;
 mod overlays;
+mod pacer;
 mod peers;
 pub mod presence;
 mod routes;

@@ -20,10 +20,13 @@ pub(super) struct PeerFeed {
 }
 
 impl PeerFeed {
-    /// Returns whether the stream of `receiver` may have a new record.
-    pub fn mark(&mut self, receiver: NodeId, node: NodeId) -> bool {
-        self.dirty.extend(self.is_started.then_some(node));
-        self.is_started || node == receiver
+    /// Whether the receiver needs the list.
+    pub const fn is_started(&self) -> bool {
+        self.is_started
+    }
+
+    pub fn mark(&mut self, node: NodeId) {
+        self.dirty.insert(node);
     }
 
     pub fn mark_all(&mut self, state: &State) {

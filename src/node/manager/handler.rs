@@ -549,10 +549,9 @@ impl Handler for NodeHandler {
             // peers to Raft as unreachable.
             return Some(Instant::default());
         }
-        if self.member.as_ref().is_some_and(|member| member.requests.service().workloads.assignments().has_woken()) {
-            // A node's `Confirm` is served at the end of a turn, after the streams were woken. Its tasks wait for the mark.
-            return Some(Instant::default());
-        }
+        // A node's `Confirm` is served at the end of a turn, after the streams were woken. Its tasks wait for the mark.
+        let assignments =
+            self.member.as_ref().and_then(|it| it.requests.service().workloads.assignments().next_deadline());
         let removed_members = self.removed_members.iter().map(|(due, _)| *due).min();
         let requests = self.member.as_ref().and_then(|member| member.requests.next_deadline());
         let fetch = self.fetching.as_ref().and_then(|fetching| fetching.retry_at);
@@ -560,6 +559,7 @@ impl Handler for NodeHandler {
         removed_members
             .into_iter()
             .chain(requests)
+            .chain(assignments)
             .chain(self.connect_grace_until)
             .chain(fetch)
             .chain(lost)

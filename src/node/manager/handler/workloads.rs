@@ -74,7 +74,7 @@ impl NodeHandler {
         out.commands.extend(workloads.take_outdated_peers(&member.store).into_iter().map(Command::Disconnect));
         let mut assignments = workloads.assignments();
         assignments.route_events(&member.store);
-        let woken = assignments.take_woken();
+        let woken = assignments.take_woken(now);
         drop(assignments);
         woken.into_iter().for_each(|stream| member.requests.wake(stream));
     }
