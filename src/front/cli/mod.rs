@@ -96,6 +96,10 @@ pub fn main() -> ExitCode {
             code
         }));
     }
+    if matches!(cli.command, Command::Run(_) | Command::Shim(_)) {
+        // The grammar took more memory than an idle daemon needs for everything else.
+        crate::worker::linux::heap::trim();
+    }
     match dispatch(&cli) {
         Ok(exit) => exit.into(),
         Err(error) => {

@@ -7,6 +7,7 @@
 //! | part | charter |
 //! |---|---|
 //! | `budget` | the shares of a process's descriptors |
+//! | `heap` | gives freed memory back |
 //! | `programs` | finds the programs of the system |
 //! | `procfs` | what `/proc` says about processes |
 //! | `user` | users and groups |
@@ -21,6 +22,7 @@ pub mod budget;
 pub mod cgroup;
 pub mod directories;
 pub mod guard;
+pub mod heap;
 pub mod pid_file;
 pub mod procfs;
 pub mod programs;

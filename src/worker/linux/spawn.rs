@@ -1,4 +1,4 @@
-//! Starts the processes of tasks, and takes over inherited descriptors. All of the shim's unsafe code is here.
+//! Starts the processes of tasks, and takes over inherited descriptors.
 
 #![allow(unsafe_code)]
 

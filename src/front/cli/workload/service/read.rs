@@ -64,6 +64,7 @@ pub fn tasks(context: &mut CommandContext, scope: TaskFilter, args: &TaskListArg
         let row = match format {
             Some(_) => format::rows::task(&summary, args.no_trunc, now_ms),
             None if json => rows::task(&summary),
+            None if args.quiet => serde_json::Value::Null,
             None => task_for_people(&summary, args.no_trunc, now_ms),
         };
         let task = &summary.task;

@@ -178,6 +178,7 @@ impl Waiter {
                             } else {
                                 format!("{counts}; {obstacle}")
                             });
+                            poll.allow_for(summary.desired);
                             watches.look_if_due(context, &mut progress)?;
                             progress.show(&format!("{name}: {state}"), || slots(&mut context.client, &summary));
                         }
@@ -239,7 +240,8 @@ impl Watches<'_> {
             watch.warn_of_reasons(context, progress, patience);
         }
         // Large services are looked at less often, so that watching them does not slow them down.
-        self.next_at = monotonic() + (10 * monotonic().since(began)).clamp(SHORTEST_LOOK_PAUSE, LONGEST_LOOK_PAUSE);
+        let took = monotonic().since(began);
+        self.next_at = monotonic() + (50 * took).clamp(SHORTEST_LOOK_PAUSE, LONGEST_LOOK_PAUSE).max(took);
         Ok(())
     }
 }
@@ -254,6 +256,12 @@ impl Poll {
     /// The time for one read. The last read of a wait gets enough to be answered.
     pub fn read_timeout(&self) -> Duration {
         self.deadline.since(monotonic()).clamp(Duration::from_secs(1), Duration::from_secs(5))
+    }
+
+    /// Lengthens the next pause for a service with many slots, because the manager reads all of them each time.
+    fn allow_for(&mut self, slots: u64) {
+        let pause = PAUSE_PER_SLOT * u32::try_from(slots).unwrap_or(u32::MAX);
+        self.pause = self.pause.max(pause.min(LONGEST_LOOK_PAUSE));
     }
 
     /// Sleeps until the next read. False if the time is up.
@@ -374,6 +382,7 @@ fn wanted_states() -> Vec<TaskState> {
 const DEFAULT_LIMIT: Duration = Duration::from_secs(15 * 60);
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_PER_SLOT: Duration = Duration::from_micros(100);
 const SHORTEST_LOOK_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_LOOK_PAUSE: Duration = Duration::from_secs(2);
 const REASON_PATIENCE: Duration = Duration::from_secs(5);
