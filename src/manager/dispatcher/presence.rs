@@ -8,7 +8,8 @@
 //! a round and not a thousand heartbeats.
 //!
 //! A silent node is not marked down while it holds a lease to start tasks (`tasks::lease`), nor while it may still be waiting for
-//! the managers from before a recovery.
+//! the managers from before a recovery. Thousands of nodes take longer than the missed rounds to reconnect after a manager's death, so
+//! the silent ones also get more rounds while a crowd is still coming back.
 //!
 //! A node with two sessions for longer than a dead one lasts is two machines with one disk's content, which nobody can tell
 //! apart by name: that is written down for people.
@@ -45,6 +46,11 @@ const SHARED: u32 = 18;
 /// After a recovery a worker waits a minute for its former managers, counted from when it noticed their loss. It is not marked down
 /// for so long after the start of a term, or after it last connected.
 const RECOVERY_GRACE: Duration = Duration::from_secs(120);
+
+/// If so many nodes are back in one round after missing several, the others are probably queued behind them.
+const CROWD: usize = 100;
+/// Nodes that come and go without end must not hide a dead one.
+const MISSED_BEHIND_CROWD: u32 = 4 * MISSED;
 
 /// The leader's service.
 #[derive(Debug)]
@@ -175,6 +181,8 @@ impl Presence {
         let sessions = words.into_values().flatten().filter(|node| state.member_of(*node).is_none());
         let twice: BTreeSet<NodeId> = sessions.filter(|node| !once.insert(*node)).collect();
         self.shared = twice.into_iter().map(|id| (id, self.shared.get(&id).map_or(1, |rounds| rounds + 1))).collect();
+        let returned = self.missed.iter().filter(|(id, rounds)| **rounds > 1 && vouched.contains(id)).count();
+        let allowed = if returned >= CROWD { MISSED_BEHIND_CROWD } else { MISSED };
         let mut missed = BTreeMap::new();
         self.silent.clear();
         for node in state.nodes().filter(|node| is_watched(node)) {
@@ -185,7 +193,7 @@ impl Presence {
                 missed.insert(node.id, rounds);
             }
             let is_shared = self.shared.get(&node.id).is_some_and(|rounds| *rounds >= shared_rounds);
-            if is_ready && rounds >= MISSED && !self.is_spared(now_ms, node) {
+            if is_ready && rounds >= allowed && !self.is_spared(now_ms, node) {
                 self.silent.push(node.id);
             }
             match is_ready {

@@ -371,3 +371,16 @@ fn each_node_that_goes_or_returns_is_logged_once_and_a_rack_in_one_line() {
     let lines = check(12..310, NodeState::Down);
     assert!(matches!(&lines[..], [line] if line.starts_with("298 nodes are down: n12, n13")), "{lines:?}");
 }
+
+#[test]
+fn nobody_is_down_while_a_crowd_reconnects_but_not_for_ever() {
+    let first_loss = |returning_rounds: u32| {
+        let mut bench = Bench::new(CROWD as u128 * u128::from(returning_rounds) + 1);
+        bench.look();
+        (1..100).find(|round: &u32| {
+            let there = CROWD as u128 * u128::from(returning_rounds.min(*round));
+            !bench.round(&Vec::from_iter(10..10 + there)).is_empty()
+        })
+    };
+    assert_eq!([1, 10, 30].map(first_loss), [MISSED, 11, MISSED_BEHIND_CROWD].map(Some));
+}
