@@ -248,7 +248,7 @@ impl Connections {
 
     /// Notes that a connection has authenticated as this worker. Returns all that have, oldest first.
     pub(super) fn add_to_worker(&mut self, worker: NodeId, id: ConnectionId) -> Vec<ConnectionId> {
-        self.of_workers.insert((worker, id));
+        self.of_workers.extend(self.get(id).is_some().then_some((worker, id)));
         self.of_workers.range((worker, ConnectionId(0))..=(worker, ConnectionId(u64::MAX))).map(|(_, id)| *id).collect()
     }
 
