@@ -102,7 +102,6 @@ create_pair() {
     swarm 1 network create -d overlay --attachable --opt encrypted --subnet 10.8.2.0/24 secret >/dev/null
     skep service create "${common[@]}" --name app_near --constraint node.hostname==h1 nginx sleep 100000 >/dev/null
     skep service create "${common[@]}" --name app_far --constraint node.hostname==h2 -p 9000:9000/udp nginx sleep 100000 >/dev/null
-    note_tags
 }
 
 start_markers() {
@@ -243,14 +242,16 @@ check_unsaved_switch() {
     encrypt false
 }
 
+inlet_sockets() { in_tunnel 1 ss -Hltne | grep -o 'ino:[0-9]*' | sort; }
 switch_on() { began=$(date +%s.%N) && encrypt true; }
 switch_off() { began=$(date +%s.%N) && encrypt false; }
 # shellcheck disable=SC2034 # check_failures reads `began`.
 restart_daemons() { began=$(date +%s.%N) && kill_daemons; }
 
 step_encrypted() {
-    local visible="plain published" name
+    local visible="plain published" name inlets
     create_pair
+    note_tags
     check "containers of both kinds have the lower MTU on the encrypted network" prints "1370 1450 1370 1450" eval "{ mtu_in near; mtu_in far; } | xargs"
     check "h3 shares no encrypted traffic, and is no peer" prints 1 count peers_of 1
     start_markers
@@ -269,7 +270,9 @@ step_encrypted() {
     check_failures "two updates" 0
     with_requests restart_daemons
     check_failures "every daemon is killed" 0
+    inlets=$(inlet_sockets)
     with_requests upgrade_in_place
+    check "the ports in the tunnel stay open during an upgrade" prints "$inlets" inlet_sockets
     check_failures "an upgrade" 0
     with_requests switch_off
     check_failures "encryption is turned off" 30

@@ -2,6 +2,9 @@
 //!
 //! The tunnel's namespace has no link to the host, so a second proxy thread listens there, on the published ports that have
 //! a task here. It reaches the tasks as a local client does, which a host firewall allows.
+//!
+//! The sockets stay open while the shim executes a new binary, because closing one resets the clients in its backlog. Each has the
+//! inode of its namespace as its mark, by which the new binary tells it from a socket of the host.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -45,7 +48,33 @@ pub struct Backends {
     pub remote: Vec<SocketAddr>,
 }
 
+impl Listener {
+    fn new(socket: Socket, budget: &Budget) -> Self {
+        Self { socket: socket.into(), close_at: None, _claim: budget.descriptors.force(1) }
+    }
+}
+
 impl Inlet {
+    /// Takes a socket of the previous binary. Returns it if it is not an inlet's.
+    pub fn adopt(&mut self, socket: Socket, budget: &Budget) -> Option<Socket> {
+        let Some(inode) = socket.mark().ok().filter(|mark| *mark >= FIRST_NAMESPACE_INODE) else { return Some(socket) };
+        let (protocol, address) = listener::adopt(&socket, &[Ipv4Addr::UNSPECIFIED.into()])?;
+        self.inode = inode.into();
+        self.listeners.insert((protocol, address.port()), Listener::new(socket, budget));
+        None
+    }
+
+    pub fn sockets(&self) -> impl Iterator<Item = &Arc<Socket>> {
+        self.listeners.values().map(|listener| &listener.socket)
+    }
+
+    /// Gives open connections a moment to end. New ones wait in the backlog.
+    pub fn pause(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            thread.finish(FINISH_PATIENCE);
+        }
+    }
+
     /// Whether [`Self::serve`] must be called although nothing has changed.
     pub fn is_outdated(&self, dialer: &Dialer) -> bool {
         self.has_failed
@@ -70,12 +99,8 @@ impl Inlet {
             let tunnel = dialer.tunnel.as_deref().filter(|_| inode != 0 && !local.is_empty());
             if let (Entry::Vacant(entry), Some(tunnel)) = (self.listeners.entry(port), tunnel) {
                 let bound = within(tunnel, || listener::bind(port.0, (Ipv4Addr::UNSPECIFIED, port.1).into()));
-                let listener = |socket: Socket| Listener {
-                    socket: socket.into(),
-                    close_at: None,
-                    _claim: budget.descriptors.force(1),
-                };
-                result = result.and(bound.map(|socket| _ = entry.insert(listener(socket))));
+                let marked = bound.and_then(|socket| socket.set_mark(inode as u32).map(|()| socket));
+                result = result.and(marked.map(|socket| _ = entry.insert(Listener::new(socket, budget))));
             }
             let Some(Listener { socket, .. }) = self.listeners.get(&port) else { continue };
             let backends = if local.is_empty() { remote } else { local };
@@ -108,3 +133,5 @@ fn inode(dialer: &Dialer) -> u64 {
 }
 
 const LINGER: Duration = Duration::from_secs(2);
+/// The kernel's `PROC_DYNAMIC_FIRST`.
+const FIRST_NAMESPACE_INODE: u32 = 0xf000_0000;

@@ -149,7 +149,7 @@ impl Proxy {
     pub fn recover(&mut self, inherited: Vec<OwnedFd>) {
         let Some(state) = State::load(&self.path) else { return self.save() };
         let ips = state.exposure.ingress_ips(state.listen_ip);
-        for socket in inherited.into_iter().map(Socket::from) {
+        for socket in inherited.into_iter().filter_map(|it| self.inlet.adopt(it.into(), &self.budget)) {
             if let Some((protocol, address)) = listener::adopt(&socket, &ips) {
                 self.sockets.insert(((protocol, address.port()), address.ip()), Arc::new(socket));
             }
@@ -235,7 +235,7 @@ impl Proxy {
         if !self.is_saved {
             self.save();
         }
-        self.inlet.close();
+        self.inlet.pause();
         self.finish_thread();
     }
 
@@ -277,7 +277,7 @@ impl Proxy {
     }
 
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.sockets.values().map(|socket| socket.as_fd())
+        self.sockets.values().chain(self.inlet.sockets()).map(|socket| socket.as_fd())
     }
 
     /// Makes the sockets and the thread match the routes.
