@@ -44,7 +44,8 @@ leftovers() {
         systemctl list-units --all --plain
         find /etc /usr/local/bin /run /var/tmp /home /sys/fs/cgroup 2>/dev/null || true
         find /var/lib -maxdepth 1
-        ps -eo comm
+        # An idle kernel thread keeps the name of its last work, such as that for a tunnel.
+        ps -N --ppid 2 -o comm
         cat /proc/mounts
         ip link
         nft list ruleset 2>&1
@@ -369,7 +370,7 @@ two_nodes_run_nginx() {
 }
 
 # On vm2: counts the packets on the link that have the marker in the clear, since the first call or the last `iptables -Z`.
-markers() { iptables-save -c -t mangle | awk -F '[][:]' '/--string/ { sum += $2 } END { print sum }'; }
+markers() { iptables-save -c -t mangle | tr '[:' '  ' | awk '/--string/ { sum += $1 } END { print sum }'; }
 from_task() { docker exec "$(container web2)" wget -qO- "$1"; }
 # From a task through the overlay, and through the published ports of both nodes.
 send_markers() {
@@ -427,6 +428,30 @@ a_node_whose_clock_has_gone_back_is_heard() {
     delete_tunnel
     eventually says 'on vm1' curl -sm 10 127.0.0.1:81
     date -s '+3 minutes'
+}
+
+only_an_archive_of_the_image_stays() {
+    docker tag $IMAGE site
+    docker save -o site.tar site
+    systemctl stop docker.socket docker containerd docker-registry
+    dpkg --purge --force-depends docker.io containerd docker-registry
+}
+
+note_memory() { free -m | awk -v when="$1" '/^Mem/ { printf "note: %s, %d of %d MiB are available\n", when, $7, $2 }'; }
+
+install_and_ten_replicas_fit() {
+    note_memory 'without skep'
+    ./skep install
+    skep image push site.tar
+    create web --replicas 10 -p 80:80 --hostname 'web{{.Task.Slot}}' --stop-signal QUIT site nginx -c /etc/nginx.conf
+}
+
+answering_replicas() { curl -sm 30 -H 'Connection: close' '127.0.0.1/?[1-40]' | sort -u | grep -c '^on web'; }
+
+all_ten_answer() {
+    eventually says '^10$' answering_replicas
+    grep -x 'oom_kill 0' /proc/vmstat
+    note_memory 'with ten containers'
 }
 
 containers_are_limited_and_confined() {
