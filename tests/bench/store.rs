@@ -1,5 +1,5 @@
 //! Measures what the store's operations cost, with 10,000 nodes in it, as the reference implementation's own benchmarks
-//! do (`BenchmarkCreateNode` and its neighbours in the Go sources; see `docs/performance.md`).
+//! do (`BenchmarkCreateNode` and its neighbours in the Go sources).
 //!
 //! ```text
 //! cargo bench --bench store

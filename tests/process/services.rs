@@ -219,7 +219,7 @@ fn bad_input_is_refused_with_a_hint_and_changes_nothing() {
         ("create --name a --constraint node.colour==red host true", "node.colour"),
         ("create --name a --secret missing host true", "missing"),
         ("create --name a --env 'A={{.Task.Slot' host true", "env"),
-        ("create --name a --replicas 200001 host true", "200"),
+        ("create --name a --replicas 1000001 host true", "1000000"),
         ("create --name a --label skep.nonsense=1 host true", "skep.nonsense"),
         ("create --name a --mount type=bind,src=/,dst=/host host true", "mount"),
         ("create --name a --network front host true", "network front not found"),
@@ -227,7 +227,7 @@ fn bad_input_is_refused_with_a_hint_and_changes_nothing() {
         ("create --name web host true", "web"),
         ("update --config-add missing web", "missing"),
         ("update --if-version 1 --replicas 2 web", "version"),
-        ("scale web=200001", "200"),
+        ("scale web=1000001", "1000000"),
         ("rollback web", "previous"),
         ("logs nothing", "nothing"),
     ] {

@@ -39,7 +39,7 @@ pub const DOCKER_EXECUTOR: &str = "docker";
 /// The feature level from which a swarm runs services.
 pub const WORKLOAD_LEVEL: u32 = 3;
 /// The most tasks that all services together may ask for.
-pub const MAX_DESIRED_TASKS: u64 = 200_000;
+pub const MAX_DESIRED_TASKS: u64 = 1_000_000;
 
 impl TaskSpec {
     /// The name of the executor that runs it. For [`Runtime::Generic`] this is the runtime's kind.

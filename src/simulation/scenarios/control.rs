@@ -13,9 +13,9 @@ fn a_bad_spec_is_refused_with_its_field_and_a_hint_and_changes_nothing() {
     for (spec, expected) in [
         (Spec::replicated("a.b", 1), "name: \"a.b\""),
         (Spec::replicated("TAKEN", 1), "already exists"),
-        (Spec::replicated("a", 200_001), "limit of 200000"),
-        (Spec::replicated("a", u64::MAX), "limit of 200000"),
-        (Spec::replicated("a", 100_000).env(&format!("A={}", "x".repeat(50_000))), "limit of 256 MiB"),
+        (Spec::replicated("a", 1_000_001), "limit of 1000000"),
+        (Spec::replicated("a", u64::MAX), "limit of 1000000"),
+        (Spec::replicated("a", 100_000).env(&format!("A={}", "x".repeat(50_000))), "limit of 512 MiB"),
         (good().constraint("node.label.disk==ssd"), "the key node.label.disk is unknown"),
         (good().placement(|it| it.preferences = vec!["node.labels.a".to_owned(); 9]), "placement-pref"),
         (good().secret("none"), "secret not found: none"),
@@ -153,11 +153,11 @@ fn no_mutation_of_a_request_makes_control_or_the_controllers_panic() {
 #[test]
 fn at_the_limit_of_tasks_writes_that_add_are_refused_and_those_that_remove_work() {
     let mut world = World::new(1, 1);
-    world.create(&Spec::replicated("a", 150_000));
+    world.create(&Spec::replicated("a", 950_000));
     world.create(&Spec::replicated("b", 50_000));
     let scale = |service: &str, replicas| WorkloadWrite::ScaleService { service: service.to_owned(), replicas };
     for adds in [WorkloadWrite::CreateService(Spec::replicated("c", 1).0.into()), scale("b", 50_001)] {
-        assert!(world.try_write(adds).unwrap_err().message.contains("limit of 200000"));
+        assert!(world.try_write(adds).unwrap_err().message.contains("limit of 1000000"));
     }
     world.update(&Spec::replicated("b", 50_000).env("V=2"));
     world.scale("b", 49_999);

@@ -176,7 +176,7 @@ fn an_error_names_its_line_and_key() {
         ("ports: [{published: 80}]", "1, line 4: ports: target is missing"),
         ("ports: [{target: 70000}]", "1, line 4: target: 70000 is out of range; it must be from 0 to 65535"),
         ("volumes:\n- data: /d", "1, line 5: volumes: a space or line break after a colon makes this a mapping"),
-        ("deploy: {replicas: 200001}", "1, line 2: web: replicas: 200001 tasks exceed the swarm's limit of 200000"),
+        ("deploy: {replicas: 1000001}", "1, line 2: web: replicas: 1000001 tasks exceed the swarm's limit of 1000000"),
         ("volumes:\n- nowhere:/d", "1, line 5: volumes: the volume nowhere is not declared"),
         ("volumes:\n- /a:/b:r0", "1, line 5: volumes: unknown option r0"),
         ("networks:\n- back", "1, line 5: networks: the network back is not declared"),

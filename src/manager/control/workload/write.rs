@@ -325,7 +325,7 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
 }
 
 /// Of all desired tasks together. Each manager holds them in memory, and their history too.
-const MAX_TASK_SPEC_MIB: u64 = 256;
+const MAX_TASK_SPEC_MIB: u64 = 512;
 
 /// What a secret or config may be, whatever the state is.
 pub(crate) fn check_data(

@@ -232,5 +232,5 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 const DIALERS: usize = 8;
 const EVENTS: usize = 256;
-/// With all dialers pausing so, the swarm's 50 admissions a second are still used.
+/// Shorter than the time in which the swarm's bucket of admissions fills, so that none is lost.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);

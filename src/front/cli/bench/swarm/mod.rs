@@ -18,7 +18,10 @@ use crate::base::sys::entropy::{Entropy as _, OsEntropy};
 use crate::base::sys::limits::allow_open_files;
 use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::api::{Answer, Call, Filter, QueryKind, Write};
-use crate::base::types::object::{Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec};
+use crate::base::types::object::{
+    Annotations, RestartPolicy, Runtime, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig,
+};
+use crate::base::types::workload::MAX_DESIRED_TASKS;
 use crate::base::types::{Code, Kind, ObjectId, Role, Status};
 use crate::front::cli::common::args::Common;
 use crate::front::cli::common::context::{CommandContext, unexpected};
@@ -36,11 +39,11 @@ use fleet::{Counts, Fleet};
 
 #[derive(Clone, Debug, Args)]
 pub struct SwarmBenchArgs {
-    /// Simulated nodes. After the first 500, a swarm admits 50 a second
+    /// Simulated nodes
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=30_000))]
     nodes: u32,
     /// Tasks in all
-    #[arg(long, value_name = "M", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=200_000))]
+    #[arg(long, value_name = "M", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=MAX_DESIRED_TASKS.cast_signed()))]
     tasks: u32,
     /// Services that share the tasks
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -48,6 +51,9 @@ pub struct SwarmBenchArgs {
     /// Keep the tasks running for this long, or until Ctrl-C, and count those that start or stop meanwhile
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| label_ms(text).map(Duration::from_millis))]
     hold: Option<Duration>,
+    /// At the end, update a global service two tasks at a time, and report the manager's processor time
+    #[arg(long)]
+    update_global: bool,
 }
 
 struct Bench<'a> {
@@ -83,6 +89,10 @@ pub fn run(
     let CommandContext { client, socket, timeout, .. } = context;
     let mut bench = Bench { args, name, client, socket, timeout, fleet, services: Vec::new(), interrupted };
     let reported = bench.measure().and_then(|figures| report(&figures, out));
+    if let Some(failure) = reported.as_ref().err().filter(|_| !out.json) {
+        // That can take minutes.
+        tell(&format!("cleaning up after a failure: {}", failure.message));
+    }
     // The next Ctrl-C ends the cleaning up.
     bench.interrupted.store(false, Relaxed);
     let name = bench.name.clone();
@@ -133,9 +143,13 @@ fn check_manager(context: &mut CommandContext, args: &SwarmBenchArgs) -> Result<
 
 /// The number after `label` in a file under `/proc` of the manager that `client` talks to.
 fn manager_figure(client: &mut Client, file: &str, label: &str, timeout: Duration) -> Option<u64> {
-    let Ok(Answer::Diagnosis(diagnosis)) = client.call(Call::Diagnose, &(), timeout) else { return None };
-    let text = std::fs::read_to_string(format!("/proc/{}/{file}", diagnosis.pid)).ok()?;
+    let text = std::fs::read_to_string(manager_in_proc(client, timeout)?.join(file)).ok()?;
     text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+}
+
+fn manager_in_proc(client: &mut Client, timeout: Duration) -> Option<PathBuf> {
+    let Ok(Answer::Diagnosis(diagnosis)) = client.call(Call::Diagnose, &(), timeout) else { return None };
+    Some(format!("/proc/{}", diagnosis.pid).into())
 }
 
 fn find_swarm(context: &mut CommandContext, name: &str) -> Result<Swarm, Failure> {
@@ -177,27 +191,53 @@ impl Bench<'_> {
         if let Some(span) = self.args.hold {
             figures["hold"] = self.hold(span);
         }
+        if self.args.update_global {
+            figures["global_update_cpu_seconds"] = self.update_global()?.into();
+        }
         Ok(figures)
     }
 
     fn create_services(&mut self) -> Result<(), Failure> {
         let (tasks, services) = (u64::from(self.args.tasks), u64::from(self.args.services));
         for number in 0..services {
-            let name = format!("{}-{number}", self.name);
-            let spec = ServiceSpec {
-                annotations: Annotations { name: name.clone(), ..Annotations::default() },
-                mode: ServiceMode::Replicated { replicas: tasks / services + u64::from(number < tasks % services) },
-                task: TaskSpec {
-                    runtime: Runtime::Generic { kind: self.name.clone(), payload: vec![0; PAYLOAD_BYTES] },
-                    restart: Some(RestartPolicy { delay_ms: 0, ..RestartPolicy::default() }),
-                    ..TaskSpec::default()
-                },
-                ..ServiceSpec::default()
-            };
-            self.services.push(name);
-            self.client.create_service(spec, self.timeout)?;
+            self.create(ServiceMode::Replicated { replicas: tasks / services + u64::from(number < tasks % services) })?;
         }
         Ok(())
+    }
+
+    fn create(&mut self, mode: ServiceMode) -> Result<ServiceSpec, Failure> {
+        let name = format!("{}-{}", self.name, self.services.len());
+        let spec = ServiceSpec {
+            annotations: Annotations { name: name.clone(), ..Annotations::default() },
+            mode,
+            task: TaskSpec {
+                runtime: Runtime::Generic { kind: self.name.clone(), payload: vec![0; PAYLOAD_BYTES] },
+                restart: Some(RestartPolicy { delay_ms: 0, ..RestartPolicy::default() }),
+                ..TaskSpec::default()
+            },
+            ..ServiceSpec::default()
+        };
+        self.services.push(name);
+        self.client.create_service(spec.clone(), self.timeout)?;
+        Ok(spec)
+    }
+
+    /// Returns the manager's processor time in seconds.
+    fn update_global(&mut self) -> Result<Option<f64>, Failure> {
+        let (nodes, mut spec) = (self.args.nodes as usize, self.create(ServiceMode::Global)?);
+        self.wait("tasks running", self.args.tasks as usize + nodes, |counts| counts.confirmed)?;
+        spec.task.force_update += 1;
+        spec.update = Some(UpdateConfig { parallelism: 2, monitor_ms: Some(0), ..UpdateConfig::default() });
+        let (started, before) = (self.fleet.counts().started, self.manager_cpu_seconds());
+        self.client.update_service(&spec.annotations.name.clone(), spec, None, self.timeout)?;
+        self.wait("tasks updated", nodes, |counts| counts.started - started)?;
+        Ok(self.manager_cpu_seconds().zip(before).map(|(after, before)| after - before))
+    }
+
+    fn manager_cpu_seconds(&mut self) -> Option<f64> {
+        let threads = std::fs::read_dir(manager_in_proc(&mut self.client, self.timeout)?.join("task")).ok()?;
+        let texts = threads.flatten().filter_map(|it| std::fs::read_to_string(it.path().join("schedstat")).ok());
+        texts.filter_map(|text| Some(text.split(' ').next()?.parse::<f64>().ok()? / 1e9)).reduce(|sum, it| sum + it)
     }
 
     /// The managers must count as many running tasks as the nodes do.
@@ -320,6 +360,9 @@ fn report(figures: &Value, out: &mut Output) -> Result<(), Failure> {
     out.line(&format!(
         "the manager's memory: {idle} MiB before, {joined} MiB with the nodes, {running} MiB with the tasks"
     ))?;
+    if let Some(seconds) = figures["global_update_cpu_seconds"].as_f64() {
+        out.line(&format!("the update of a global service took the manager {seconds:.2} s of processor time"))?;
+    }
     if let Some(hold) = figures.get("hold") {
         let (started, stopped, again) = (&hold["tasks_started"], &hold["tasks_stopped"], &hold["reconnections"]);
         out.line(&format!(

@@ -144,8 +144,8 @@ fn bad_values_are_refused_with_what_is_expected() {
         ("--network alias=a", "expected NAME"),
         ("--entrypoint \"'\"", "not closed"),
         ("-p 1-65535 -p 1-65535/udp", "131070 ports, and the limit is 256"),
-        ("--replicas 200001", "limit of 200000"),
-        ("--replicas 99999999999999999999", "from 0 to 200000"),
+        ("--replicas 1000001", "limit of 1000000"),
+        ("--replicas 99999999999999999999", "from 0 to 1000000"),
         ("--stop-grace-period 300y", "at most 292 years"),
         (&format!("-e A={}", "x".repeat(200_000)), "the limit is 131072"),
     ] {
