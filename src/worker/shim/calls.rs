@@ -85,6 +85,7 @@ pub(super) struct Calls {
     newest: u64,
     /// The number of the newest call that was sent on this connection.
     sent: u64,
+    is_closed: bool,
 }
 
 #[derive(Debug)]
@@ -121,9 +122,42 @@ impl Calls {
         self.waiting.remove(&number);
     }
 
+    /// The link has ended. Every caller fails at once from now on, because its channel closes.
+    pub fn close(&mut self) {
+        self.is_closed = true;
+        self.waiting.clear();
+    }
+
     pub fn push(&mut self, call: Call, caller: Option<Sender<Result<Answer, String>>>) -> u64 {
         self.newest += 1;
-        self.waiting.insert(self.newest, Waiting { call, caller });
+        if !self.is_closed {
+            self.waiting.insert(self.newest, Waiting { call, caller });
+        }
         self.newest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::base::sys::metrics::Gauge;
+    use crate::base::sys::queue::{Received, bounded};
+    use crate::base::sys::time::monotonic;
+
+    #[test]
+    fn nobody_waits_for_a_link_that_has_ended() {
+        let ping = |calls: &mut Calls| {
+            let (caller, answer) = bounded(1, Gauge::default());
+            calls.push(Call::Ping, Some(caller));
+            answer
+        };
+        let mut calls = Calls::default();
+        let earlier = ping(&mut calls);
+        calls.close();
+        for answer in [earlier, ping(&mut calls)] {
+            assert!(matches!(answer.recv_until(monotonic() + Duration::from_secs(5)), Received::Closed));
+        }
     }
 }

@@ -172,6 +172,8 @@ impl ShimHandle {
         if let Some(thread) = self.attached.get().and_then(|attached| attached.thread.lock().ok()?.take()) {
             thread.join(DETACH_TIMEOUT);
         }
+        // Another executor may still be cleaning up.
+        self.post(|pending| pending.calls.close());
     }
 
     /// Ends the link without waiting for it.

@@ -159,7 +159,7 @@ impl TaskManager {
         self.shared.wake.wake();
         let thread = self.thread.lock().expect("no code panics while it holds this lock").take();
         // A connection attempt that is under way takes up to two seconds.
-        let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 10 } else { 3 });
+        let patience = Duration::from_secs(if detach == Detach::RemoveTasks { 20 } else { 3 });
         if thread.is_some_and(|thread| !thread.join(patience)) {
             warn!("thread tasks did not stop in time");
         }

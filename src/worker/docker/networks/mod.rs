@@ -172,7 +172,7 @@ impl Networks {
         self.shared.leave(engine, member.task)
     }
 
-    /// The node stops. With [`Detach::RemoveTasks`] its tasks were released before. May block for two seconds.
+    /// The node stops. With [`Detach::RemoveTasks`] its tasks were released before. May block for ten seconds.
     pub fn detach(&self, detach: Detach) {
         self.shared.stop(detach);
     }

@@ -452,7 +452,7 @@ fn refused(what: &str, error: EngineError) -> Obstacle {
 /// How often the state is repeated to the shim, and a network that could not be removed is tried again.
 const INTERVAL: Duration = Duration::from_secs(2);
 const MTU_INTERVAL: Duration = Duration::from_secs(60);
-const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
+const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
