@@ -42,9 +42,11 @@ pub fn holds_resources(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
-/// Whether a task speaks against its node. One that a reboot has ended does not.
+/// Whether a task speaks against its node. One that a reboot or a crash of the node has ended does not.
 pub(super) fn has_failed(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected) && !task.status.was_lost_with_node()
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+        && !task.status.was_lost_with_node()
+        && !task.status.ended_unobserved()
 }
 
 pub(super) fn reservations(task: &Task) -> Option<&ResourceReservations> {

@@ -64,3 +64,11 @@ fn the_scheduler_does_not_avoid_a_node_for_what_its_reboot_ended() {
     world.settle();
     assert_eq!(world.spread("a"), [3, 3]);
 }
+
+#[test]
+fn the_scheduler_does_not_avoid_a_node_for_tasks_whose_end_nobody_saw() {
+    let mut world = settled(2, &Spec::replicated("a", 6));
+    world.wipe(1);
+    world.settle();
+    assert_eq!(world.spread("a"), [3, 3]);
+}

@@ -15,7 +15,7 @@ use super::table::Shared;
 use crate::base::sys::queue::Latest;
 use crate::base::sys::time::{Instant, monotonic, wall_ms};
 use crate::base::types::object::{ContainerStatus, TaskState};
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_ENGINE, OUT_OF_MEMORY};
 use crate::base::types::{NodeId, ObjectId};
 use crate::worker::executor::Launch;
 use crate::worker::executor::health::{Health, WAITING_FOR_HEALTH};
@@ -276,9 +276,7 @@ impl Task {
             if step.was_signalled { Ending::Signalled } else { ending::of(&step.engine, &self.record.container)? };
         self.record.stop_error = match ending {
             Ending::Signalled => Some(STOPPED_FROM_OUTSIDE.to_owned()),
-            Ending::Forgotten if self.was_unobserved => {
-                Some("its container ended while the engine or the node was down".to_owned())
-            }
+            Ending::Forgotten if self.was_unobserved => Some(ENDED_WITHOUT_ENGINE.to_owned()),
             Ending::Forgotten | Ending::Unprompted => None,
         };
         Ok(true)

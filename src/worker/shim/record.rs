@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::sys::time::wall_ms;
 use crate::base::types::object::{ContainerStatus, TaskState};
 use crate::base::types::workload::process::{Rotation, signal_name};
-use crate::base::types::workload::status::{ENDED_BY_REBOOT, OUT_OF_MEMORY};
+use crate::base::types::workload::status::{ENDED_BY_REBOOT, ENDED_WITHOUT_SHIM, OUT_OF_MEMORY};
 use crate::worker::executor::health::HealthCheck;
 use crate::worker::executor::status::{Status, next_timestamp};
 use crate::worker::linux::cgroup::Cgroup;
@@ -234,7 +234,7 @@ impl std::fmt::Display for Exit {
         match *self {
             Self::Code(code) => write!(f, "non-zero exit ({code})"),
             Self::Signal(signal) => write!(f, "killed by {} (exit code {})", signal_name(signal), self.code()),
-            Self::Unknown => f.write_str("ended with an unknown exit code: the shim that started it is gone"),
+            Self::Unknown => f.write_str(ENDED_WITHOUT_SHIM),
             Self::Reboot => f.write_str(ENDED_BY_REBOOT),
         }
     }

@@ -17,7 +17,7 @@ use crate::base::types::object::{Task, TaskState, TaskStatus};
 use crate::base::types::workload::Route;
 use crate::base::types::workload::network::{Overlay, overlays_of};
 use crate::base::types::workload::pull::{self, PullState};
-use crate::base::types::workload::status::{STOPPED_FOR_SHUTDOWN, bounded};
+use crate::base::types::workload::status::{ENDED_WITHOUT_RECORD, STOPPED_FOR_SHUTDOWN, bounded};
 use crate::base::types::workload::tunnel::Encryption;
 use crate::base::types::workload::wire::{AssignedTask, Assignment, ShutdownState, StatusBatch};
 use crate::base::types::{Lineage, NodeId, ObjectId, Revision, Timestamp};
@@ -485,7 +485,7 @@ impl Machine {
         let has_started = assigned.state >= TaskState::Starting || entry.status.is_some();
         let (state, error) = match (executor, &assigned.task) {
             _ if must_stop => (TaskState::Shutdown, String::new()),
-            _ if has_started => (TaskState::Failed, "its node has lost track of it, as after a reboot".to_owned()),
+            _ if has_started => (TaskState::Failed, ENDED_WITHOUT_RECORD.to_owned()),
             _ if self.shutdown.stops_tasks() => (TaskState::Shutdown, String::new()),
             _ if self.shutdown != Shutdown::NotBegun => return None,
             (None, _) => (TaskState::Rejected, format!("the node has no {} executor", assigned.executor)),

@@ -11,7 +11,17 @@ pub(crate) const STOPPED_FOR_SHUTDOWN: &str = "stopped because its node was shut
 /// Begins the error of a task that the kernel killed for memory.
 pub(crate) const OUT_OF_MEMORY: &str = "killed: out of memory";
 
+/// The errors of tasks that ended while nothing watched them.
+pub(crate) const ENDED_WITHOUT_SHIM: &str = "ended with an unknown exit code: the shim that started it is gone";
+pub(crate) const ENDED_WITHOUT_ENGINE: &str = "its container ended while the engine or the node was down";
+pub(crate) const ENDED_WITHOUT_RECORD: &str = "its node has lost track of it, as after a reboot";
+
 impl TaskStatus {
+    /// Whether nobody saw how the task ended. One crash ends all tasks of a node in this way.
+    pub(crate) fn ended_unobserved(&self) -> bool {
+        [ENDED_WITHOUT_SHIM, ENDED_WITHOUT_ENGINE, ENDED_WITHOUT_RECORD].iter().any(|it| self.error.starts_with(it))
+    }
+
     /// Whether the task's node ended it, and not its own program.
     pub(crate) fn was_lost_with_node(&self) -> bool {
         self.state == TaskState::Failed && self.error.starts_with(ENDED_BY_REBOOT) || self.was_stopped_for_shutdown()
