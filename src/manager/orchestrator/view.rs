@@ -158,7 +158,7 @@ impl<'a> View<'a> {
     }
 
     pub fn is_updating(&self) -> bool {
-        matches!(self.update_state(), UpdateState::Updating | UpdateState::RollbackStarted)
+        crate::manager::scheduler::is_updating(self.service)
     }
 
     pub fn is_paused(&self) -> bool {

@@ -18,11 +18,14 @@ use crate::manager::controller::{Batch, Changed, Clock, Controller, Dirty};
 use crate::manager::volumes::{self, Ties};
 
 mod filter;
+mod held;
 mod load;
 pub mod rebalance;
 mod spread;
 
 pub use filter::{Needs, Obstacle};
+use held::HeldRoom;
+pub use held::is_updating;
 use load::has_failed;
 pub use load::{Loads, NodeLoad, holds_resources};
 use spread::{Placer, place_on, place_quickly};
@@ -37,6 +40,7 @@ pub const PREFERRED_NODE_LABEL: &str = "skep.preferred-node";
 #[derive(Debug, Default)]
 pub struct Scheduler {
     loads: Loads,
+    held: HeldRoom,
     /// The tasks that wait for a node and have not been tried.
     untried: BTreeSet<(Group, ObjectId)>,
     /// The others. A further task of their group is no reason to try them again.
@@ -58,15 +62,21 @@ impl Controller for Scheduler {
         state.all_tasks().for_each(|task| self.task_changed(None, Some(task)));
     }
 
-    fn changed(&mut self, _: &State, change: Changed<'_>) {
+    fn changed(&mut self, state: &State, change: Changed<'_>) {
         match change {
-            Changed::Task { old, new } => self.task_changed(old, new),
+            Changed::Task { old, new } => {
+                self.retry_all |= old.zip(new).is_some_and(|(old, new)| self.held.task_changed(state, old, new));
+                self.task_changed(old, new);
+            }
             Changed::Node { old, new } => {
                 self.retry_all = true;
                 new.or(old).into_iter().for_each(|node| self.loads.list(node.id, new.is_some()));
             }
             Changed::Claim | Changed::Cluster => self.retry_all = true,
-            Changed::Service { old, new } => self.retry_all |= old.into_iter().chain(new).any(has_local_volume),
+            Changed::Service { old, new } => {
+                self.retry_all |= old.is_some_and(|old| self.held.service_changed(old, new));
+                self.retry_all |= old.into_iter().chain(new).any(has_local_volume);
+            }
             Changed::Network { .. } => {}
         }
     }
@@ -94,9 +104,11 @@ impl Controller for Scheduler {
                 self.tried.extend(self.untried.take(&key));
                 Some(key.1)
             };
+            self.held.count_for(group.0, round.loads);
             round.schedule(std::iter::from_fn(next).filter_map(|id| state.task(id)), batch);
             None
         });
+        self.held.uncount(round.loads);
         // The events of the change count them again if it commits.
         for (task, node, generic) in round.claims {
             self.loads.claim(node, task, &generic, -1);

@@ -105,3 +105,60 @@ fn a_drain_does_not_wait_for_a_task_of_a_paused_update_that_fits_nowhere() {
     world.run(5000);
     assert_eq!((world.spread("a")[node], world.serving("a").len()), (0, 2));
 }
+
+/// Two nodes that `spec` fills, and a service `b` that waits for their memory.
+fn contested(spec: &Spec) -> World {
+    let mut world = settled(2, spec);
+    world.create(&Spec::replicated("b", 1).memory(3 * GIB));
+    world.settle();
+    world
+}
+
+#[test]
+fn another_service_takes_the_room_neither_of_an_update_nor_of_its_rollback() {
+    for mode in [ServiceMode::Replicated { replicas: 2 }, ServiceMode::Global] {
+        for order in [StopFirst, StartFirst] {
+            let spec = Spec::new("a", mode).memory(3 * GIB).updates(order, 1, Rollback);
+            let spec = spec.label("skep.update.deadline", "5s");
+            let mut world = contested(&spec);
+            for (next, state) in [
+                (spec.clone().env("V=2"), UpdateState::Completed),
+                (spec.clone().runs(Program::Exit { after_ms: 100, code: 1 }), UpdateState::RollbackCompleted),
+                (spec.clone().memory(5 * GIB), UpdateState::RollbackCompleted),
+            ] {
+                world.update(&next);
+                world.settle();
+                let found = (update_status(&world).state, world.serving("a").len(), world.serving("b").len());
+                assert_eq!(found, (state, 2, 0), "{next:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_update_gives_up_its_room_when_it_pauses_or_needs_less() {
+    let spec = Spec::replicated("a", 2).memory(3 * GIB).updates(StopFirst, 1, Pause);
+    let mut world = contested(&spec);
+    world.update(&spec.clone().memory(5 * GIB).label("skep.update.deadline", "5s"));
+    world.run(3000);
+    assert_eq!(world.why("b"), ["fits a node, but an update keeps the room that it frees; a is being updated"]);
+    world.settle();
+    assert_eq!((update_status(&world).state, world.serving("b").len()), (UpdateState::Paused, 1));
+
+    let mut world = contested(&spec);
+    world.update(&spec.memory(GIB).runs(Program::Healthy { after_ms: 10_000 }));
+    world.run(3000);
+    assert_eq!((update_status(&world).state, world.serving("b").len()), (UpdateState::Updating, 1));
+}
+
+#[test]
+fn two_updates_swap_full_nodes() {
+    let on = |name, node| Spec::replicated(name, 1).memory(3 * GIB).constraint(&format!("node.hostname==n{node}"));
+    let mut world = settled(2, &on("a", 1));
+    world.create(&on("b", 2));
+    world.settle();
+    world.update(&on("a", 2));
+    world.update(&on("b", 1));
+    world.run(5000);
+    assert_eq!([world.spread("a"), world.spread("b")], [[0, 1], [1, 0]]);
+}

@@ -13,7 +13,7 @@ use crate::base::types::{NodeId, Revision, Selector};
 use crate::consensus::store::State;
 use crate::manager::allocator::{TaskPorts, links, networks, port_name};
 use crate::manager::orchestrator::progress::{self, CrashLoop, Holdup};
-use crate::manager::scheduler::{Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
+use crate::manager::scheduler::{self, Loads, NEEDS_STOP_FIRST, Needs, Obstacle};
 use crate::manager::{encryption, volumes};
 
 pub(super) fn service(state: &State, now_ms: u64, service: &Service) -> Explanation {
@@ -201,7 +201,13 @@ impl<'a> Explainer<'a> {
             let mut groups = Vec::from_iter(groups.into_values());
             groups.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
             if groups.iter().map(|(count, _)| count).sum::<usize>() < total {
-                return "is being scheduled".to_owned();
+                let other = state.services().find(|it| Some(it.id) != task.service_id && scheduler::is_updating(it));
+                return match other.filter(|_| !task.status.error.is_empty()).map(|it| &it.spec.annotations.name) {
+                    Some(name) => {
+                        format!("fits a node, but an update keeps the room that it frees; {name} is being updated")
+                    }
+                    None => "is being scheduled".to_owned(),
+                };
             }
             let parts: Vec<String> =
                 groups.iter().take(REASONS).map(|(count, it)| it.describe(*count, now_ms)).collect();
