@@ -134,13 +134,17 @@ fn replace_queued(plan: &mut Plan<'_, '_>, index: &SlotIndex, excused: &mut Excu
     let parallelism = usize::try_from(config.parallelism).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
     let (mut in_flight, mut needs_excused) = (index.count(Tag::InFlight), index.count(Tag::HasNode) == 0);
     // A drain does not wait for a task that fits nowhere.
-    let stuck = if index.count(Tag::DueForMove) > 0 { index.count(Tag::Stuck) } else { 0 };
+    let mut unpaced = if index.count(Tag::DueForMove) > 0 { index.count(Tag::Stuck) } else { 0 };
+    // The new spec fits nowhere at present, so a slot without a node only trades one pending task for another.
+    let is_crowded = !excused.monitored().is_empty() && !view.service.spec.mode.is_global() && in_flight < parallelism;
     for key in index.queue() {
-        if in_flight - stuck >= parallelism || plan.is_full() {
+        if in_flight - unpaced >= parallelism || plan.is_full() {
             break;
         }
         let cause = if index.has(Tag::DueForMove, key) { Cause::Move } else { Cause::Update };
-        if cause == Cause::Update && in_flight >= parallelism {
+        if is_crowded && !index.has(Tag::HasNode, key) && unplaced(&index.slot(view, key)).is_some() {
+            unpaced += 1;
+        } else if cause == Cause::Update && in_flight >= parallelism {
             continue;
         }
         let slot = &index.slot(view, key);

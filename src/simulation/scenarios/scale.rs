@@ -54,3 +54,15 @@ fn a_job_is_linear() {
         world
     });
 }
+
+#[test]
+fn an_update_of_replicas_that_fit_nowhere_is_linear() {
+    let [few, many] = [15, 60].map(|slots| {
+        let mut world = updating(3, Spec::replicated("a", slots).memory(3 * GIB));
+        take_reads();
+        world.settle();
+        assert_eq!((update_status(&world).state, world.summary("a").up_to_date), (UpdateState::Completed, 3));
+        take_reads()
+    });
+    assert!(many < 6 * few, "four times the slots took {many} reads instead of {few}");
+}
