@@ -181,6 +181,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
             _ if slot.entries.iter().any(|it| view.is_stopping(it.task)) => {
                 "waits for the task before it to stop".to_owned()
             }
+            _ if entry.record.delay_ms == 0 => "is about to start".to_owned(),
             Some(last) => format!("waits for its restart delay; the task before it {}", ending(view, last.task)),
             None => "waits for its restart delay".to_owned(),
         },
@@ -199,6 +200,7 @@ fn waiting(view: &View<'_>, slot: &Slot<'_>, entry: &Entry<'_>) -> Holdup {
 fn exhausted(view: &View<'_>, task: &Task, why: Exhausted) -> Holdup {
     let rule = match why {
         Exhausted::Condition => "its restart condition allows no other".to_owned(),
+        Exhausted::Attempts(1) => "its one restart is used up".to_owned(),
         Exhausted::Attempts(attempts) => format!("its {attempts} restarts are used up"),
     };
     Holdup::Failed(format!("{}; {rule}", ending(view, task)))

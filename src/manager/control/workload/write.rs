@@ -303,7 +303,9 @@ fn check_task_limit(state: &State, old: Option<&Service>, new: &Service) -> Resu
             .then(others)
             .filter(|others| others.saturating_add(measure(new)) > limit)
     };
-    let (message, hint) = if let Some(others) = excess(&desired, MAX_DESIRED_TASKS) {
+    let (message, hint) = if desired(new) > MAX_DESIRED_TASKS.max(old.map_or(0, desired)) {
+        (format!("replicas: {} tasks exceed the swarm's limit of {MAX_DESIRED_TASKS}", desired(new)), "ask for fewer")
+    } else if let Some(others) = excess(&desired, MAX_DESIRED_TASKS) {
         let message = format!(
             "replicas: {} tasks beside the {others} of other services exceed the swarm's limit of {MAX_DESIRED_TASKS}",
             desired(new)
