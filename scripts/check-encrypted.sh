@@ -156,7 +156,7 @@ rotate_keys() {
     local before
     before=$(peers_of 1)
     skep cluster update --rotate-traffic-keys >/dev/null
-    eventually eval "! peers_of 1 | grep -qF '$before'"
+    eventually eval "! peers_of 1 | matches -F '$before'"
 }
 
 check_captures() {
@@ -189,7 +189,7 @@ bridge_of_secret() {
         jq -r '.[0].Options["com.docker.network.bridge.name"]'
 }
 
-says() { "${@:2}" 2>&1 | grep -q "$1"; }
+says() { "${@:2}" 2>&1 | matches "$1"; }
 doctor_says() { { skep_on "$1" doctor || true; } | grep "$2"; }
 block() { on 2 nft "table inet block { chain input { type filter hook input priority -20; $1 drop; }; }"; }
 unblock() { on 2 nft delete table inet block; }

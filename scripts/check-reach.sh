@@ -71,7 +71,7 @@ TARGETS=(app_web.h2 app_web.h3 plain.h2)
 version_on() { skep_on "$1" exec "app_web.h$2" wget -qO- 127.0.0.1 </dev/null; }
 terms() { for host in "${HOSTS[@]}"; do skep_on "$host" --json raft status | jq .term; done; }
 screen() { tmux -S "$dir/tmux" "$@"; }
-shows() { screen capture-pane -p | grep -q "$1"; }
+shows() { screen capture-pane -p | matches "$1"; }
 # types TEXT EXPECTED: enters a line, and waits until the screen has a match.
 # tmux takes a final semicolon for the end of its command.
 types() { screen send-keys "$1 " Enter && eventually shows "$2"; }
@@ -132,9 +132,9 @@ docker_reaches() {
     prints hello eval "echo hello | engine 1 exec -i $name cat" &&
         prints 3 eval "engine 1 exec $name sh -c 'exit 3'; echo \$?" &&
         prints "/$name true" engine 1 inspect -f '{{.Name}} {{.State.Running}}' "$name" &&
-        engine 1 top "$name" | grep -q "$2" &&
-        engine 1 stats --no-stream --format '{{.MemUsage}}' "$name" | grep -q '^[1-9]' &&
-        { [ "$2" = sleep ] || engine 1 logs "$name" | grep -q 'GET /'; }
+        engine 1 top "$name" | matches "$2" &&
+        engine 1 stats --no-stream --format '{{.MemUsage}}' "$name" | matches '^[1-9]' &&
+        { [ "$2" = sleep ] || engine 1 logs "$name" | matches 'GET /'; }
 }
 
 # The laptop is host 0. Its `ssh` is the system's, with a configuration of its own.
@@ -198,7 +198,7 @@ step_reach() {
     eventually skep_on 2 node update --availability pause h1
     check "a second push and a deploy roll the service, with one manager killed" \
         eval "skep_on 2 stack deploy -d -c $dir/stack.yml app >/dev/null; eventually prints 'two two' eval '(version_on 2 2; version_on 2 3) | xargs'"
-    check "top names the node that does not answer" eval "skep_on 2 top 2>&1 | grep -q 'no figures from node h1'"
+    check "top names the node that does not answer" eval "skep_on 2 top 2>&1 | matches 'no figures from node h1'"
     check "a push works with one manager killed" eval "engine 3 save box | skep_on 2 image push -q --name later - >/dev/null"
     skep_on 2 image rm box >/dev/null
     rm -r "$dir/h1/skep/blobs"

@@ -224,7 +224,7 @@ check_cut() {
     done
     check "tasks.api leaves the node out" prints 2 count addresses_of redis tasks.api
     check "the name of its task stays" prints 1 count addresses_of redis api-h3
-    check "doctor names the node" eval "skep doctor | grep -q 'node $LAN.3 does not answer'"
+    check "doctor names the node" eval "skep doctor | matches 'node $LAN.3 does not answer'"
     ip link set port3 up
     check "its tasks get traffic again" eventually has_all_answers 0 "http://$LAN.1/api"
     check "also from the proxy" eventually has_all_answers 0 "http://$LAN.2:8081/api"

@@ -28,6 +28,9 @@ usage() {
     esac
 }
 
+# matches GREP-ARGUMENT...: `grep -q` for a pipeline. It reads all its input, because the writer's SIGPIPE would fail the pipeline.
+matches() { grep "$@" >/dev/null; }
+
 need_root() { ((EUID == 0)) || die "it needs root" "run it with sudo"; }
 
 # need_programs PROGRAM[:DEBIAN-PACKAGE]...: exits if any is missing, and names the packages to install.
