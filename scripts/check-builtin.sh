@@ -51,6 +51,9 @@ container_pids() {
     done
 }
 
+# The inodes of the sockets at 127.0.0.11 in one container.
+dns_sockets() { nsenter --net="$(sandbox redis)" ss -Hlntue src 127.0.0.11 | grep -o 'ino:[0-9]*'; }
+
 update_services() {
     began=$(date +%s.%N)
     skep service update -q --force app_api >/dev/null
@@ -85,8 +88,8 @@ probes_go_on_without_daemons() {
 }
 
 step_builtin() {
-    local before
-    check "the tags are pinned" eval "skep service inspect app_web | grep -q 'nginx:latest@sha256:'"
+    local before sockets
+    check "the tags are pinned" eval "skep service inspect app_web | matches 'nginx:latest@sha256:'"
     check_addresses
     check_names
     paths >"$dir/paths"
@@ -95,7 +98,9 @@ step_builtin() {
     before=$(container_pids)
     with_requests kill_daemons
     check_failures "every daemon is killed" 0
+    sockets=$(dns_sockets)
     with_requests upgrade_in_place
+    check "an upgrade keeps the DNS sockets open" prints "$sockets" dns_sockets
     check_failures "an upgrade" 0
     check "all $(wc -l <<<"$before") containers have the same pids" prints "$before" container_pids
     check "health checks go on without the daemon" probes_go_on_without_daemons

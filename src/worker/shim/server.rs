@@ -31,6 +31,7 @@ use crate::base::types::workload::ProxyCounts;
 use crate::worker::linux::budget::{Budget, Claim, Pool};
 use crate::worker::linux::guard::Guard;
 use crate::worker::linux::{procfs, spawn, user};
+use crate::worker::network::dns::{Handover, Inherited};
 use crate::worker::network::driver::Networks;
 use crate::worker::network::firewall::Firewall;
 use crate::worker::network::peers::Report;
@@ -58,7 +59,8 @@ pub fn serve(data_dir: &Path, options: ServeOptions) -> io::Result<()> {
     let lock = Lock::acquire(&Layout::current().lock(), &mut inherited)?;
     let lock =
         lock.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "another shim runs on this data directory"))?;
-    let mut server = Server::new(lock, options.stays)?;
+    let dns_sockets = Inherited::take(&std::env::var(Handover::VARIABLE).unwrap_or_default(), &mut inherited);
+    let mut server = Server::new(lock, options.stays, dns_sockets)?;
     server.containers.recover_api(&mut inherited);
     server.proxy.recover(inherited);
     server.listen()?;
@@ -81,7 +83,7 @@ pub fn stop(data_dir: &Path) -> io::Result<()> {
     let mut has_signalled = false;
     loop {
         if let Some(lock) = Lock::acquire(&path, &mut Vec::new())? {
-            let mut server = Server::new(lock, false)?;
+            let mut server = Server::new(lock, false, Inherited::default())?;
             server.shut_down();
             return server.run();
         }
@@ -159,7 +161,7 @@ struct Daemon {
 }
 
 impl Server {
-    fn new(lock: Lock, stays: bool) -> io::Result<Self> {
+    fn new(lock: Lock, stays: bool, dns_sockets: Inherited) -> io::Result<Self> {
         let (layout, poll) = (Layout::current(), Poll::new()?);
         let (signals, writer) = UnixStream::pair()?;
         signals.set_nonblocking(true)?;
@@ -171,7 +173,7 @@ impl Server {
             signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
         }
         register(&poll, &signals, SIGNALS, Interest::READABLE)?;
-        let networks = Networks::start(layout.network())?;
+        let networks = Networks::start(layout.network(), dns_sockets)?;
         let waker = Arc::new(Waker::new(poll.registry(), PROXY)?);
         // If waking fails, the next tick does the work.
         let wake = move || drop(waker.wake());
@@ -339,8 +341,8 @@ impl Server {
         }
     }
 
-    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the locks of the tasks'
-    /// directories, and the FIFOs, which lose their contents when nobody has them open.
+    /// Executes the new binary. It gets the daemon's connection, the lock, the published ports, the DNS sockets, the locks of
+    /// the tasks' directories, and the FIFOs, which lose their contents when nobody has them open.
     fn upgrade(&mut self, daemon: &UnixStream) -> io::Result<std::convert::Infallible> {
         info!("executing the new {}", self.program.display());
         self.proxy.pause();
@@ -348,8 +350,11 @@ impl Server {
         let mut command = Command::new(&self.program);
         command.args(["shim", "--connected", "--data-dir"]).arg(fs::canonicalize("..")?);
         command.args(self.stays.then_some("--stay")).stdin(OwnedFd::from(daemon.try_clone()?));
+        let dns = self.networks.handover();
+        command.env(Handover::VARIABLE, dns.list());
         let guards = self.guards.values().filter_map(|(guard, _)| guard.descriptor());
-        let kept = self.supervisor.kept_descriptors().chain(guards).chain(self.proxy.sockets());
+        let kept =
+            self.supervisor.kept_descriptors().chain(guards).chain(self.proxy.sockets()).chain(dns.descriptors());
         let kept = Vec::from_iter(kept.chain(self.containers.sockets()).chain([self.lock.as_fd()]));
         // Copies would need as many descriptors again.
         let set = |flags| kept.iter().try_for_each(|descriptor| fcntl_setfd(descriptor, flags));

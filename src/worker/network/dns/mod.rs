@@ -24,6 +24,7 @@ use crate::base::types::ObjectId;
 use crate::worker::linux::budget::Budget;
 
 mod forward;
+mod handover;
 mod lookup;
 mod message;
 mod run;
@@ -32,6 +33,7 @@ mod tests;
 mod upstream;
 mod zone;
 
+pub use handover::{Handover, Inherited};
 use run::Server;
 pub use zone::Zone;
 
@@ -77,7 +79,7 @@ impl Dns {
     }
 
     /// Answers from this zone, at the places that it names and no others. Returns the places that cannot be served.
-    pub fn serve(&mut self, zone: Zone) -> Vec<(Place, String)> {
+    pub fn serve(&mut self, zone: Zone, inherited: Inherited) -> Vec<(Place, String)> {
         let (zone, mut errors) = (Arc::new(zone), Vec::new());
         for place in self.listeners.keys().filter(|place| !zone.places().contains(place)) {
             if let Place::Container { namespace } = place {
@@ -91,6 +93,9 @@ impl Dns {
         };
         self.listeners.retain(|place, bound| zone.places().contains(place) && is_current(place, bound));
         self.publish(&zone);
+        if !inherited.is_empty() {
+            self.adopt(&zone, inherited);
+        }
         // Overlays come first. Each place is served as soon as it is bound, because a new shim has hundreds to bind.
         for place in zone.places() {
             let (inode, is_container) = (place.inode(), matches!(place, Place::Container { .. }));
@@ -120,6 +125,22 @@ impl Dns {
         errors
     }
 
+    pub fn handover(&self) -> Handover {
+        Handover(self.listeners.values().filter_map(|bound| Some((bound.inode?, bound.listener.clone()))).collect())
+    }
+
+    /// Serves all inherited sockets before it renews their rules, which takes a process for each.
+    fn adopt(&mut self, zone: &Arc<Zone>, mut inherited: Inherited) {
+        for place in zone.places() {
+            let inode = place.inode();
+            if let Some(listener) = inode.and_then(|inode| inherited.listener(place, inode)) {
+                self.listeners.insert(place.clone(), Bound { listener: Arc::new(listener), inode });
+            }
+        }
+        self.publish(zone);
+        self.listeners.retain(|place, bound| in_namespace(place.namespace(), || bound.listener.set_rules()).is_ok());
+    }
+
     fn is_full(&self) -> bool {
         self.listeners.keys().filter(|place| matches!(place, Place::Container { .. })).count() >= self.max_containers
     }
@@ -130,6 +151,14 @@ impl Dns {
 }
 
 impl Place {
+    fn address(&self) -> SocketAddr {
+        match self {
+            Self::Overlay { address, .. } => (*address, PORT).into(),
+            // The container may use port 53 itself.
+            Self::Container { .. } => (RESOLVER, 0).into(),
+        }
+    }
+
     const fn namespace(&self) -> &PathBuf {
         match self {
             Self::Overlay { namespace, .. } | Self::Container { namespace } => namespace,
@@ -153,25 +182,26 @@ impl Listener {
         rustix::net::listen(&tcp, BACKLOG)?;
         Ok(Self { place, udp, tcp })
     }
+
+    /// The calling thread must be in the listener's namespace.
+    fn set_rules(&self) -> Result<(), String> {
+        let port = |address: io::Result<SocketAddr>| address.map(|it| it.port()).map_err(|error| error.to_string());
+        match self.place {
+            Place::Container { .. } => nft(&redirect(port(self.udp.local_addr())?, port(self.tcp.local_addr())?))?,
+            Place::Overlay { address, .. } => {
+                nft(&rate_limit(address)).unwrap_or_else(|error| warn!("DNS queries have no rate limit: {error}"));
+            }
+        }
+        Ok(())
+    }
 }
 
 fn bind(place: &Place) -> Result<Arc<Listener>, String> {
-    let address = match place {
-        Place::Overlay { address, .. } => SocketAddr::from((*address, PORT)),
-        // The container may use port 53 itself.
-        Place::Container { .. } => SocketAddr::from((RESOLVER, 0)),
-    };
+    let address = place.address();
     let failed = |error: io::Error| format!("cannot serve DNS on {address}: {error}");
     in_namespace(place.namespace(), || {
         let listener = Listener::bind(place.clone(), address).map_err(failed)?;
-        let (udp, tcp) = (listener.udp.local_addr().map_err(failed)?, listener.tcp.local_addr().map_err(failed)?);
-        match place {
-            Place::Container { .. } => nft(&redirect(udp.port(), tcp.port()))?,
-            Place::Overlay { address, .. } => {
-                nft(&rate_limit(*address)).unwrap_or_else(|error| warn!("DNS queries have no rate limit: {error}"));
-            }
-        }
-        Ok(Arc::new(listener))
+        listener.set_rules().map(|()| Arc::new(listener))
     })
 }
 

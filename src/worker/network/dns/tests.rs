@@ -301,6 +301,25 @@ fn the_server_answers_over_udp_and_tcp() {
     }
 }
 
+#[test]
+fn a_query_waits_in_a_socket_that_is_handed_over() {
+    use std::os::fd::AsRawFd as _;
+
+    let place = super::Place::Container { namespace: "container".into() };
+    let listener = Listener::bind(place.clone(), place.address()).unwrap();
+    socket([127, 0, 0, 1]).send_to(b"query", listener.udp.local_addr().unwrap()).unwrap();
+    let (mut handover, other) = (super::Handover([(7, Arc::new(listener))].into()), socket([127, 0, 0, 1]));
+    let list = format!("{},8:{1}:{1},nonsense", handover.list(), other.as_raw_fd());
+    let Listener { udp, tcp, .. } = Arc::into_inner(handover.0.remove(&7).unwrap()).unwrap();
+    let mut descriptors = vec![tcp.into(), other.into(), udp.into()];
+
+    let mut inherited = super::Inherited::take(&list, &mut descriptors);
+    let udp = inherited.listener(&place, 7).unwrap().udp;
+    assert_eq!((descriptors.len(), inherited.is_empty()), (1, true));
+    udp.set_nonblocking(false).and_then(|()| udp.set_read_timeout(Some(Duration::from_secs(60)))).unwrap();
+    assert_eq!(udp.recv(&mut [0; 16]).unwrap(), 5);
+}
+
 /// A server on the loopback, whose clients have the given upstream servers.
 struct Forwarder {
     address: SocketAddr,

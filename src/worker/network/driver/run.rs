@@ -22,7 +22,7 @@ use crate::base::sys::wake::Wake;
 use crate::base::types::workload::network::Overlay;
 use crate::base::types::workload::tunnel::Encryption;
 use crate::worker::executor::pool::lock;
-use crate::worker::network::dns::{Dns, Place, Zone};
+use crate::worker::network::dns::{Dns, Handover, Inherited, Place, Zone};
 use crate::worker::network::files::{self, StateFiles};
 use crate::worker::network::overlay::{self, Kernel};
 use crate::worker::network::peers::Silence;
@@ -45,11 +45,12 @@ struct Shared {
     must_stop: AtomicBool,
     silences: Mutex<BTreeSet<Silence>>,
     proxy_encryption: Mutex<Option<Encryption>>,
+    handover: Mutex<Handover>,
 }
 
 impl Networks {
     /// Serves the state in the file, and listens for the daemon.
-    pub fn start(files: StateFiles) -> io::Result<Self> {
+    pub fn start(files: StateFiles, inherited: Inherited) -> io::Result<Self> {
         // An earlier shim's socket. If it cannot be deleted, `bind` says so.
         let _ = fs::remove_file(files.networks_socket());
         let listener = UnixListener::bind(files.networks_socket())?;
@@ -62,6 +63,7 @@ impl Networks {
             must_stop: AtomicBool::new(false),
             silences: Mutex::default(),
             proxy_encryption: Mutex::default(),
+            handover: Mutex::default(),
         });
         let runner = Runner {
             sandboxes: Sandboxes::new(files.forwarding()),
@@ -74,6 +76,7 @@ impl Networks {
             mtus: ContainerMtus::default(),
             hosts: HostCache::default(),
             dns: None,
+            inherited,
             gateway: GatewayRules::default(),
             probes: None,
             verdicts: Verdicts::new(),
@@ -85,6 +88,11 @@ impl Networks {
 
     pub fn is_in_use(&self) -> bool {
         self.shared.is_in_use.load(Ordering::SeqCst)
+    }
+
+    /// The sockets of the DNS server, for the next binary.
+    pub fn handover(&self) -> Handover {
+        lock(&self.shared.handover).clone()
     }
 
     /// The nodes that do not answer.
@@ -125,6 +133,8 @@ struct Runner {
     hosts: HostCache,
     /// Started with the first overlay.
     dns: Option<Dns>,
+    /// Empty once names are served.
+    inherited: Inherited,
     gateway: GatewayRules,
     /// Runs while there are other nodes to probe.
     probes: Option<Probes>,
@@ -306,7 +316,10 @@ impl Runner {
             }
         };
         let mut errors = NetworkErrors::new();
-        for (place, error) in dns.serve(Zone::new(state, self.hosts.resolve(&state.overlays, self.tunnel.state()))) {
+        let zone = Zone::new(state, self.hosts.resolve(&state.overlays, self.tunnel.state()));
+        let failures = dns.serve(zone, std::mem::take(&mut self.inherited));
+        *lock(&self.shared.handover) = dns.handover();
+        for (place, error) in failures {
             match place {
                 Place::Overlay { network, .. } => drop(errors.insert(network, error)),
                 Place::Container { namespace } => {
@@ -337,7 +350,8 @@ impl Runner {
     }
 
     fn forget(&mut self) {
-        (self.dns, self.is_saved) = (None, true);
+        (self.dns, self.inherited, self.is_saved) = (None, Inherited::default(), true);
+        *lock(&self.shared.handover) = Handover::default();
         // There may be no file.
         let _ = fs::remove_file(self.files.networks());
     }
