@@ -15,6 +15,7 @@ mod bounds;
 mod builtin;
 mod chaos;
 mod client;
+mod command;
 mod containers;
 mod crash;
 mod damage;
