@@ -1,0 +1,235 @@
+//! One machine: namespaces for the network, mounts, processes and the host name.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{OUTSIDE, REGISTRY, Runtime};
+use crate::command::{Ended, PATIENCE, eventually, run_to_end};
+
+/// Its `/etc` is a copy that a test may change. `/run`, `/var/tmp` and `/dev/shm` are empty.
+///
+/// A script runs as root in [`Self::path`], which is also its home. It has `skep` in its `PATH`, with the data directory `data`.
+pub struct Host {
+    pub name: String,
+    pub address: Ipv4Addr,
+    /// `unshare`. Its child is process 1 of the host, which ends when its input is closed.
+    holder: Child,
+    init: u32,
+    programs: RefCell<Vec<Child>>,
+    dir: TempDir,
+}
+
+/// The binary under test.
+pub fn binary() -> PathBuf {
+    fs::canonicalize(std::env::var_os("SKEP_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_skep").into())).unwrap()
+}
+
+/// One word of a script.
+pub fn quote(text: &str) -> String {
+    shlex::try_quote(text).unwrap().into_owned()
+}
+
+impl Host {
+    #[track_caller]
+    pub(super) fn start(name: &str, address: Ipv4Addr, runtime: Runtime) -> Self {
+        let dir = tempfile::Builder::new().prefix("skep-host").tempdir().unwrap();
+        fs::create_dir(dir.path().join("bin")).unwrap();
+        std::os::unix::fs::symlink(binary(), dir.path().join("bin/skep")).unwrap();
+        let (other, cgroups) = match runtime {
+            // crun refuses a mix of both versions of cgroups.
+            Runtime::Crun => ("runc", "! mountpoint -q /sys/fs/cgroup/unified || umount /sys/fs/cgroup/unified"),
+            Runtime::Runc => ("crun", ""),
+        };
+        let script = format!(
+            r#"for dir in /run /var/tmp /dev/shm; do mount -t tmpfs tmpfs $dir; done; chmod 755 /run
+            mkdir -p /run/.etc/upper /run/.etc/work
+            mount -t overlay -o lowerdir=/etc,upperdir=/run/.etc/upper,workdir=/run/.etc/work overlay /etc
+            rm -rf /etc/resolv.conf /etc/skep /etc/docker; mkdir /etc/docker
+            echo 'nameserver {OUTSIDE}' >/etc/resolv.conf
+            printf '127.0.0.1 localhost {name}\n{OUTSIDE} registry.test\n' >/etc/hosts
+            echo '{{"insecure-registries": ["{REGISTRY}"]}}' >/etc/docker/daemon.json
+            for path in /usr/local/sbin /usr/local/bin /usr/sbin /usr/bin; do
+                [ ! -f $path/{other} ] || mount --bind /dev/null $path/{other}
+            done
+            {cgroups}
+            hostname {name}; ip link set lo up; touch ready; exec catatonit -- cat"#
+        );
+        let mut command = Command::new("unshare");
+        command.args("--net --mount --uts --ipc --pid --fork --kill-child --mount-proc sh -ec".split(' ')).arg(script);
+        let mut holder = command.current_dir(dir.path()).stdin(Stdio::piped()).spawn().unwrap();
+        let init = eventually("the host has its namespaces", || {
+            assert!(holder.try_wait().unwrap().is_none(), "cannot create the namespaces of {name}");
+            let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", holder.id())).ok()?;
+            children.trim().parse().ok().filter(|_| dir.path().join("ready").exists())
+        });
+        Self { name: name.to_owned(), address, holder, init, programs: RefCell::default(), dir }
+    }
+
+    /// A directory that is deleted with the host. It has the same path inside and outside.
+    pub fn path(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Process 1 of the host, as the test sees it. The pids that a host prints hold only in its own scripts.
+    pub const fn pid(&self) -> u32 {
+        self.init
+    }
+
+    /// Writes a file of the host, and its directory. A relative path is below [`Self::path`].
+    #[track_caller]
+    pub fn write(&self, path: &str, contents: impl AsRef<[u8]>) {
+        let script = format!("mkdir -p \"$(dirname {0})\"; cat >{0}", quote(path));
+        self.sh_with_input(&script, contents.as_ref()).ok();
+    }
+
+    /// Runs a script to its end, which is the first command that fails.
+    #[track_caller]
+    pub fn sh(&self, script: &str) -> Ended {
+        self.sh_with_input(script, b"")
+    }
+
+    #[track_caller]
+    pub fn sh_with_input(&self, script: &str, input: &[u8]) -> Ended {
+        let mut command = self.command(script);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        run_to_end(command, input)
+    }
+
+    /// Repeats a script until it succeeds, and returns its output.
+    #[track_caller]
+    pub fn until(&self, script: &str) -> String {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let ended = self.sh(script);
+            if ended.code == Some(0) {
+                return ended.ok();
+            }
+            assert!(Instant::now() < deadline, "on {}, not within {PATIENCE:?}: {script}\n{ended:?}", self.name);
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// `line` is read by the shell.
+    #[track_caller]
+    pub fn skep(&self, line: &str) -> Ended {
+        self.sh(&format!("skep {line}"))
+    }
+
+    /// The rows of a listing, such as `service ps web`.
+    #[track_caller]
+    pub fn rows(&self, line: &str) -> Vec<Value> {
+        serde_json::from_value(self.skep(&format!("--json {line}")).json()).unwrap()
+    }
+
+    /// Starts one command in the background. Its output is added to `NAME.log`, and its pid is in `NAME.pid`.
+    #[track_caller]
+    pub fn spawn(&self, name: &str, command: &str) {
+        let log = File::options().create(true).append(true).open(self.path().join(format!("{name}.log"))).unwrap();
+        let pid_file = self.path().join(format!("{name}.pid"));
+        let _ = fs::remove_file(&pid_file);
+        let mut command = self.command(&format!("echo $$ >{name}.pid; exec {command}"));
+        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        self.programs.borrow_mut().push(command.spawn().unwrap());
+        eventually("the program has started", || fs::read(&pid_file).ok().filter(|pid| pid.ends_with(b"\n")));
+    }
+
+    /// Sends a signal such as `TERM` to a program of [`Self::spawn`], and waits until it has ended.
+    #[track_caller]
+    pub fn kill(&self, name: &str, signal: &str) {
+        self.sh(&format!("kill -s {signal} $(cat {name}.pid)")).ok();
+        self.until(&format!("[ ! -e /proc/$(cat {name}.pid) ]"));
+    }
+
+    /// What a program of [`Self::spawn`] has printed.
+    pub fn log(&self, name: &str) -> String {
+        String::from_utf8_lossy(&fs::read(self.path().join(format!("{name}.log"))).unwrap_or_default()).into_owned()
+    }
+
+    /// Starts `skep run` as the program `node`, and waits until it has a leader.
+    #[track_caller]
+    pub fn start_node(&self, flags: &str) {
+        self.spawn("node", &format!("skep run {flags}"));
+        self.until("skep status --timeout 1s");
+    }
+
+    /// Starts a node that joins as a `worker` or a `manager`.
+    #[track_caller]
+    pub fn join(&self, manager: &Self, role: &str, flags: &str) {
+        self.write("token", manager.skep(&format!("token show --role {role}")).ok());
+        self.sh("chmod 600 token").ok();
+        self.start_node(&format!("--join {} --token-file token {flags}", manager.address));
+    }
+
+    /// Runs `body` on a thread in the host's network.
+    pub fn inside<T: Send>(&self, body: impl FnOnce() -> T + Send) -> T {
+        let namespace = File::open(format!("/proc/{}/ns/net", self.init)).unwrap();
+        let run = || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+            body()
+        };
+        std::thread::scope(|scope| scope.spawn(run).join().unwrap())
+    }
+
+    /// A script in the host, with nothing of the test's environment.
+    pub fn command(&self, script: &str) -> Command {
+        let dir = self.path().display().to_string();
+        let mut command = Command::new("nsenter");
+        command.args(["--target", &self.init.to_string(), "--net", "--mount", "--uts", "--ipc", "--pid", "sh", "-ec"]);
+        command.arg(format!("cd {}\n{script}", quote(&dir))).env_clear();
+        command.env("PATH", format!("{dir}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"));
+        // The machine's own engine, if it has one, is not the host's.
+        command.env("SKEP_DATA_DIR", format!("{dir}/data")).env("SKEP_ENGINE_SOCKET", "none").env("HOME", dir);
+        command
+    }
+
+    fn print_logs(&self) {
+        let logs = entries(self.path()).filter(|path| path.extension().is_some_and(|it| it == "log"));
+        for path in logs.chain([self.path().join("data/shim/log")]) {
+            let text = String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned();
+            let lines = Vec::from_iter(text.lines().skip(text.lines().count().saturating_sub(LOG_LINES)));
+            if !lines.is_empty() {
+                eprintln!("---- {}: {}\n{}", self.name, path.display(), lines.join("\n"));
+            }
+        }
+    }
+
+    /// Cgroups belong to the machine, and outlive the namespaces.
+    fn remove_cgroups(&self) {
+        let tasks = entries(self.path()).flat_map(|data_dir| entries(&data_dir.join("shim/tasks")));
+        let mut find = Command::new("find");
+        find.args(["/sys/fs/cgroup", "-depth", "-type", "d", "(", "-false"]);
+        for task in tasks {
+            find.args(["-o", "-path", &format!("*/skep-task-{}*", task.file_name().unwrap().to_string_lossy())]);
+        }
+        // Those of other tests may vanish meanwhile, which `find` reports.
+        find.args([")", "-delete"]).output().unwrap();
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.print_logs();
+        }
+        // When process 1 has ended, so have all others.
+        let _ = self.holder.wait();
+        self.programs.take().into_iter().for_each(|mut program| drop(program.wait()));
+        self.remove_cgroups();
+    }
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+const PAUSE: Duration = Duration::from_millis(100);
+const LOG_LINES: usize = 30;

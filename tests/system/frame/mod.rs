@@ -1,0 +1,110 @@
+//! Hosts on a link that has no way out, with a registry.
+//!
+//! ```ignore
+//! let Some(lan) = Lan::start() else { return };
+//! let (m, w) = (lan.host("m"), lan.host_with("w", Runtime::Runc));
+//! m.start_node("--containers builtin");
+//! w.join(&m, "worker", "--containers builtin");
+//! m.skep(&format!("service create -q --name box {IMAGE} sleep 1000")).ok();
+//! ```
+//!
+//! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
+
+// No test file uses all of it.
+#![allow(dead_code)]
+
+mod host;
+
+use std::cell::Cell;
+use std::net::Ipv4Addr;
+
+pub use self::host::{Host, binary, quote};
+pub use crate::command::eventually;
+use crate::needs;
+
+/// The machine's static busybox with all its programs. It has no `/etc/passwd`, and no command.
+pub const IMAGE: &str = "registry.test:5000/box";
+/// Every host finds it by `/etc/hosts`, and `/etc/docker/daemon.json` allows its plain HTTP.
+pub const REGISTRY: &str = "registry.test:5000";
+
+/// The one OCI runtime that a host has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Runtime {
+    Crun,
+    Runc,
+}
+
+/// The network 10.90.0.0/24.
+pub struct Lan {
+    /// The host 10.90.0.254, which is not in the swarm. It has the bridge `lan` and the registry. It is the gateway and the name
+    /// server of the others, but forwards nothing and serves no DNS.
+    pub outside: Host,
+    hosts: Cell<u8>,
+}
+
+impl Lan {
+    /// `None` if the machine lacks root or a program.
+    #[track_caller]
+    pub fn start() -> Option<Self> {
+        let programs = ["busybox", "catatonit", "crun", "curl", "docker-registry", "ip", "nft", "nsenter", "runc"];
+        if !needs::condition(rustix::process::geteuid().is_root(), "root") || !programs.into_iter().all(needs::tool) {
+            return None;
+        }
+        let outside = Host::start("outside", OUTSIDE, Runtime::Crun);
+        outside.sh(&format!("ip link add lan up type bridge; ip address add {OUTSIDE}/24 dev lan")).ok();
+        let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", outside.path().display());
+        let log = "{level: error, accesslog: {disabled: true}}";
+        outside
+            .write("registry.yml", format!("version: 0.1\nlog: {log}\nstorage: {storage}\nhttp: {{addr: ':5000'}}\n"));
+        outside.spawn("registry", "docker-registry serve registry.yml");
+        outside.until(&format!("curl -fsS {REGISTRY}/v2/"));
+        let lan = Self { outside, hosts: Cell::new(0) };
+        lan.push("box", "");
+        Some(lan)
+    }
+
+    /// A host with crun. The first has the address 10.90.0.1 on `eth0`, the next 10.90.0.2.
+    #[track_caller]
+    pub fn host(&self, name: &str) -> Host {
+        self.host_with(name, Runtime::Crun)
+    }
+
+    #[track_caller]
+    pub fn host_with(&self, name: &str, runtime: Runtime) -> Host {
+        self.hosts.set(self.hosts.get() + 1);
+        let host = Host::start(name, Ipv4Addr::new(10, 90, 0, self.hosts.get()), runtime);
+        self.connect(&host, "eth0");
+        host.sh(&format!("ip address add {}/24 dev eth0; ip route add default via {OUTSIDE}", host.address)).ok();
+        host
+    }
+
+    /// Gives a host a link to the bridge, without an address. The bridge's end is named `HOST-LINK`.
+    #[track_caller]
+    pub fn connect(&self, host: &Host, link: &str) {
+        let end = format!("{}-{link}", host.name);
+        let add = format!("link add {end} up master lan type veth peer name {link} netns {}", host.pid());
+        // Only outside the hosts does that pid name a process.
+        let mut command = std::process::Command::new("nsenter");
+        command.args(["--net", "--target", &self.outside.pid().to_string(), "ip"]).args(add.split(' '));
+        assert!(command.status().unwrap().success(), "cannot add {end}");
+        host.sh(&format!("ip link set {link} up")).ok();
+    }
+
+    /// Pushes the files of [`IMAGE`] under another name, after `script` has changed them in its working directory. Returns the
+    /// image's full name.
+    #[track_caller]
+    pub fn push(&self, name: &str, script: &str) -> String {
+        let push = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/push-image");
+        let build = format!(
+            "cd \"$(mktemp -d -p .)\"; chmod 755 .; mkdir bin etc www; mkdir -m 1777 tmp; cp \"$(command -v busybox)\" bin
+             for program in $(busybox --list); do [ -e bin/$program ] || busybox ln -s busybox bin/$program; done
+             {script}
+             {} http://{REGISTRY} {name}:latest .",
+            quote(push)
+        );
+        self.outside.sh(&build).ok();
+        format!("{REGISTRY}/{name}")
+    }
+}
+
+const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 254);

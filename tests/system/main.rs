@@ -1,0 +1,14 @@
+//! The product on machines as users have them. Each host has its own network, mounts and processes; see [`frame`].
+//!
+//! The tests need root. `SKEP_BIN` names another binary than the one that cargo has built, such as that of `scripts/dist`.
+
+#![allow(clippy::unwrap_used)]
+
+#[path = "../process/command.rs"]
+#[allow(dead_code)]
+mod command;
+mod frame;
+#[path = "../process/needs.rs"]
+mod needs;
+
+mod runtimes;
