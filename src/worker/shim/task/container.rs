@@ -1,7 +1,7 @@
 //! What a built-in container adds to the life of a task.
 //!
-//! The shim starts a launcher (`oci`), which becomes the runtime. When that exits, the container's first process has become a
-//! child of the shim, and is the task's main process from then on.
+//! The shim starts a launcher (`oci`), which becomes the runtime. When that exits, the container's first process is the task's
+//! main process. It is a child of the shim by then, or becomes one when the runtime's last process has ended.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -130,7 +130,7 @@ impl Task {
         container.relay = bundle.pid(RELAY).filter(is_own).and_then(procfs::stat).map(|stat| stat.id);
         // While no shim ran, the number may have gone to another process.
         let is_first =
-            |stat: &procfs::Stat| stat.parent == procfs::own_pid() || self.record.cgroup.processes().contains(&pid);
+            |stat: &procfs::Stat| procfs::is_in_own_tree(stat.parent) || self.record.cgroup.processes().contains(&pid);
         self.record.process = procfs::stat(pid).filter(is_first).map(|stat| stat.id);
         self.record.exit = context.early_exits.remove(&pid).filter(|_| self.record.process.is_none());
         self.set_started(pid);

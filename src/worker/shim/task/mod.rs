@@ -40,7 +40,7 @@ pub struct Context {
     pub registry: Registry,
     pub ports: TaskPorts,
     pub descriptors: Pool,
-    /// The main processes and probes that are children of the shim.
+    /// The main processes and probes that the shim will reap.
     pub children: BTreeMap<i32, ObjectId>,
     /// Without a daemon nothing would replace an unhealthy task, so it is not stopped.
     pub has_daemon: bool,
@@ -250,7 +250,8 @@ impl Task {
     fn watch(&mut self, context: &mut Context) {
         let id = self.id;
         match self.record.process.and_then(procfs::ProcessId::stat) {
-            Some(stat) if stat.parent == procfs::own_pid() => drop(context.children.insert(stat.id.pid, id)),
+            // A child of crun may be the parent of a new container for a moment longer. The shim inherits it then.
+            Some(stat) if procfs::is_in_own_tree(stat.parent) => drop(context.children.insert(stat.id.pid, id)),
             Some(stat) => {
                 // If the pid is reused right now, `advance` finds that the process is gone.
                 let pidfd = Pid::from_raw(stat.id.pid)
