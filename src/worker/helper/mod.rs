@@ -67,6 +67,8 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
 
 /// The working directory is the shim's.
 fn answer() -> io::Result<()> {
+    // What a job writes is the shim's own.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let mut reader = BufReader::new(UnixStream::from(spawn::take_stdin()?));
     let job = receive(&mut reader)?;
     let (early, connection) = (reader.buffer().to_vec(), reader.into_inner());

@@ -1,4 +1,7 @@
 //! Starts the processes of tasks, and takes over inherited descriptors.
+//!
+//! Every task, probe and helper of the shim starts here, and so inherits none of the shim's signal actions, limits or
+//! protection from the OOM killer.
 
 #![allow(unsafe_code)]
 

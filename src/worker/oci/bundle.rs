@@ -91,6 +91,11 @@ impl Bundle<'_> {
     }
 }
 
+/// The command line of a helper process.
+pub fn helper_command(arguments: &[&str]) -> Vec<String> {
+    [OWN_BINARY, HELPER_ARGUMENT].iter().chain(arguments).map(|word| (*word).to_owned()).collect()
+}
+
 /// The last error in the log of a runtime.
 pub fn runtime_error(log: &str) -> Option<String> {
     #[derive(Deserialize)]

@@ -2,15 +2,20 @@
 //!
 //! A thread of its own waits for each. The supervisor sees only the children of the main thread, and so leaves it alone.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, WaitOptions};
 
 use crate::base::sys::{credentials, thread};
 use crate::worker::linux::budget::Pool;
-use crate::worker::oci::bundle::{HELPER_ARGUMENT, OWN_BINARY};
+use crate::worker::linux::cgroup::Cgroup;
+use crate::worker::linux::spawn::{self, Environment};
+use crate::worker::oci::bundle::helper_command;
+use crate::worker::oci::paths::cannot;
 
 #[derive(Debug)]
 pub struct Jobs {
@@ -39,15 +44,7 @@ impl Jobs {
         }
         let claim = self.running.claim(1).ok_or_else(|| io::Error::other(format!("{MAX_JOBS} are running")))?;
         let run = move || {
-            let helper = Command::new(OWN_BINARY)
-                .args([HELPER_ARGUMENT, "job"])
-                .env_clear()
-                .stdin(OwnedFd::from(connection))
-                .stdout(Stdio::null())
-                .spawn();
-            if let Err(error) = helper.and_then(|mut helper| helper.wait()) {
-                warn!("cannot run a helper: {error}");
-            }
+            run_helper(connection).unwrap_or_else(|error| warn!("a job has failed: {error}"));
             drop(claim);
         };
         thread::spawn("job", run).map(drop)
@@ -58,6 +55,16 @@ impl AsFd for Jobs {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
+}
+
+fn run_helper(connection: UnixStream) -> Result<(), String> {
+    let open =
+        || Ok([connection.into(), File::create("/dev/null")?.into(), io::stderr().as_fd().try_clone_to_owned()?]);
+    let stdio: [OwnedFd; 3] = open().map_err(cannot::<io::Error>("start a helper"))?;
+    let environment = Environment { dir: ".".into(), ..Environment::default() };
+    let pid = spawn::spawn_attached(&helper_command(&["job"]), &environment, &Cgroup::default(), stdio)?;
+    let wait = || rustix::process::waitpid(Pid::from_raw(pid), WaitOptions::empty());
+    rustix::io::retry_on_intr(wait).map(drop).map_err(cannot("wait for a helper"))
 }
 
 const MAX_JOBS: usize = 256;

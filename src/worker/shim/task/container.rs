@@ -22,7 +22,7 @@ use crate::worker::linux::procfs::{self, ProcessId, TASK_ID_VARIABLE};
 use crate::worker::linux::spawn::{self, Environment};
 use crate::worker::linux::{budget, directories};
 use crate::worker::network::connections::ConnectionScanner;
-use crate::worker::oci::bundle::{Bundle, HELPER_ARGUMENT, OWN_BINARY, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE};
+use crate::worker::oci::bundle::{Bundle, PID, PROBE, RELAY, RUNTIME_STATE, WRITABLE, helper_command};
 use crate::worker::oci::job::DISK_FULL;
 use crate::worker::shim::layout::cannot_write;
 use crate::worker::shim::output::Output;
@@ -81,7 +81,7 @@ impl Task {
         let streams;
         (self.output, streams) =
             prepare::streams(spec.rotation, &self.dir, &environment.credentials).map_err(unwritable)?;
-        let argv = [OWN_BINARY, HELPER_ARGUMENT, "launch", &text(&cgroup_path)].map(str::to_owned);
+        let argv = helper_command(&["launch", &text(&cgroup_path)]);
         let pid = spawn::spawn(&argv, &environment, &Cgroup::default(), streams, Some(slot))?;
         Ok(procfs::stat(pid).map_or(ProcessId { pid, start_ticks: 0 }, |stat| stat.id))
     }
