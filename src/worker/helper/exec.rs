@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::process::{Pid, WaitOptions};
+use rustix::process::Pid;
 
 use super::target::{Kind, Target};
 use crate::base::sys::thread;
@@ -14,7 +14,7 @@ use crate::base::types::workload::stream::{CHUNK_BYTES, Message, WindowSize};
 use crate::transport::stream::Stream;
 use crate::worker::linux::procfs::{self, ProcessId};
 use crate::worker::linux::spawn;
-use crate::worker::oci::exec::{Program, resize};
+use crate::worker::oci::exec::{Program, resize, wait};
 use crate::worker::oci::paths::cannot;
 
 /// What a client can do to a program. A program may have closed its input or ended, so nothing here fails.
@@ -162,16 +162,6 @@ fn copy_output(mut output: File, wrap: fn(Vec<u8>) -> Message, stream: &Stream, 
         }
         left_bytes = left_bytes.saturating_sub(if is_last { count } else { 0 });
     }
-}
-
-/// The exit code as a shell shows it. Also reaps the orphans that this process inherits meanwhile.
-fn wait(pid: Pid) -> i32 {
-    while let Ok(Some((child, status))) = rustix::io::retry_on_intr(|| rustix::process::wait(WaitOptions::empty())) {
-        if child == pid {
-            return status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal)).unwrap_or(-1);
-        }
-    }
-    -1
 }
 
 const LARGEST_PIPE_BYTES: usize = 1 << 20;

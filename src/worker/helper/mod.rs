@@ -1,5 +1,5 @@
 //! The short-lived children of the shim. They do what needs privileges and may block: for the shim the launch of a
-//! container, and for the daemon each [`Job`].
+//! container and its health checks, and for the daemon each [`Job`].
 //!
 //! A helper finds a task by the records on disk, whichever executor runs it. An exec is one helper for its whole life, so
 //! its program is killed even if the daemon is.
@@ -51,6 +51,10 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
             let Err(error) = launch::run(Path::new(cgroup));
             // On a full disk only the exit code is left to tell.
             return if std::fs::write(ERROR, error).is_ok() { ExitCode::FAILURE } else { DISK_FULL.into() };
+        }
+        [role] if role == "probe" => {
+            let code = oci::exec::probe().inspect_err(|error| eprintln!("{error}"));
+            return code.ok().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from);
         }
         [role] if role == "relay" => terminal::relay(),
         [role] if role == "job" => answer(),

@@ -12,17 +12,32 @@ pub fn lacks_parser() -> bool {
 
 /// Loads the profile unless the kernel has it, and returns its name. `None` on a host that cannot use one.
 pub fn load() -> Result<Option<&'static str>, String> {
-    // Inside another container the list is closed, and so is loading.
-    let Ok(loaded) = fs::read_to_string("/sys/kernel/security/apparmor/profiles") else { return Ok(None) };
+    let Some(is_loaded) = is_loaded(NAME) else { return Ok(None) };
     if !is_enabled() || lacks_parser() {
         return Ok(None);
     }
-    if !loaded.lines().any(|line| line.split(' ').next() == Some(NAME)) {
+    if !is_loaded {
         // Without the line, a parser of version 4 denies Unix sockets.
         let abi = if fs::exists("/etc/apparmor.d/abi/3.0").unwrap_or(false) { "abi <abi/3.0>,\n" } else { "" };
-        system::run(PARSER, &["--replace", "--skip-cache"], &format!("{abi}{}", PROFILE.replace("NAME", NAME)))?;
+        system::run(PARSER, &["--replace", "--skip-cache"], &format!("{abi}{}", profile()))?;
     }
     Ok(Some(NAME))
+}
+
+/// The profile for a further program in a container that has started with `name`. `aa-remove-unknown` unloads skep's profiles.
+pub fn reload(name: String) -> Result<Option<String>, String> {
+    if is_loaded(&name) == Some(true) { Ok(Some(name)) } else { Ok(load()?.map(str::to_owned)) }
+}
+
+/// `None` inside another container, where the list is closed, and so is loading.
+fn is_loaded(name: &str) -> Option<bool> {
+    let loaded = fs::read_to_string("/sys/kernel/security/apparmor/profiles").ok()?;
+    Some(loaded.lines().any(|line| line.split(' ').next() == Some(name)))
+}
+
+/// With `no-new-privileges`, crun stacks the profile with its own. The kernel then orders the two names in the label.
+fn profile() -> String {
+    PROFILE.replace("PEERS", "{NAME,NAME//&*,*//&NAME}").replace("NAME", NAME)
 }
 
 fn is_enabled() -> bool {
@@ -31,20 +46,22 @@ fn is_enabled() -> bool {
 
 const PARSER: &str = "apparmor_parser";
 /// A changed profile needs a new name, because a loaded one is not replaced.
-const NAME: &str = "skep-container-1";
-/// Capabilities and seccomp decide most things. The profile also forbids mounts, and writes to the kernel's settings.
+const NAME: &str = "skep-container-2";
+/// Capabilities and seccomp decide most things. The profile also forbids mounts, writes to the kernel's settings, and the
+/// kernel's cryptography, which seccomp cannot close for the `socketcall` of 32-bit programs.
 const PROFILE: &str = "\
 profile NAME flags=(attach_disconnected,mediate_deleted) {
   capability,
   file,
   network,
+  deny network alg,
   unix,
   umount,
   deny mount,
   signal (receive),
-  signal (send) peer=NAME{,//&*},
+  signal (send) peer=PEERS,
   ptrace (readby,tracedby),
-  ptrace (read,trace) peer=NAME{,//&*},
+  ptrace (read,trace) peer=PEERS,
   deny /proc/* w,
   deny /proc/{acpi,bus,driver,fs,irq,scsi}/** w,
   deny /proc/sys/{abi,debug,dev,fs,user,vm}/** w,

@@ -1,22 +1,25 @@
-//! Starts a further program in a built-in container.
+//! Starts a further program in a built-in container: an exec, or a health check.
+//!
+//! The runtime leaves the program to the calling process, which so learns its exit code. A runtime that waits itself would
+//! differ from the other: runc also waits until the program's children have closed its output.
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _, Write as _};
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, absolute};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use rustix::fs::{MemfdFlags, Mode};
 use rustix::mount::{MountFlags, MountPropagationFlags};
-use rustix::process::Pid;
+use rustix::process::{Pid, WaitOptions};
 use rustix::termios::Winsize;
 use serde::Deserialize;
 
-use super::bundle::{Bundle, CONFIG, PID, Plan, ROOTFS, RUNTIME_STATE, runtime_error};
+use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_STATE, runtime_error};
 use super::config::{ConsoleSize, Process};
 use super::paths::cannot;
-use super::{launch, terminal};
+use super::{apparmor, launch, terminal};
 use crate::base::types::workload::stream::{ExecSpec, WindowSize};
 use crate::worker::executor::container::environment;
 use crate::worker::linux::spawn;
@@ -34,46 +37,91 @@ pub struct Program {
 pub fn start(spec: &ExecSpec) -> Result<Program, String> {
     let plan = Bundle(Path::new(".")).plan().map_err(cannot("read the container's plan"))?;
     let process = process(spec, &plan)?;
-    // The runtime leaves the program to this process, which so learns its exit code.
-    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).map_err(cannot("start the program"))?;
-    // The runtime passes this on, whereas it sets the usual one for a container's first process.
-    rustix::process::umask(Mode::from_raw_mode(0o022));
-    let [pid_file, log, socket] = ["pid", "log", "socket"].map(|name| format!("{ROOTFS}/{name}"));
-    let run = || {
-        // The runtime's files go to a tmpfs that only this process sees, so an exec also works on a full disk.
-        spawn::unshare_mounts()?;
-        rustix::mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM)?;
-        rustix::mount::mount("exec", ROOTFS, "tmpfs", MountFlags::empty(), c"mode=700")?;
-        // The variables may hold passwords.
-        let mut file = File::from(rustix::fs::memfd_create("process", MemfdFlags::CLOEXEC)?);
-        file.write_all(&serde_json::to_vec(&process)?).and_then(|()| file.rewind())?;
-        let mut command = Command::new(&plan.runtime);
-        command.arg("--root").arg(absolute(RUNTIME_STATE)?).arg("--log").arg(absolute(&log)?);
-        command.args(["--log-format", "json", "exec", "--detach", "--pid-file"]).arg(absolute(&pid_file)?);
-        command.arg("--process").arg(format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
+    let start = || {
+        prepare()?;
+        let Some(size) = spec.terminal else {
+            let (input, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
+            let pid = run_runtime(&plan, process, Streams::Own([input.0.into(), stdout.1.into(), stderr.1.into()]))?;
+            let [input, stdout, stderr] = [OwnedFd::from(input.1), stdout.0.into(), stderr.0.into()].map(File::from);
+            return Ok(Program { pid, input, stdout, stderr: Some(stderr) });
+        };
         // The bundle's own path may be too long for a socket.
-        let socket = format!("/proc/{}/cwd/{socket}", std::process::id());
-        let listener = spec.terminal.map(|_| UnixListener::bind(&socket)).transpose()?;
-        let stream = || if listener.is_some() { Stdio::null() } else { Stdio::piped() };
-        command.args(listener.iter().flat_map(|_| ["--tty", "--console-socket", &socket]));
-        let mut runtime =
-            command.arg(plan.task.to_string()).stdin(stream()).stdout(stream()).stderr(stream()).spawn()?;
-        let pipes = (runtime.stdin.take(), runtime.stdout.take(), runtime.stderr.take());
-        let is_started = runtime.wait()?.success();
-        let Some(pid) = Bundle(Path::new(".")).pid(&pid_file).and_then(Pid::from_raw).filter(|_| is_started) else {
-            let log = fs::read_to_string(&log).unwrap_or_default();
-            return Err(io::Error::other(runtime_error(&log).unwrap_or_else(|| "the runtime has failed".to_owned())));
-        };
-        let open = |pipe: Option<OwnedFd>| pipe.map(File::from).ok_or(io::ErrorKind::BrokenPipe);
-        let Some((listener, size)) = listener.zip(spec.terminal) else {
-            let (input, stdout) = (open(pipes.0.map(Into::into))?, open(pipes.1.map(Into::into))?);
-            return Ok(Program { pid, input, stdout, stderr: Some(open(pipes.2.map(Into::into))?) });
-        };
+        let socket = format!("/proc/{}/cwd/{ROOTFS}/socket", std::process::id());
+        let listener = UnixListener::bind(&socket)?;
+        let pid = run_runtime(&plan, process, Streams::Terminal(&socket))?;
         let master = terminal::receive_master(&listener)?;
         resize(&master, size);
         Ok(Program { pid, input: master.try_clone()?, stdout: master, stderr: None })
     };
-    run().map_err(cannot("start the program"))
+    start().map_err(cannot::<io::Error>("start the program"))
+}
+
+/// Runs the health check with this process's output, and returns its exit code. It has the conditions of [`start`].
+pub fn probe() -> Result<i32, String> {
+    let run = || {
+        let (plan, process) = (Bundle(Path::new(".")).plan()?, serde_json::from_slice(&fs::read(PROBE)?)?);
+        let (input, output) = (io::pipe()?.0, || io::stdout().as_fd().try_clone_to_owned());
+        prepare()?;
+        run_runtime(&plan, process, Streams::Own([input.into(), output()?, output()?])).map(wait)
+    };
+    run().map_err(cannot("start the health check"))
+}
+
+/// The exit code as a shell shows it. Also reaps the orphans that this process inherits meanwhile.
+pub fn wait(pid: Pid) -> i32 {
+    while let Ok(Some((child, status))) = rustix::io::retry_on_intr(|| rustix::process::wait(WaitOptions::empty())) {
+        if child == pid {
+            return status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal)).unwrap_or(-1);
+        }
+    }
+    -1
+}
+
+/// The standard streams of a program.
+enum Streams<'a> {
+    Own([OwnedFd; 3]),
+    /// The runtime sends the master to this socket.
+    Terminal(&'a str),
+}
+
+fn prepare() -> io::Result<()> {
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    // The runtime passes this on, whereas it sets the usual one for a container's first process.
+    rustix::process::umask(Mode::from_raw_mode(0o022));
+    // The runtime's files go to a tmpfs that only this process sees, so it also works on a full disk.
+    spawn::unshare_mounts()?;
+    rustix::mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM)?;
+    Ok(rustix::mount::mount("exec", ROOTFS, "tmpfs", MountFlags::empty(), c"mode=700")?)
+}
+
+/// Returns the pid of the program.
+fn run_runtime(plan: &Plan, mut process: Process, streams: Streams<'_>) -> io::Result<Pid> {
+    let profile = process.apparmor_profile.take().map(apparmor::reload);
+    process.apparmor_profile = profile.transpose().map_err(io::Error::other)?.flatten();
+    // The variables may hold passwords.
+    let mut file = File::from(rustix::fs::memfd_create("process", MemfdFlags::CLOEXEC)?);
+    file.write_all(&serde_json::to_vec(&process)?).and_then(|()| file.rewind())?;
+    let [pid_file, log] = ["pid", "log"].map(|name| format!("{ROOTFS}/{name}"));
+    let mut command = Command::new(&plan.runtime);
+    command.arg("--root").arg(absolute(RUNTIME_STATE)?).arg("--log").arg(absolute(&log)?);
+    command.args(["--log-format", "json", "exec", "--detach", "--pid-file"]).arg(absolute(&pid_file)?);
+    command.arg("--process").arg(format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
+    match streams {
+        Streams::Own(streams) => {
+            streams.iter().for_each(|stream| launch::give_stream(stream, &process.user));
+            let [input, stdout, stderr] = streams;
+            command.stdin(input).stdout(stdout).stderr(stderr)
+        }
+        Streams::Terminal(socket) => {
+            let null = std::process::Stdio::null;
+            command.args(["--tty", "--console-socket", socket]).stdin(null()).stdout(null()).stderr(null())
+        }
+    };
+    let is_started = command.arg(plan.task.to_string()).status()?.success();
+    Bundle(Path::new(".")).pid(&pid_file).and_then(Pid::from_raw).filter(|_| is_started).ok_or_else(|| {
+        let log = fs::read_to_string(&log).unwrap_or_default();
+        io::Error::other(runtime_error(&log).unwrap_or_else(|| "the runtime has failed".to_owned()))
+    })
 }
 
 /// The container's first process, with the changes of the spec.
@@ -85,17 +133,18 @@ fn process(spec: &ExecSpec, plan: &Plan) -> Result<Process, String> {
     let read = || Ok(serde_json::from_slice::<Saved>(&fs::read(CONFIG)?)?.process);
     let mut process = read().map_err(cannot::<io::Error>("read the container's configuration"))?;
     (process.args, process.terminal) = (spec.argv.clone(), spec.terminal.is_some());
-    let term = spec.terminal.map(|_| "TERM=xterm".to_owned());
-    process.env = environment(term.into_iter().chain(process.env).chain(spec.env.clone()));
     process.console_size = spec.terminal.map(|size| ConsoleSize { height: size.rows, width: size.columns });
     if !spec.dir.is_empty() {
         process.cwd = Path::new("/").join(&spec.dir);
     }
     if !spec.user.is_empty() {
         let pid = Bundle(Path::new(".")).pid(PID).ok_or("the container is not running")?;
-        process.user =
+        let (user, home) =
             launch::resolve_user(Path::new(&format!("/proc/{pid}/root")), &spec.user, &plan.description.groups)?;
+        (process.user, process.env) = (user, launch::with_home(plan.description.env.clone(), &home));
     }
+    let term = spec.terminal.map(|_| "TERM=xterm".to_owned());
+    process.env = environment(term.into_iter().chain(process.env).chain(spec.env.clone()));
     Ok(process)
 }
 

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, absolute};
+use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
+use rustix::fs::FileType;
 use rustix::process::{Resource, getrlimit};
 
 use super::bundle::{Bundle, CONFIG, PID, PROBE, Plan, ROOTFS, RUNTIME_LOG, RUNTIME_STATE};
@@ -25,6 +27,7 @@ pub fn run(cgroup: &Path) -> Result<Infallible, String> {
     let plan = Bundle(Path::new(".")).plan().map_err(cannot("read its plan"))?;
     let mut command = command(&plan).map_err(cannot("prepare its input and output"))?;
     let config = configure(&plan, cgroup)?;
+    [io::stdout().as_fd(), io::stderr().as_fd()].iter().for_each(|stream| give_stream(stream, &config.process.user));
     let write = || {
         if let Some(check) = &plan.health_check {
             let probe = Process { args: check.argv.clone(), terminal: false, ..config.process.clone() };
@@ -113,13 +116,13 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
     linux.rootfs_propagation = mounts::root_propagation(&mounts).unwrap_or(linux.rootfs_propagation);
     let is_unconfined = is_privileged || privileges.apparmor == Some(Apparmor::Disabled);
     let profile = if is_unconfined { None } else { apparmor::load()? };
+    let (user, home) = resolve_user(Path::new(ROOTFS), &user, &groups)?;
     let process = Process {
         terminal: tty,
         console_size: None,
-        user: resolve_user(Path::new(ROOTFS), &user, &groups)?,
+        user,
         args,
-        // The runtime adds the user's `HOME`.
-        env,
+        env: with_home(env, &home),
         cwd: Path::new("/").join(dir),
         capabilities: Capabilities {
             bounding: capabilities.clone(),
@@ -142,11 +145,29 @@ fn configure(plan: &Plan, cgroup: &Path) -> Result<Config, String> {
     })
 }
 
-/// `USER` or `USER:GROUP` by the accounts of the file system at `root`.
-pub fn resolve_user(root: &Path, user: &str, groups: &[String]) -> Result<User, String> {
+/// `USER` or `USER:GROUP` by the accounts of the file system at `root`, and that user's home.
+pub fn resolve_user(root: &Path, user: &str, groups: &[String]) -> Result<(User, PathBuf), String> {
     let accounts = Accounts::of_image(read_below(root, "/etc/passwd"), read_below(root, "/etc/group"));
     let found = accounts.credentials(user, groups)?;
-    Ok(User { uid: found.uid, gid: found.gid, additional_gids: found.groups.unwrap_or_default() })
+    let home = accounts.home(found.uid).filter(|home| home != Path::new("")).unwrap_or_else(|| "/".into());
+    Ok((User { uid: found.uid, gid: found.gid, additional_gids: found.groups.unwrap_or_default() }, home))
+}
+
+/// Sets `HOME` unless it has a value. Each runtime would choose its own.
+pub fn with_home(mut env: Vec<String>, home: &Path) -> Vec<String> {
+    env.retain(|entry| entry != "HOME=");
+    if !env.iter().any(|entry| entry.starts_with("HOME=")) {
+        env.push(format!("HOME={}", home.display()));
+    }
+    env
+}
+
+/// Lets the user open a pipe anew as `/dev/stdout`. crun before 1.5 does not.
+pub fn give_stream(stream: &impl AsFd, user: &User) {
+    if rustix::fs::fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo) {
+        // The stream itself works without it.
+        let _ = std::os::unix::fs::fchown(stream, Some(user.uid), None);
+    }
 }
 
 fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> Result<Option<Profile>, String> {

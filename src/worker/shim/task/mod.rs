@@ -227,6 +227,7 @@ impl Task {
         // A record of an older shim has no space yet. Without it, a save that fails is repeated.
         let _ = task.record.reserve_space(&task.dir);
         probe::kill_leftover(&task.dir);
+        task.renew_probe_command();
         if task.record.process.is_none()
             && task.record.container.is_none()
             && let Some(process) = pid_file::read(&task.dir, Role::Main)
