@@ -136,6 +136,20 @@ pub fn unshare_mounts() -> io::Result<()> {
     Ok(unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?)
 }
 
+/// Makes a mount read-only, and all mounts below it. It needs Linux 5.12.
+pub fn make_tree_read_only(tree: BorrowedFd<'_>) -> io::Result<()> {
+    // A `struct mount_attr` whose `attr_set` is `MOUNT_ATTR_RDONLY`.
+    let (attributes, flags) = ([1_u64, 0, 0, 0], libc::AT_EMPTY_PATH | libc::AT_RECURSIVE);
+    let size = size_of_val(&attributes);
+    // SAFETY: the kernel only reads the path and `size` bytes of the array, which both outlive the call.
+    match unsafe {
+        libc::syscall(libc::SYS_mount_setattr, tree.as_raw_fd(), c"".as_ptr(), flags, attributes.as_ptr(), size)
+    } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
+}
+
 /// Unblocks all signals in the calling thread. A signal mask is inherited across `exec`.
 pub fn unblock_signals() {
     // SAFETY: all zeroes are a valid `sigset_t`, and the pointers are valid during the calls.

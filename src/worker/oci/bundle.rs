@@ -3,7 +3,7 @@
 //! ```text
 //! container.json           the `Plan`
 //! config.json, probe.json  for the runtime: the container, and its health check
-//! hosts, hostname, resolv.conf, stdin
+//! hosts, resolv.conf, stdin, docker/containers/ID/hostname
 //! writable/                the upper layer; deleted when the task ends
 //! volumes/N                anonymous volumes; deleted with the task
 //! rootfs, mounts/N         mount points, empty on the host

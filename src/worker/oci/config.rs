@@ -176,13 +176,17 @@ impl Mount {
 }
 
 impl Linux {
-    /// Without a `network` namespace the container is on the host's network.
+    /// Without a `network` namespace the container is on the host's network. With one, every user may ping, and may listen on
+    /// low ports.
     pub fn new(cgroup: &Path, network: Option<&Path>) -> Self {
         let has_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
         let own = ["mount", "pid", "ipc", "uts"].into_iter().chain(has_cgroup_v2.then_some("cgroup"));
         let joined = network.map(|path| Namespace { kind: "network", path: Some(path.to_owned()) });
         let throttles = (0..).map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
-        let sysctl = NETWORK_SYSCTLS.into_iter().filter(|_| network.is_some());
+        // In a user namespace, as of an LXC guest, the kernel refuses groups that are not mapped.
+        let ping = has_all_groups().then_some(("net.ipv4.ping_group_range", "0 2147483647"));
+        let sysctl =
+            ping.into_iter().chain([("net.ipv4.ip_unprivileged_port_start", "0")]).filter(|_| network.is_some());
         Self {
             sysctl: sysctl.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             rootfs_propagation: "rprivate",
@@ -217,10 +221,12 @@ impl Linux {
     }
 }
 
+fn has_all_groups() -> bool {
+    let map = std::fs::read_to_string("/proc/self/gid_map");
+    map.map_or(true, |map| map.split_whitespace().eq(["0", "0", "4294967295"]))
+}
+
 pub const VERSION: &str = "1.0.2";
-/// Every user may listen on low ports, and may ping.
-const NETWORK_SYSCTLS: [(&str, &str); 2] =
-    [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
 const MASKED: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",

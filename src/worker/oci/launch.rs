@@ -182,11 +182,15 @@ fn seccomp(privileges: &Privileges, capabilities: &BTreeSet<String>) -> Result<O
 fn with_standard(plan: &Plan, own: Vec<Mount>) -> io::Result<Vec<Mount>> {
     let (mut all, hostname) =
         (Mount::standard(&plan.description.host_access), format!("{}\n", plan.description.hostname));
+    // Programs such as docker-gen find their container's id in this path, which `/proc/self/mountinfo` shows.
+    let named = absolute(format!("docker/containers/{}", plan.container_id))?;
+    fs::create_dir_all(&named)?;
     for (name, text) in
         [("hosts", &plan.network.hosts), ("hostname", &hostname), ("resolv.conf", &plan.network.resolv_conf)]
     {
-        fs::write(name, text)?;
-        all.push(Mount::bind(absolute(name)?, Path::new("/etc").join(name), plan.description.read_only));
+        let path = if name == "hostname" { named.join(name) } else { absolute(name)? };
+        fs::write(&path, text)?;
+        all.push(Mount::bind(path, Path::new("/etc").join(name), plan.description.read_only));
     }
     let has_own = |path: &Path| own.iter().any(|mount| mount.destination == path);
     all.retain(|it| !(has_own(&it.destination) || it.destination.starts_with("/dev") && has_own(Path::new("/dev"))));

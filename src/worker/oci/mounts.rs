@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::CWD;
+use rustix::fs::{AtFlags, CWD};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
 
 use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITABLE};
-use super::paths::{cannot, open_below, path_of};
+use super::paths::{cannot, create_below, open_below, path_of};
 use super::volumes::{self, Volumes};
 use super::{config, runtime};
-use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, VolumeOptions};
+use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
 use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::image::layer_dir;
 use crate::worker::linux::spawn;
@@ -45,17 +45,14 @@ pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, Stri
         let hint = "; it needs overlayfs, and a data directory on a local file system such as ext4, XFS or Btrfs";
         cannot("mount the image")(error) + if is_unsupported { hint } else { "" }
     })?;
+    complete_root(plan).map_err(cannot("prepare the image's /proc, /sys and /dev"))?;
     let mut convert = |index: usize, mount: &Mount| match (&mount.kind, &plan.api_socket) {
         (_, Some(socket)) if is_docker_socket(mount) => Ok(config::Mount::bind(socket, &mount.target, mount.read_only)),
-        (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).map_err(cannot("share it")),
+        (MountKind::Bind(options), _) => bind(index, mount, options, shared.remove(&index)).map_err(cannot("bind it")),
         (MountKind::Volume(options), _) => {
             Ok(config::Mount::bind(volume(index, mount, options)?, &mount.target, mount.read_only))
         }
-        (MountKind::Tmpfs(options), _) => Ok(config::Mount::new(
-            "tmpfs",
-            &mount.target,
-            &format!("noexec,nosuid,nodev,{}", tmpfs_options(mount, options)),
-        )),
+        (MountKind::Tmpfs(options), _) => Ok(tmpfs(mount, options)),
         (MountKind::Npipe | MountKind::Cluster, _) => Err("its type is not supported".to_owned()),
     };
     mounts.iter().enumerate().map(|(index, mount)| convert(index, mount).map_err(|why| failed(mount, why))).collect()
@@ -85,11 +82,37 @@ fn mount_root(plan: &Plan) -> io::Result<()> {
     // Without `volatile`, the end of each container would sync the whole disk.
     let volatile = if runtime::kernel_version() >= (5, 10) { ",volatile" } else { "" };
     let options = CString::new(format!("lowerdir={lower},upperdir={upper},workdir={work},index=off{volatile}"))?;
-    rustix::mount::mount("overlay", ROOTFS, "overlay", MountFlags::empty(), options.as_c_str())?;
-    // Docker adds this link, so images lack it. One that has its own keeps that.
-    let _ =
-        open_below(Path::new(ROOTFS), Path::new("/etc")).map(|etc| rustix::fs::symlinkat("/proc/mounts", etc, "mtab"));
+    Ok(rustix::mount::mount("overlay", ROOTFS, "overlay", MountFlags::empty(), options.as_c_str())?)
+}
+
+/// Adds what Docker adds to every image, and what not every runtime would.
+fn complete_root(plan: &Plan) -> io::Result<()> {
+    let root = Path::new(ROOTFS);
+    for point in ["proc", "sys", "dev"].map(|name| root.join(name)) {
+        if point.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
+            fs::remove_file(&point).and_then(|()| fs::create_dir(&point))?;
+        }
+    }
+    // Few programs need the link.
+    if let Ok(etc) = open_below(root, Path::new("/etc")) {
+        let _ =
+            (rustix::fs::unlinkat(&etc, "mtab", AtFlags::empty()), rustix::fs::symlinkat("/proc/mounts", &etc, "mtab"));
+    }
+    // If this fails, a mount may still provide the directory. Else the runtime names it.
+    let _ = create_below(root, &Path::new("/").join(&plan.description.dir));
     Ok(())
+}
+
+/// Without a mode of its own it has that of the image's directory. Only runc sees to that by itself.
+fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> config::Mount {
+    let options = format!("noexec,nosuid,nodev,{}", tmpfs_options(mount, options));
+    let mut tmpfs = config::Mount::new("tmpfs", &mount.target, &options);
+    if !tmpfs.options.iter().any(|option| option.starts_with("mode=")) {
+        let covered =
+            open_below(Path::new(ROOTFS), Path::new(&mount.target)).and_then(|dir| fs::metadata(path_of(&dir)));
+        tmpfs.options.extend(covered.map(|dir| format!("mode={:o}", dir.mode() & 0o7777)));
+    }
+    tmpfs
 }
 
 /// Checks or creates the source of a bind mount. Returns a copy of its mounts if they must propagate back to the host.
@@ -107,16 +130,22 @@ fn open_source(source: &str, options: &BindOptions) -> Result<Option<OwnedFd>, S
     }
     let is_shared = matches!(options.propagation, MountPropagation::Shared | MountPropagation::Rshared)
         && Path::new(source).is_dir();
+    is_shared.then(|| copy_tree(source)).transpose().map_err(cannot("share it"))
+}
+
+/// A copy of the mounts at and below a directory, attached nowhere.
+fn copy_tree(dir: &str) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
-    is_shared.then(|| rustix::mount::open_tree(CWD, source, flags)).transpose().map_err(cannot("share it"))
+    Ok(rustix::mount::open_tree(CWD, dir, flags)?)
 }
 
 fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<OwnedFd>) -> io::Result<config::Mount> {
     let mut source = PathBuf::from(&mount.source);
-    if let Some(tree) = shared {
-        source = own_directory("mounts", index)?;
-        rustix::mount::move_mount(tree, "", CWD, &source, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-    }
+    // The runtimes' own option `rro` is missing in some versions, and fails for a file in others.
+    let is_deeply_read_only = mount.read_only
+        && source.is_dir()
+        && (options.read_only_force_recursive
+            || !options.read_only_non_recursive && runtime::kernel_version() >= (5, 12));
     // A private copy of the host's root would keep every file system and namespace that the host unmounts later.
     let holds_host_mounts = ["/", "/run", "/var/run"].iter().any(|path| source == Path::new(path));
     let propagation = match options.propagation {
@@ -128,13 +157,15 @@ fn bind(index: usize, mount: &Mount, options: &BindOptions, shared: Option<Owned
         MountPropagation::Rslave => "rslave",
         MountPropagation::Slave => "slave",
     };
-    let is_deep =
-        options.read_only_force_recursive || !options.read_only_non_recursive && runtime::kernel_version() >= (5, 12);
-    let access = match (mount.read_only, is_deep) {
-        (false, _) => "",
-        (true, false) => ",ro",
-        (true, true) => ",ro,rro",
-    };
+    let tree = shared.map(Ok).or_else(|| is_deeply_read_only.then(|| copy_tree(&mount.source))).transpose()?;
+    if let Some(tree) = tree {
+        if is_deeply_read_only {
+            spawn::make_tree_read_only(tree.as_fd())?;
+        }
+        source = own_directory("mounts", index)?;
+        rustix::mount::move_mount(tree, "", CWD, &source, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    }
+    let access = if mount.read_only { ",ro" } else { "" };
     let kind = if options.non_recursive { "bind" } else { "rbind" };
     Ok(config::Mount { source, ..config::Mount::new("bind", &mount.target, &format!("{kind},{propagation}{access}")) })
 }

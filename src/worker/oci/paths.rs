@@ -19,6 +19,15 @@ pub fn open_below(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     Ok(attempts.find(|opened| !matches!(opened, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN))?)
 }
 
+/// Creates a directory and its parents, as [`open_below`] resolves them.
+pub fn create_below(root: &Path, path: &Path) -> io::Result<()> {
+    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| open_below(root, path).is_err()) else {
+        return Ok(());
+    };
+    create_below(root, parent)?;
+    Ok(rustix::fs::mkdirat(open_below(root, parent)?, name, Mode::from_raw_mode(0o755))?)
+}
+
 /// A path that leads to an open file.
 pub fn path_of(descriptor: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", descriptor.as_raw_fd()).into()
@@ -59,5 +68,8 @@ mod tests {
         std::os::unix::fs::symlink(dir.path().join("file"), root.join("absolute")).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, root.join("fifo"), Mode::RWXU).unwrap();
         assert_eq!(["/up", "/absolute", "/fifo"].map(|path| read_below(&root, path)), ["inside", "", ""]);
+        std::os::unix::fs::symlink("..", root.join("parent")).unwrap();
+        create_below(&root, Path::new("/parent/a/b")).unwrap();
+        assert!(root.join("a/b").is_dir() && !dir.path().join("a").exists());
     }
 }

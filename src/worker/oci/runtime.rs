@@ -41,6 +41,7 @@ pub fn kernel_version() -> (u32, u32) {
 /// The static program that `--init` puts in front of a container's command.
 pub fn init_program() -> Result<PathBuf, String> {
     let found = ["tini-static", "catatonit", "docker-init"].into_iter().find_map(|name| programs::find(name).ok());
+    let found = found.or_else(|| RPM_INITS.into_iter().map(PathBuf::from).find(|path| path.is_file()));
     found.ok_or_else(|| "--init needs the package catatonit or tini on the node".to_owned())
 }
 
@@ -103,3 +104,7 @@ fn succeeded(output: &Output) -> io::Result<()> {
         .then_some(())
         .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
 }
+
+/// RPM packages keep them out of `PATH`.
+const RPM_INITS: [&str; 3] =
+    ["/usr/libexec/catatonit/catatonit", "/usr/libexec/podman/catatonit", "/usr/libexec/docker/docker-init"];
