@@ -1,12 +1,17 @@
-//! Limits on memory, CPU and processes, through cgroups below the shim's own.
+//! The cgroups of tasks: limits on memory, CPU and processes, and a place outside the shim's unit.
 //!
-//! A process gets a cgroup only if it has limits, because moving it into one takes several times as long as starting it.
-//! Every container has one, which also holds its device rules.
+//! systemd empties a unit whose main process has ended, and cannot start one whose cgroup has children with controllers. So the
+//! tasks of `skep-shim.service` live in [`TASKS`], which belongs to no unit, and outlive a crash of the shim. A transient scope
+//! would need a process of its own to keep it, and would end all tasks with that process. Without the unit, the cgroups of
+//! tasks are below the shim's own.
+//!
+//! Every task has a limit of process ids where the shim can set one. The cgroup of a container also holds its device rules.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -34,9 +39,13 @@ impl Limits {
     }
 
     /// Calls `apply` for each controller with a limit. Says which have failed, and why.
-    fn enforce(&self, mut apply: impl FnMut(&str) -> Result<(), String>) -> Option<String> {
+    fn enforce(&self, mut apply: impl FnMut(&str, &Self) -> Result<(), String>) -> Option<String> {
+        if self.pids.is_none() {
+            // The spec has not asked for it, so a failure is no warning.
+            let _ = apply("pids", &Self { pids: Some(default_pids()), ..Self::default() });
+        }
         let (controllers, reasons): (Vec<_>, Vec<_>) =
-            self.controllers().filter_map(|it| Some((it, apply(it).err()?))).unzip();
+            self.controllers().filter_map(|it| Some((it, apply(it, self).err()?))).unzip();
         reasons.first().map(|why| format!("limits are not enforced ({}): {why}", controllers.join(", ")))
     }
 
@@ -75,14 +84,18 @@ impl Cgroup {
     /// Creates what the limits need. The text says which limits are not enforced and why; it is empty if all are.
     pub fn create(task: ObjectId, limits: &Limits) -> (Self, String) {
         let mut cgroup = Self::default();
-        let warning = limits.enforce(|controller| cgroup.add(task, controller, limits));
+        for (version, parent) in outside_unit() {
+            // Without it the task runs too, but would end with the unit.
+            let _ = cgroup.add_dir(version, parent.join(format!("skep-task-{task}")));
+        }
+        let warning = limits.enforce(|controller, limits| cgroup.add(task, controller, limits));
         (cgroup, warning.unwrap_or_default())
     }
 
     /// Chooses the cgroups of a container without creating them. Also returns their path for the runtime.
     ///
-    /// They are below the shim's own if that is delegated to it. Else they are at the top, and so always in version 1, where
-    /// a runtime takes one path for all hierarchies.
+    /// They are beside those of processes if the shim may create any there. Else they are at the top, and so always in
+    /// version 1, where a runtime takes one path for all hierarchies.
     pub fn of_container(task: ObjectId) -> (Self, PathBuf) {
         let name = format!("skep-task-{task}");
         if !is_unified() {
@@ -97,14 +110,14 @@ impl Cgroup {
             );
         }
         let is_delegated = |dir: &PathBuf| dir.starts_with(ROOT) && enable(dir, "pids").is_ok();
-        let dir = own_parent("pids").map(|(_, dir)| dir).filter(is_delegated).unwrap_or_else(|| ROOT.into()).join(name);
+        let dir = parent("pids").map(|(_, dir)| dir).filter(is_delegated).unwrap_or_else(|| ROOT.into()).join(name);
         let path = Path::new("/").join(dir.strip_prefix(ROOT).unwrap_or(&dir));
         (Self { dirs: vec![(Version::V2, dir)] }, path)
     }
 
     /// Sets the limits at a path of [`Self::of_container`]. Says which are not enforced, and why.
     pub fn limit(path: &Path, limits: &Limits) -> Option<String> {
-        limits.enforce(|controller| {
+        limits.enforce(|controller, limits| {
             let (version, hierarchy) = if is_unified() { (Version::V2, "") } else { (Version::V1, controller) };
             let dir = Path::new(ROOT).join(hierarchy).join(path.strip_prefix("/").unwrap_or(path));
             dir.parent().filter(|_| version == Version::V2).map_or(Ok(()), |parent| enable(parent, controller))?;
@@ -113,17 +126,21 @@ impl Cgroup {
     }
 
     fn add(&mut self, task: ObjectId, controller: &str, limits: &Limits) -> Result<(), String> {
-        let (version, parent) = own_parent(controller).ok_or("no cgroup file system is mounted")?;
+        let (version, parent) = parent(controller).ok_or("no cgroup file system is mounted")?;
         if version == Version::V2 {
             enable(&parent, controller)?;
         }
-        let entry = (version, parent.join(format!("skep-task-{task}")));
-        let dir = &entry.1;
-        if !self.dirs.contains(&entry) {
-            create_dir(dir)?;
-            self.dirs.push(entry.clone());
+        let dir = parent.join(format!("skep-task-{task}"));
+        self.add_dir(version, dir.clone())?;
+        limits.write(controller, version, &dir)
+    }
+
+    fn add_dir(&mut self, version: Version, dir: PathBuf) -> Result<(), String> {
+        if !self.dirs.iter().any(|(_, own)| *own == dir) {
+            create_dir(&dir)?;
+            self.dirs.push((version, dir));
         }
-        limits.write(controller, version, dir)
+        Ok(())
     }
 
     /// The files that a process with one thread writes `0` to, to enter the cgroups.
@@ -154,6 +171,44 @@ impl Cgroup {
     }
 }
 
+/// For a helper that must live as long as its task does.
+pub fn leave_unit() {
+    for (_, parent) in outside_unit() {
+        let dir = parent.join(HELPERS);
+        // If it stays, it ends with the unit.
+        let _ = create_dir(&dir).map(|()| write(&dir.join("cgroup.procs"), "0"));
+    }
+}
+
+/// For a shim that exits. What still has processes stays.
+pub fn remove_shared() {
+    for (_, parent) in outside_unit() {
+        let _ = (fs::remove_dir(parent.join(HELPERS)), fs::remove_dir(parent));
+    }
+}
+
+/// Creates [`TASKS`] in each hierarchy by which systemd finds the processes of a unit. Empty outside the shim's unit.
+fn outside_unit() -> Vec<(Version, PathBuf)> {
+    if !is_shim_unit(&OWN_CGROUPS) {
+        return Vec::new();
+    }
+    let hierarchies: &[_] =
+        if is_unified() { &[(Version::V2, "")] } else { &[(Version::V1, "systemd"), (Version::V2, "unified")] };
+    let roots = hierarchies.iter().map(|(version, name)| (*version, Path::new(ROOT).join(name)));
+    let dirs = roots.filter(|(_, root)| root.exists()).map(|(version, root)| (version, root.join(TASKS)));
+    dirs.filter(|(_, dir)| create_dir(dir).is_ok()).collect()
+}
+
+fn is_shim_unit(own_cgroups: &str) -> bool {
+    own_cgroups.lines().any(|line| line.split('/').any(|name| name == "skep-shim.service"))
+}
+
+/// As much as systemd gives a service, and so Docker a container: 15 % of the machine's process ids.
+fn default_pids() -> u64 {
+    let read = |name| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).ok()?.trim().parse::<u64>().ok();
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768) * 15 / 100
+}
+
 fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
@@ -174,12 +229,18 @@ fn remove_dir(dir: &Path) -> io::Result<()> {
     })
 }
 
-fn own_parent(controller: &str) -> Option<(Version, PathBuf)> {
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
-    locate(controller, &read("/proc/self/cgroup"), &read("/proc/self/mountinfo"))
+/// The directory in which the cgroups of tasks are created for a controller.
+fn parent(controller: &str) -> Option<(Version, PathBuf)> {
+    // The list of mounts grows with the containers.
+    static MOUNTS: LazyLock<String> = LazyLock::new(|| {
+        let all = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        all.split_inclusive('\n').filter(|line| line.contains(" - cgroup")).collect()
+    });
+    let outside = is_unified().then(|| outside_unit().pop()).flatten();
+    outside.or_else(|| locate(controller, &OWN_CGROUPS, &MOUNTS))
 }
 
-/// The directory in which the cgroups of tasks are created for a controller.
+/// The directory of this process's own cgroup for a controller, without [`LEAF`].
 fn locate(controller: &str, own_cgroups: &str, mountinfo: &str) -> Option<(Version, PathBuf)> {
     let has_controller = |list: &str| list.split(',').any(|name| name == controller);
     let memberships = || own_cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -211,7 +272,17 @@ fn enable(parent: &Path, controller: &str) -> Result<(), String> {
     if lists("cgroup.subtree_control") {
         return Ok(());
     }
+    if parent == Path::new(ROOT).join(TASKS) {
+        enable(Path::new(ROOT), controller)?;
+    }
     if !lists("cgroup.controllers") {
+        let of_kernel = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
+        let of_kernel = of_kernel.or_else(|_| fs::read_to_string(Path::new(ROOT).join("unified/cgroup.controllers")));
+        if controller == "memory" && of_kernel.is_ok_and(|list| !list.contains(controller)) {
+            return Err(
+                "the memory controller is off; add cgroup_enable=memory to the kernel's command line".to_owned()
+            );
+        }
         return Err(format!("the cgroup {} has no {controller} controller", parent.display()));
     }
     let failed = |error: io::Error| format!("cannot change the cgroup {}: {}", parent.display(), describe(&error));
@@ -259,7 +330,13 @@ fn write(path: &Path, value: &str) -> io::Result<()> {
     File::options().write(true).open(path)?.write_all(value.as_bytes())
 }
 
-/// In version 2, the cgroup of the shim and of the tasks without limits.
+static OWN_CGROUPS: LazyLock<String> = LazyLock::new(|| fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
+
+/// At the top of a hierarchy.
+const TASKS: &str = "skep";
+/// In [`TASKS`].
+const HELPERS: &str = "helpers";
+/// In version 2, the shim's cgroup if those of tasks are beside it.
 const LEAF: &str = "skep-shim";
 /// Where runtimes expect the cgroups.
 pub const ROOT: &str = "/sys/fs/cgroup";
@@ -279,6 +356,13 @@ mod tests {
         assert_eq!(check("memory", hybrid), Some((Version::V2, "/cg/all/b".into())));
         assert_eq!(check("pids", "0::/b/skep-shim"), Some((Version::V2, "/cg/all/b".into())));
         assert_eq!(check("cpu", "1:cpu:/elsewhere"), None);
+    }
+
+    #[test]
+    fn the_unit_is_recognised_also_after_an_upgrade_from_tasks_inside_it() {
+        let own = ["0::/system.slice/skep-shim.service\n", "0::/system.slice/skep-shim.service/skep-shim\n"];
+        assert!(own.into_iter().all(is_shim_unit) && is_shim_unit("2:pids:/\n1:name=systemd:/a/skep-shim.service\n"));
+        assert!(!is_shim_unit("0::/system.slice/embedder.service/skep-shim\n"));
     }
 
     #[test]

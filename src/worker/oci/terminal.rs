@@ -15,7 +15,7 @@ use std::time::Duration;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
 use super::bundle::{Bundle, HELPER_ARGUMENT, OWN_BINARY, PID, RELAY};
-use crate::worker::linux::procfs;
+use crate::worker::linux::{cgroup, procfs};
 
 /// Starts the relay from a launcher, and returns the path of its socket. The shim reaps it.
 pub fn start_relay() -> io::Result<&'static str> {
@@ -29,6 +29,7 @@ pub fn start_relay() -> io::Result<&'static str> {
 /// The relay. Its standard input is the listener.
 pub fn relay() -> io::Result<()> {
     rustix::process::setsid()?;
+    cgroup::leave_unit();
     let mut master = receive_master(&io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     loop {

@@ -30,7 +30,7 @@ use crate::base::sys::time::{Instant, monotonic};
 use crate::base::types::workload::ProxyCounts;
 use crate::worker::linux::budget::{Budget, Claim, Pool};
 use crate::worker::linux::guard::Guard;
-use crate::worker::linux::{procfs, spawn, user};
+use crate::worker::linux::{cgroup, procfs, spawn, user};
 use crate::worker::network::dns::{Handover, Inherited};
 use crate::worker::network::driver::Networks;
 use crate::worker::network::firewall::Firewall;
@@ -234,6 +234,7 @@ impl Server {
                 self.supervisor.checkpoint();
                 self.networks.stop();
                 self.firewall.stop();
+                cgroup::remove_shared();
                 return Ok(());
             }
             match self.poll.poll(&mut events, Some(self.timeout())) {
