@@ -8,6 +8,7 @@
 //! volumes/N                anonymous volumes; deleted with the task
 //! rootfs, mounts/N         mount points, empty on the host
 //! pid, relay               the first process, and the one that reads its terminal
+//! waiting                  what the launcher waits for
 //! runtime.log, error       why the runtime or the launcher has failed
 //! ```
 
@@ -84,6 +85,11 @@ impl Bundle<'_> {
         fs::read_to_string(self.0.join(file)).ok()?.trim().parse().ok().filter(|pid| *pid > 0)
     }
 
+    /// What the launcher waits for, as the message of a status.
+    pub fn waiting(self) -> Option<String> {
+        fs::read_to_string(self.0.join(WAITING)).ok().filter(|text| !text.is_empty())
+    }
+
     /// Why the container was not started.
     pub fn error(self) -> Option<String> {
         let read = |name| fs::read_to_string(self.0.join(name)).ok().filter(|text| !text.is_empty());
@@ -117,6 +123,7 @@ pub const ROOTFS: &str = "rootfs";
 pub const PID: &str = "pid";
 pub const RELAY: &str = "relay";
 pub const RUNTIME_LOG: &str = "runtime.log";
+pub const WAITING: &str = "waiting";
 pub const ERROR: &str = "error";
 /// They say nothing about the cause.
 const RUNC_PREFIXES: [&str; 4] =

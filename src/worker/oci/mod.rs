@@ -23,6 +23,7 @@
 //! | `devices` | the node's devices that a container gets |
 //! | `runtime` | chooses crun or runc |
 //! | `volumes` | named volumes, and the options of the `local` driver |
+//! | `fstab` | waits for a disk that is not mounted yet |
 //! | `mounts` | the root file system, and what is mounted into it |
 //! | `terminal` | the terminal of a container |
 //! | `launch` | **starts a container** |
@@ -35,6 +36,7 @@ pub mod capabilities;
 mod config;
 pub mod devices;
 pub mod exec;
+mod fstab;
 pub mod job;
 pub mod launch;
 mod mounts;

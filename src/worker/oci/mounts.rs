@@ -17,7 +17,7 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeF
 use super::bundle::{ANONYMOUS_VOLUMES, DATA_DIR, IMAGES_DIR, Plan, ROOTFS, WRITABLE};
 use super::paths::{cannot, create_below, open_below, path_of};
 use super::volumes::{self, Volumes};
-use super::{config, runtime};
+use super::{config, fstab, runtime};
 use crate::base::types::object::{BindOptions, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions};
 use crate::worker::executor::container::{is_docker_socket, tmpfs_options};
 use crate::worker::image::layer_dir;
@@ -26,6 +26,15 @@ use crate::worker::linux::spawn;
 /// Enters a new mount namespace, mounts [`ROOTFS`] there, and returns the runtime's form of `mounts`.
 pub fn prepare(plan: &Plan, mounts: &[Mount]) -> Result<Vec<config::Mount>, String> {
     let failed = |mount: &Mount, why| format!("mount {}: {why}", mount.target);
+    for mount in mounts {
+        let source = match &mount.kind {
+            MountKind::Bind(_) => Some(mount.source.clone()),
+            MountKind::Volume(options) => volumes::options_of(options).ok().and_then(|mut it| it.remove("device")),
+            _ => None,
+        };
+        let source = source.filter(|source| source.starts_with('/') && !source.starts_with("//"));
+        source.map_or(Ok(()), |source| fstab::wait_for(Path::new(&source))).map_err(|why| failed(mount, why))?;
+    }
     // A copy that is made now stays a peer of the host's mount, when all others stop propagating.
     let mut shared = BTreeMap::new();
     for (index, mount) in

@@ -113,6 +113,9 @@ impl Task {
         } else if now >= kill_at {
             spawn::kill(launcher.pid, libc::SIGKILL);
             self.phase = Phase::Launching { launcher, kill_at: now + ADOPTION_POLL };
+        } else if let Some(message) = Bundle(&self.dir).waiting().filter(|it| it != self.record.message()) {
+            // Not saved: the next shim reads the file again.
+            self.record.set_state(TaskState::Starting, &message, String::new());
         }
     }
 
