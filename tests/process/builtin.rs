@@ -14,6 +14,28 @@ use super::reach::{check_exec, count, fetch_forwarded};
 use super::swarm::{Ended, Manager, PATIENCE, Swarm, eventually, run_to_end};
 use super::workloads::{is_alive, pids, run_on, shim_pid, signal};
 
+#[derive(Clone, Copy)]
+enum Runtime {
+    Crun,
+    Runc,
+}
+
+/// Makes two tests of each function: `crun::NAME` and `runc::NAME`.
+macro_rules! with_both_runtimes {
+    ($($name:ident,)*) => {
+        mod crun { $(#[test] fn $name() { super::$name(super::Runtime::Crun) })* }
+        mod runc { $(#[test] fn $name() { super::$name(super::Runtime::Runc) })* }
+    };
+}
+
+with_both_runtimes! {
+    a_container_sees_the_same_as_on_docker,
+    containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing,
+    a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors,
+    a_task_that_cannot_run_says_why,
+    the_docker_command_reaches_into_containers,
+}
+
 /// A host with a registry that has [`IMAGE`]. The first node's containers are built in.
 struct Site {
     /// Before `host`, which must outlive it.
@@ -22,11 +44,19 @@ struct Site {
 }
 
 impl Site {
-    fn start() -> Option<Self> {
-        if !engine::is_possible() || !["runc", "nft", "docker-registry", "catatonit"].into_iter().all(needs::tool) {
+    fn start(runtime: Runtime) -> Option<Self> {
+        if !engine::is_possible()
+            || !["crun", "runc", "nft", "docker-registry", "catatonit"].into_iter().all(needs::tool)
+        {
             return None;
         }
-        let mut site = Self { swarm: Swarm::empty(), host: Host::start() };
+        let mut site = Self { swarm: Swarm::empty(), host: Host::without_engine() };
+        site.host.sh(match runtime {
+            // crun refuses a mix of both versions of cgroups.
+            Runtime::Crun => "! mountpoint -q /sys/fs/cgroup/unified || umount /sys/fs/cgroup/unified",
+            Runtime::Runc => "mount --bind /dev/null $(command -v crun)",
+        });
+        site.host.start_engine();
         site.host.sh(&format!("ip address add {ADDRESS}/32 dev lo"));
         let config = site.host.path().join("registry.yml");
         let storage = format!("{{filesystem: {{rootdirectory: {}/registry}}}}", site.host.path().display());
@@ -128,6 +158,7 @@ const IDLE: &str = "trap exit TERM; sleep 1000 & wait";
 const SERVER: &str = "hostname >/www/index.html; trap exit TERM; httpd -f -h /www & wait";
 
 /// Prints what a container sees of itself. Docker 20.10 masks fewer paths in `/proc` and `/sys`, so those are left out.
+/// So is the default limit of processes, which Docker has only under systemd.
 const INTROSPECTION: &str = r#"
     id; pwd; umask; [ "$(hostname)" = "$HOSTNAME" ] && grep -c "$HOSTNAME" /etc/hosts /etc/hostname
     env | grep -v -e ^HOSTNAME= -e ^SHLVL= | sort
@@ -136,16 +167,15 @@ const INTROSPECTION: &str = r#"
         grep -v -e '^/sys/[^ ]' -e ^/proc/interrupts | sort
     ls /dev; df -k /dev/shm | awk 'NR == 2 { print $2 }'; ls -ld /. /tmp | cut -c1-10; [ $$ = 1 ] && echo first; [ -t 1 ] && echo terminal
     cat /proc/self/oom_score_adj /proc/sys/net/core/somaxconn /proc/sys/net/ipv4/ip_unprivileged_port_start
-    cd /sys/fs/cgroup; cat memory.max pids.max cpu.max memory/memory.limit_in_bytes pids/pids.max cpu/cpu.cfs_quota_us 2>/dev/null
+    cd /sys/fs/cgroup; cat memory.max cpu.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null
     for attempt in 'unshare -U true' 'mount -t tmpfs t /www' 'touch /x' 'chown 5 /tmp' 'sysctl -w kernel.domainname=x' \
         'mknod /dev/disk b 7 0' 'head -c0 /dev/disk' 'ping -c1 127.0.0.1' 'ip link set lo mtu 9000' 'hostname x'; do
         $attempt >/dev/null 2>&1 && echo "may $attempt" || echo "may not $attempt"
     done
 "#;
 
-#[test]
-fn a_container_sees_the_same_as_on_docker() {
-    let Some(mut site) = Site::start() else { return };
+fn a_container_sees_the_same_as_on_docker(runtime: Runtime) {
+    let Some(mut site) = Site::start(runtime) else { return };
     site.add_engine_node();
     site.push(&["ENV A=image B=image", "WORKDIR /made/up", "VOLUME /anonymous", "USER 0"]);
     site.node().skep_with_input(b"hunter2", &["secret", "create", "key", "-"]).ok();
@@ -156,7 +186,7 @@ fn a_container_sees_the_same_as_on_docker() {
         ("--cap-drop ALL --cap-add NET_ADMIN --cap-add SYS_ADMIN --sysctl net.core.somaxconn=77".to_owned(), ""),
         (
             "--limit-memory 32M --limit-pids 50 --limit-cpu 0.5 --ulimit nofile=99:100".to_owned(),
-            "ulimit -n; ulimit -Hn",
+            "ulimit -n; ulimit -Hn; cat pids.max pids/pids.max 2>/dev/null",
         ),
         (
             "--shm-size 3M --device /dev/loop0:/dev/own:r".to_owned(),
@@ -182,14 +212,15 @@ fn a_container_sees_the_same_as_on_docker() {
             let output = site.run(&format!("task logs --raw {}", task["id"].as_str().unwrap()));
             output.stdout + &output.stderr
         });
+        let name = if matches!(runtime, Runtime::Crun) { "/crun" } else { "/runc" };
+        assert!(site.node().log_since(0).lines().any(|line| line.contains("run with") && line.ends_with(name)));
         assert!(seen[1].trim_end().ends_with("end"), "{}", seen[1]);
         assert_eq!(seen[0], seen[1], "with {flags:?}\nbuilt in:\n{}\non Docker:\n{}", seen[0], seen[1]);
     }
 }
 
-#[test]
-fn containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing() {
-    let Some(mut site) = Site::start() else { return };
+fn containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing(runtime: Runtime) {
+    let Some(mut site) = Site::start(runtime) else { return };
     site.run("network create net").ok();
     let check = "--health-cmd 'echo >>/tmp/probes' --health-interval 100ms";
     let flags = format!("--name web --network net --hostname web -p 8080:80 --stop-grace-period 20s {check}");
@@ -231,7 +262,7 @@ fn containers_serve_through_crashes_of_the_daemon_and_the_shim_and_leave_nothing
 
 #[test]
 fn a_pushed_image_runs_and_is_reached_on_both_executors() {
-    let Some(mut site) = Site::start() else { return };
+    let Some(mut site) = Site::start(Runtime::Crun) else { return };
     site.add_engine_node();
     let (archive, node) = (site.host.path().join("app.tar").display().to_string(), &site.swarm.managers[0]);
     let push = |version: &str| {
@@ -279,7 +310,10 @@ fn a_pushed_image_runs_and_is_reached_on_both_executors() {
 
 #[test]
 fn encrypted_traffic_takes_the_tunnel_and_nothing_else() {
-    let Some(mut site) = Site::start().filter(|_| ["wg", "wireguard-go"].into_iter().all(needs::tool)) else { return };
+    let Some(mut site) = Site::start(Runtime::Crun).filter(|_| ["wg", "wireguard-go"].into_iter().all(needs::tool))
+    else {
+        return;
+    };
     site.swarm.join(|manager| {
         site.host.configure(manager);
         manager.addr = "10.90.0.2:4243".to_owned();
@@ -321,9 +355,8 @@ fn has_every_capability() -> bool {
     (u64::from_str_radix(bounds.trim(), 16).unwrap() + 1).is_power_of_two()
 }
 
-#[test]
-fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors() {
-    let Some(mut site) = Site::start() else { return };
+fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors(runtime: Runtime) {
+    let Some(mut site) = Site::start(runtime) else { return };
     site.add_engine_node();
     let (dir, node) = (site.host.path(), &site.swarm.managers[0]);
     for (name, port) in [("m1", 8081), ("m2", 8082)] {
@@ -369,9 +402,8 @@ fn a_compose_file_gives_devices_addresses_and_lasting_volumes_on_both_executors(
     eventually("why names the device", || why().contains("2 lack the device /dev/absent").then_some(()));
 }
 
-#[test]
-fn a_task_that_cannot_run_says_why() {
-    let Some(site) = Site::start() else { return };
+fn a_task_that_cannot_run_says_why(runtime: Runtime) {
+    let Some(site) = Site::start(runtime) else { return };
     for (number, (flags, image, command, why)) in [
         ("", "127.0.0.1:5000/missing", "true", "cannot pull 127.0.0.1:5000/missing"),
         ("", IMAGE, "nothing", "not found"),
@@ -394,9 +426,8 @@ fn a_task_that_cannot_run_says_why() {
     site.await_clean(&site.tasks("s0 s1 s2 s3 s4 s5 s6"));
 }
 
-#[test]
-fn the_docker_command_reaches_into_containers() {
-    let Some(site) = Site::start() else { return };
+fn the_docker_command_reaches_into_containers(runtime: Runtime) {
+    let Some(site) = Site::start(runtime) else { return };
     let docker = |line: &str| site.docker(line, b"");
     let script = format!(
         "echo out; echo err >&2; trap 'echo usr1' USR1; trap exit TERM; {}",
@@ -441,7 +472,7 @@ fn the_docker_command_reaches_into_containers() {
 
 #[test]
 fn a_deploy_replaces_tasks_only_if_the_tag_has_a_new_image() {
-    let Some(mut site) = Site::start() else { return };
+    let Some(mut site) = Site::start(Runtime::Crun) else { return };
     site.add_engine_node();
     let file = site.host.path().join("stack.yml");
     let service =

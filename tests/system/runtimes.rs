@@ -1,6 +1,142 @@
-//! A container is the same under crun and under runc.
+//! A container is the same under crun and under runc, however its programs are started.
 
-use crate::frame::{IMAGE, Lan, Runtime};
+use crate::frame::{Host, IMAGE, Lan, Runtime, quote};
+
+/// Runs `check` on a node of each runtime. Its shim has the score 300, as the unit's has one of its own.
+fn on_both(check: impl Fn(&Lan, &Host)) {
+    let Some(lan) = Lan::start() else { return };
+    for (name, runtime) in [("crun", Runtime::Crun), ("runc", Runtime::Runc)] {
+        let host = lan.host_with(name, runtime);
+        host.spawn("node", "choom -n 300 -- skep run --containers builtin");
+        host.until("skep status --timeout 1s");
+        check(&lan, &host);
+        assert!(host.log("node").lines().any(|line| line.contains("containers run with") && line.ends_with(name)));
+    }
+}
+
+#[track_caller]
+fn create(host: &Host, flags: &str, image: &str, script: &str) {
+    host.skep(&format!(
+        "service create -q --stop-signal KILL --restart-condition none {flags} {image} sh -c {}",
+        quote(script)
+    ))
+    .ok();
+}
+
+/// Returns what the script prints in a container.
+#[track_caller]
+fn output_of(host: &Host, flags: &str, image: &str, script: &str) -> String {
+    create(host, &format!("--name job --mode replicated-job {flags}"), image, &format!("exec 2>&1; {script}"));
+    let output = host.skep("service logs --raw job").ok();
+    host.skep("service rm job").ok();
+    output
+}
+
+/// On one processor that another process keeps busy, crun returns before its container has become the shim's child.
+fn check_starts(count: usize) {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.host("m");
+    let pinned = format!("taskset -c {}", host.sh("taskset -pc $$ | grep -o '[0-9]*$'").ok());
+    host.spawn("busy", &format!("{pinned} sh -c 'while :; do :; done'"));
+    host.spawn("node", &format!("{pinned} skep run --containers builtin"));
+    host.until("skep status --timeout 1s");
+    let flags = format!("-d --name job --network host --mode replicated-job --replicas {count} --max-concurrent 2");
+    create(&host, &flags, IMAGE, "sleep 0.2");
+    let mut complete = 0;
+    while complete < count {
+        complete = crate::frame::eventually("more runs have ended", || {
+            std::thread::sleep(std::time::Duration::from_secs(1));
+            let tasks = host.rows("service ps job");
+            let failed = tasks.iter().find(|task| task["state"] == "failed" || task["state"] == "rejected");
+            assert_eq!(failed, None);
+            Some(tasks.iter().filter(|task| task["state"] == "complete").count()).filter(|now| *now > complete)
+        });
+    }
+}
+
+#[test]
+fn no_start_is_lost_with_crun_on_a_busy_processor() {
+    check_starts(30);
+}
+
+#[test]
+#[ignore = "slow"]
+fn none_of_500_starts_is_lost() {
+    check_starts(500);
+}
+
+#[test]
+fn mounts_and_the_user_are_as_with_docker() {
+    on_both(|lan, host| {
+        let image = lan.push("odd", "touch proc etc/mtab; mkdir -m 750 cache");
+        host.sh("echo content >file; mkdir -p tree/below; mount -t tmpfs t tree/below; chmod 777 file tree").ok();
+        let dir = host.path().display();
+        let flags = format!(
+            "-u 1234 -w /made/up --mount type=bind,src={dir}/file,dst=/app.conf,ro --mount type=bind,src={dir}/tree,dst=/ro,ro \
+             --mount type=bind,src={dir}/tree,dst=/rw --mount type=tmpfs,dst=/cache --mount type=tmpfs,dst=/new"
+        );
+        let script = r#"cat /app.conf; echo $HOME $PWD >/dev/stdout; stat -c %a /cache /new; readlink /etc/mtab
+            for path in /app.conf /ro/a /ro/below/a /rw/below/a; do touch $path; done
+            grep -c "/docker/containers/$HOSTNAME[0-9a-f]\{52\}/" /proc/self/mountinfo"#;
+        let expected = "content\n/ /made/up\n750\n1777\n/proc/mounts\ntouch: /app.conf: Read-only file system\n\
+                        touch: /ro/a: Read-only file system\ntouch: /ro/below/a: Read-only file system\n1";
+        assert_eq!(output_of(host, &flags, &image, script), expected, "with {}", host.name);
+    });
+}
+
+#[test]
+fn an_exec_and_a_health_check_start_as_the_task_does() {
+    on_both(|lan, host| {
+        let image = lan.push("users", "echo app:x:7:7::/home/app:/bin/sh >etc/passwd");
+        let state = "echo $HOME $(cat /proc/self/oom_score_adj) $(umask) $(ulimit -s -n -c | tr -dc 0-9)";
+        // The check leaves a child behind, which keeps its output open.
+        let check = quote(&format!("{state} >/tmp/probe; sleep 1000 &"));
+        for (name, score) in [("plain", 0), ("scored", 500)] {
+            let flags = format!("--name {name} -u app --oom-score-adj {score} --health-cmd {check} --health-retries 1");
+            create(host, &flags, &image, &format!("{state} >/tmp/task; exec sleep 1000"));
+            let inside =
+                |flags: &str, script: &str| host.skep(&format!("exec {flags} {name}.1 sh -c {}", quote(script))).ok();
+            let own = inside("", "until [ -s /tmp/task ]; do sleep 0.1; done; cat /tmp/task");
+            assert!(own.starts_with(&format!("/home/app {score} 0022 ")), "{own}");
+            assert_eq!([inside("", "cat /tmp/probe"), inside("", state)], [own.clone(), own], "with {}", host.name);
+            assert_eq!(inside("-u 99", "echo $HOME >/dev/stdout"), "/");
+        }
+        let failing = "--health-cmd 'echo broken; exit 3' --health-retries 1 --health-interval 100ms";
+        create(host, &format!("-d --name ill {failing}"), IMAGE, "exec sleep 1000");
+        host.until("skep service ps --no-trunc ill | grep 'unhealthy: broken'");
+    });
+}
+
+#[test]
+fn a_task_has_a_share_of_the_process_ids_unless_it_has_a_limit() {
+    on_both(|_, host| {
+        let all: u64 =
+            host.sh("sort -n /proc/sys/kernel/pid_max /proc/sys/kernel/threads-max | head -1").ok().parse().unwrap();
+        let share = (all * 15 / 100).to_string();
+        let script = "cd /sys/fs/cgroup; cat pids.max pids/pids.max 2>/dev/null || true";
+        assert_eq!(output_of(host, "", IMAGE, script), share);
+        assert_eq!(output_of(host, "--limit-pids 99999", IMAGE, script), "99999");
+        // Beside other processes, only version 1 lets the shim create a cgroup.
+        if host.sh("test -d /sys/fs/cgroup/pids").code == Some(0) {
+            let script = "cat /sys/fs/cgroup/pids/$(grep :pids: /proc/self/cgroup | cut -d: -f3)/pids.max";
+            assert_eq!(output_of(host, "", "host", script), share);
+        }
+    });
+}
+
+#[test]
+fn a_container_waits_for_a_disk_that_is_mounted_late() {
+    let Some(lan) = Lan::start() else { return };
+    let (host, script) = (lan.host("m"), "cat /data/file; exec sleep 1000");
+    let disk = host.path().join("disk").display().to_string();
+    host.write("/etc/fstab", format!("LABEL=data {disk} ext4 nofail\n"));
+    host.sh("mkdir -p disk/db real/db; echo kept >real/db/file").ok();
+    host.start_node("--containers builtin");
+    create(&host, &format!("-d --name db --mount type=bind,src={disk}/db,dst=/data"), IMAGE, script);
+    host.until(&format!("skep service why db | grep '{disk} is in /etc/fstab, but is not mounted'"));
+    host.sh("mount --bind real disk").ok();
+    assert_eq!(host.until("skep service logs --raw db | grep ."), "kept");
+}
 
 #[test]
 fn containers_of_both_runtimes_share_an_overlay() {
@@ -9,8 +145,7 @@ fn containers_of_both_runtimes_share_an_overlay() {
     m.start_node("--containers builtin");
     w.join(&m, "worker", "--containers builtin");
     m.skep("network create net").ok();
-    let server = "'hostname >/www/index.html; exec httpd -f -h /www'";
-    m.skep(&format!("service create -q --name web --mode global --network net --hostname '{{{{.Node.Hostname}}}}' {IMAGE} sh -c {server}")).ok();
+    let flags = "--name web --mode global --network net --hostname '{{.Node.Hostname}}'";
+    create(&m, flags, IMAGE, "hostname >/www/index.html; exec httpd -f -h /www");
     m.until("[ \"$(skep exec web.m wget -qO- web)\" = w ]");
-    assert!(m.log("node").contains("/crun") && w.log("node").contains("/runc"));
 }
