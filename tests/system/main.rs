@@ -1,6 +1,7 @@
 //! The product on machines as users have them. Each host has its own network, mounts and processes; see [`frame`].
 //!
 //! The tests need root. `SKEP_BIN` names another binary than the one that cargo has built, such as that of `scripts/dist`.
+//! The slow tests are marked as ignored; `scripts/check --all` runs them.
 
 #![allow(clippy::unwrap_used)]
 
@@ -11,4 +12,5 @@ mod frame;
 #[path = "../process/needs.rs"]
 mod needs;
 
+mod guests;
 mod runtimes;

@@ -8,17 +8,23 @@
 //! m.skep(&format!("service create -q --name box {IMAGE} sleep 1000")).ok();
 //! ```
 //!
+//! What needs systemd, a firewall or AppArmor runs in a [`Guest`].
+//!
 //! Dropping a host kills all that runs in it, also when a test has failed. The end of its logs is printed then.
 
 // No test file uses all of it.
 #![allow(dead_code)]
 
+mod guest;
 mod host;
+mod mirror;
 
 use std::cell::Cell;
 use std::net::Ipv4Addr;
 
+pub use self::guest::Guest;
 pub use self::host::{Host, binary, quote};
+pub use self::mirror::Mirror;
 pub use crate::command::eventually;
 use crate::needs;
 
