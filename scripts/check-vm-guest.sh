@@ -135,7 +135,7 @@ processes_have_limits_and_low_ports() {
     create forks -d --limit-pids 3 --restart-condition none host sh -c 'for i in 1 2 3 4 5; do sleep 9 & done; wait'
     eventually says 'non-zero exit' skep service ps --json forks
     create cpu --limit-cpu 0.02 host sh -c 'while :; do :; done'
-    eventually grep -q '^nr_throttled [1-9]' /sys/fs/cgroup/system.slice/skep-shim.service/skep-task-*/cpu.stat
+    eventually grep -q '^nr_throttled [1-9]' /sys/fs/cgroup/skep/skep-task-*/cpu.stat
     skep service rm low memory forks cpu
 }
 
@@ -461,7 +461,7 @@ containers_are_limited_and_confined() {
     says "can't fork" skep service logs forks
     job seen '--limit-cpu 0.5 --init' 'busybox cat /sys/fs/cgroup/cpu.max /proc/self/attr/current /proc/self/status
         busybox mknod /dev/disk b 254 0; busybox head -c1 /dev/disk'
-    for line in '50000 100000' 'skep-container-1 .enforce' 'Seccomp:.2' 'CapEff:.0*a80425fb' 'disk: Operation not permitted'; do
+    for line in '50000 100000' 'skep-container-2 .enforce' 'Seccomp:.2' 'CapEff:.0*a80425fb' 'disk: Operation not permitted'; do
         says "$line" skep service logs seen
     done
     web=$(own_docker /containers/json | jq -r '.[0].Id')

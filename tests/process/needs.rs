@@ -1,5 +1,5 @@
 //! What a test needs of the machine. A test that lacks it says so and returns; with `SKEP_TEST_REQUIRE_TOOLS=1`, as in
-//! CI, it fails.
+//! CI, it fails. Its name is added to the file `SKEP_TEST_SKIPPED`, for the last line of `scripts/check`.
 
 use std::io::Write;
 
@@ -18,6 +18,9 @@ pub fn condition(met: bool, what: &str) -> bool {
         assert!(!required, "{test} needs {what}, and SKEP_TEST_REQUIRE_TOOLS is set");
         // `eprintln!` would be captured, and hidden because the test passes.
         let _ = writeln!(std::io::stderr(), "SKIPPED {test}: it needs {what}");
+        if let Some(list) = std::env::var_os("SKEP_TEST_SKIPPED") {
+            writeln!(std::fs::File::options().append(true).open(list).unwrap(), "{test}").unwrap();
+        }
     }
     met
 }

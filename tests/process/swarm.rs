@@ -33,9 +33,9 @@ pub fn untouched(objects: Vec<Object>) -> Vec<Object> {
     objects
 }
 
-/// Says that a test cannot run here: on standard error itself, because what a test that passes prints is not shown.
+/// Says that a test cannot run here, as [`super::needs`] does.
 pub fn skipped(why: &str) {
-    let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("skipped: {why}\n"));
+    super::needs::condition(false, &format!("another machine: {why}"));
 }
 
 /// Runs the binary to its end; it is killed when it takes too long.
