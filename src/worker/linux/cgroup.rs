@@ -103,7 +103,7 @@ impl Cgroup {
                 .into_iter()
                 .flatten()
                 .flatten()
-                .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
+                .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()) && is_hierarchy(&it.path()));
             return (
                 Self { dirs: hierarchies.map(|it| (Version::V1, it.path().join(&name))).collect() },
                 Path::new("/").join(name),
@@ -195,7 +195,7 @@ fn outside_unit() -> Vec<(Version, PathBuf)> {
     let hierarchies: &[_] =
         if is_unified() { &[(Version::V2, "")] } else { &[(Version::V1, "systemd"), (Version::V2, "unified")] };
     let roots = hierarchies.iter().map(|(version, name)| (*version, Path::new(ROOT).join(name)));
-    let dirs = roots.filter(|(_, root)| root.exists()).map(|(version, root)| (version, root.join(TASKS)));
+    let dirs = roots.filter(|(_, root)| is_hierarchy(root)).map(|(version, root)| (version, root.join(TASKS)));
     dirs.filter(|(_, dir)| create_dir(dir).is_ok()).collect()
 }
 
@@ -207,6 +207,11 @@ fn is_shim_unit(own_cgroups: &str) -> bool {
 fn default_pids() -> u64 {
     let read = |name| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).ok()?.trim().parse::<u64>().ok();
     ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768) * 15 / 100
+}
+
+/// The mount point of one may be empty.
+fn is_hierarchy(dir: &Path) -> bool {
+    dir.join("cgroup.procs").exists()
 }
 
 fn is_unified() -> bool {

@@ -45,8 +45,7 @@ impl Host {
         fs::create_dir(dir.path().join("bin")).unwrap();
         std::os::unix::fs::symlink(binary(), dir.path().join("bin/skep")).unwrap();
         let (other, cgroups) = match runtime {
-            // crun refuses a mix of both versions of cgroups.
-            Runtime::Crun => ("runc", "! mountpoint -q /sys/fs/cgroup/unified || umount /sys/fs/cgroup/unified"),
+            Runtime::Crun => ("runc", HIDE_CGROUP2),
             Runtime::Runc => ("crun", ""),
         };
         let script = format!(
@@ -233,3 +232,5 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 
 const PAUSE: Duration = Duration::from_millis(100);
 const LOG_LINES: usize = 30;
+/// crun refuses a mix of both versions of cgroups. It still writes below that directory.
+const HIDE_CGROUP2: &str = "! mountpoint -q /sys/fs/cgroup/unified || mount -t tmpfs tmpfs /sys/fs/cgroup/unified";
