@@ -98,6 +98,8 @@ fn prepare() -> io::Result<()> {
 fn run_runtime(plan: &Plan, mut process: Process, streams: Streams<'_>) -> io::Result<Pid> {
     let profile = process.apparmor_profile.take().map(apparmor::reload);
     process.apparmor_profile = profile.transpose().map_err(io::Error::other)?.flatten();
+    // crun 1.8 leaves the program the score that it inherits.
+    process.oom_score_adj.iter().try_for_each(|score| fs::write("/proc/self/oom_score_adj", score.to_string()))?;
     // The variables may hold passwords.
     let mut file = File::from(rustix::fs::memfd_create("process", MemfdFlags::CLOEXEC)?);
     file.write_all(&serde_json::to_vec(&process)?).and_then(|()| file.rewind())?;
